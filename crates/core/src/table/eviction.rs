@@ -23,9 +23,12 @@ const SAMPLES_MAX: usize = 64;
 /// The most random draws that are made to find one metered key, or one that is not metered. At least a tenth of the
 /// keys are of the wanted kind, so this is almost always enough.
 const DRAWS_MAX: usize = 512;
-/// The least size of [`Eviction::moved`]. A small shard evicts many times its size between two recounts. With one byte
-/// for each of its keys, many new keys would find their bit set, and would get no share until the next recount.
-const MOVED_BYTES_MIN: usize = 1024;
+/// The least size of [`Eviction::moved`]. A small shard evicts many times its size between two recounts. A false positive
+/// denies a new key its share until the next recount. After 8,000 evictions, that happens to one key in 200,000.
+const MOVED_BYTES_MIN: usize = 32 * 1024;
+const MOVED_BYTES_PER_KEY: usize = 4;
+/// The number of bits that a key sets in [`Eviction::moved`].
+const MOVED_HASHES: usize = 8;
 
 /// What a shard needs to evict entries.
 #[derive(Debug, Default)]
@@ -36,8 +39,7 @@ pub(super) struct Eviction {
     metered: usize,
     /// The state of the random number generator.
     dice: u64,
-    /// A bit set, indexed by hash, of the evicted keys that had lent or borrowed a share. Empty if there are no such
-    /// keys.
+    /// A Bloom filter of the evicted keys that had lent or borrowed a share. Empty if there are no such keys.
     moved: Vec<u8>,
 }
 
@@ -123,8 +125,7 @@ impl Eviction {
     /// The index of a random entry that is metered, or that is not.
     fn draw(&mut self, entries: &[Entry], is_metered: bool) -> Option<usize> {
         let mut any = || {
-            // Knuth's linear congruential generator, of which only the high bits are used
-            self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            self.dice = next_random(self.dice);
             (self.dice >> 33) as usize % entries.len()
         };
         (0..DRAWS_MAX).map(|_| any()).find(|at| entries[*at].rule.is_metered() == is_metered)
@@ -132,9 +133,10 @@ impl Eviction {
 
     /// Notes that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.
     pub fn note_moved(&mut self, key: KeyId, keys_max: usize) {
-        self.moved.resize(keys_max.max(MOVED_BYTES_MIN), 0);
-        let (byte, bit) = self.bit(key);
-        self.moved[byte] |= bit;
+        self.moved.resize((MOVED_BYTES_PER_KEY * keys_max).max(MOVED_BYTES_MIN), 0);
+        for (byte, bit) in bits_of(key, self.moved.len()) {
+            self.moved[byte] |= bit;
+        }
     }
 
     /// Whether the key may have been evicted after it had lent or borrowed a share. There can be false positives.
@@ -142,21 +144,27 @@ impl Eviction {
     /// A new entry for such a key gets no share until the next recount. With the usual share, the part that was lent
     /// would exist twice: here and at the peer.
     pub fn has_moved(&self, key: KeyId) -> bool {
-        if self.moved.is_empty() {
-            return false;
-        }
-        let (byte, bit) = self.bit(key);
-        self.moved[byte] & bit != 0
+        !self.moved.is_empty() && bits_of(key, self.moved.len()).all(|(byte, bit)| self.moved[byte] & bit != 0)
     }
 
     /// Forgets the evicted keys, because a recount has replaced all shares.
     pub fn forget_moved(&mut self) {
         self.moved = Vec::new();
     }
+}
 
-    fn bit(&self, key: KeyId) -> (usize, u8) {
-        ((key.0 >> 3) as usize % self.moved.len(), 1 << (key.0 % 8))
-    }
+/// Knuth's linear congruential generator. Only its high bits are of use.
+const fn next_random(last: u64) -> u64 {
+    last.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
+}
+
+/// The bits of a key in a Bloom filter of that many `bytes`, each as the index of a byte and a mask.
+fn bits_of(key: KeyId, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+    let mut random = key.0 as u64;
+    (0..MOVED_HASHES).map(move |_| {
+        random = next_random(random);
+        ((random >> 32) as usize % bytes, 1 << (random >> 61))
+    })
 }
 
 /// The tokens of the running period and of all ended ones, if the entry [is billed](Entry::is_billed).
