@@ -78,6 +78,12 @@ impl Audit<'_> {
         self.0.lock().peers.membership().paying_division()
     }
 
+    /// Returns the keys with usage that were evicted since the last call. Keys are only listed after the first call.
+    #[must_use]
+    pub fn take_evicted(&self) -> Vec<KeyId> {
+        self.0.table().each_shard().flat_map(|mut shard| shard.take_evicted()).collect()
+    }
+
     /// The number of this node's links to other processes.
     #[must_use]
     pub fn links(&self) -> usize {

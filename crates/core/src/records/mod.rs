@@ -40,7 +40,7 @@ pub use self::patches::Setting;
 use self::record::REMOVAL_REMEMBERED;
 pub use self::record::{Author, Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
 pub use self::switches::SwitchedOff;
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 
 /// The most keys that can have settings.
 pub const SETTINGS_MAX: usize = 2_000_000;
@@ -177,6 +177,13 @@ impl Records {
     pub fn expired_at(&self, subject: Subject<'_>, now: Now) -> Option<u64> {
         let name = subject.name();
         self.bucket(&name).read().value(&name)?.ends.filter(|ends| (1..=now.wall_millis()).contains(ends))
+    }
+
+    /// The wall-clock time at which the record of `subject` was last made, deleted or has expired.
+    pub(crate) fn changed_at(&self, subject: Subject<'_>, now: Now) -> Option<u64> {
+        let name = subject.name();
+        let value = self.bucket(&name).read().value(&name)?;
+        Some(Nanos::from_millis(value.changed_at(now.wall_millis())).0)
     }
 
     /// Returns a version that wins over the known record called `name`, even if the clock is behind. Also returns the

@@ -251,7 +251,7 @@ impl Replication {
             hash_key: table.hash_key(),
             lineage: std::mem::replace(&mut self.lineage, lineage),
             digest: self.runs.progress(now.at).collect(),
-            shards: table.clear(hash_key),
+            shards: table.clear(hash_key, now),
         };
         self.runs.replace(digest, now.at);
         previous

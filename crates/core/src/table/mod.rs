@@ -107,6 +107,10 @@ pub struct Shard {
     catalog: Arc<Catalog>,
     /// The number of entries that were evicted although they were not full, or had ended periods, moves or a top-up.
     evictions: u64,
+    /// The keys of those entries since [`Self::take_evicted`]. `None` until its first call.
+    evicted: Option<Vec<KeyId>>,
+    /// The wall-clock time at which the node last began to copy a member's table, or 0.
+    copied_at: u64,
     /// Whether a share has been lost with an entry that was evicted or merged into another. Only a recount brings it
     /// back.
     needs_recount: bool,
@@ -139,6 +143,8 @@ impl Shard {
             has_woken_all: false,
             catalog,
             evictions: 0,
+            evicted: None,
+            copied_at: 0,
             needs_recount: false,
             has_merged: false,
         }
@@ -190,6 +196,11 @@ impl Shard {
     /// Whether the shard has ever evicted a key that had usage.
     pub const fn has_evicted(&self) -> bool {
         self.evictions > 0
+    }
+
+    /// Returns the keys with usage that were evicted since the last call. Keys are only listed after the first call.
+    pub fn take_evicted(&mut self) -> Vec<KeyId> {
+        self.evicted.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Returns whether two counts of some key have been merged since the last call, and a central store has to hear of
@@ -310,6 +321,9 @@ impl Shard {
         let has_billed_history = entry.is_billed() && entry.has_history();
         if !entry.is_full(now) || has_billed_history {
             self.evictions += 1;
+            if let Some(evicted) = &mut self.evicted {
+                evicted.push(key);
+            }
         }
         self.note_forgotten(index, now);
         if has_moved {
@@ -373,8 +387,9 @@ impl Shard {
         self.steps.push(step);
     }
 
-    /// Removes all entries.
-    pub fn take_entries(&mut self) -> Vec<Entry> {
+    /// Removes all entries, to make room for the copy of another table.
+    pub fn take_entries(&mut self, now: Now) -> Vec<Entry> {
+        self.copied_at = now.wall;
         self.dirty = DirtyKeys::default();
         self.surplus = Vec::new();
         self.eviction = Eviction::default();

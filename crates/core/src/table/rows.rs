@@ -18,6 +18,18 @@ use crate::metering::{Ended, Move, Numbered};
 use crate::time::Now;
 
 impl Shard {
+    /// Corrects the plan and the rate in ended rows, because a change from the wall-clock time `changed` has arrived late.
+    pub(super) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: u64, now: Now) {
+        let entry = &mut self.entries[index];
+
+        // The rule follows from the limit, the settings and the named plan. It only applies since the last of them.
+        let of_records = self.catalog.changed_at(rule.limit(), entry.text.as_deref(), now);
+        let since = changed.max(of_records).max(entry.named_at());
+
+        // A joining node gets all old records, in any order. The rows in its copy of the table have them already.
+        entry.apply_late_rule(rule, since.max(self.copied_at), now);
+    }
+
     /// The entries of all counts of one key. The key is given by the `id` and the `rule` of any of its counts.
     pub(super) fn entries_of_key(&self, id: KeyId, rule: &Rule) -> impl Iterator<Item = EntryIndex> {
         self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter_map(|count| self.index_of(count))

@@ -402,7 +402,10 @@ impl Shard {
         let has_changed = entry.rule.plain() != &rule;
         if !Arc::ptr_eq(before.plain(), &rule) {
             self.eviction.note_changed(&before, &rule);
-            entry.set_rule(rule, since, now);
+            if since < now.wall && rule.is_metered() {
+                self.correct_ended_rows(index, &rule, since, now);
+            }
+            self.entries[index].set_rule(rule, since, now);
         }
         if has_changed {
             self.note_changed(index);

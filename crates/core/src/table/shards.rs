@@ -102,8 +102,8 @@ impl Table {
     }
 
     /// Removes all entries and returns them, shard by shard. From now on, keys are hashed with `hash_key`.
-    pub(crate) fn clear(&self, hash_key: [u8; 16]) -> Vec<Vec<Entry>> {
-        let entries = self.each_shard().map(|mut shard| shard.take_entries()).collect();
+    pub(crate) fn clear(&self, hash_key: [u8; 16], now: Now) -> Vec<Vec<Entry>> {
+        let entries = self.each_shard().map(|mut shard| shard.take_entries(now)).collect();
         self.hasher.set_key(hash_key);
         entries
     }

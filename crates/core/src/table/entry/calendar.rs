@@ -12,18 +12,20 @@ use crate::metering::Numbered;
 use crate::time::Now;
 
 impl Entry {
+    /// Shows the plan and the rate of `rule` in the rows that have ended after the wall-clock time `since`.
+    pub(in crate::table) fn apply_late_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+        if self.edit_periods_only(|periods, running| periods.apply_late_rule(running, rule, since, now)) {
+            self.rename();
+        }
+    }
+
     /// Switches the entry to `rule`, which has been the key's since the wall-clock time `since`. Either the entry's
     /// current rule or `rule` must be metered.
     pub(super) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
         debug_assert!(self.rule.is_metered() || rule.is_metered(), "one of the two rules must be metered");
         let before = Arc::clone(&self.rule);
         let has_changed = self.rule.row_terms() != rule.row_terms();
-        let may_change_ended_rows = since < now.wall && rule.is_metered();
-        if may_change_ended_rows
-            && self.edit_periods_only(|periods, running| periods.apply_late_rule(running, rule, since, now))
-        {
-            self.rename();
-        }
+
         let has_same_period =
             before.has_same_parts(rule) || self.running().period() == rule.period(rule.part_at(now.wall));
         let stays = before.is_metered() && rule.is_metered() && has_same_period;
