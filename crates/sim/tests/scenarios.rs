@@ -145,8 +145,14 @@ fn expiring_counters_keep_their_promises_in_a_swarm() {
 /// Reduced scenarios that once showed a bug. The files describe the bugs.
 #[test]
 fn what_was_found_is_mended() {
-    let reduced =
-        ["join-staggered-news", "heal-two-nodes", "heal-five-costs", "joiner-in-debt", "continue-without-half"];
+    let reduced = [
+        "join-staggered-news",
+        "heal-two-nodes",
+        "heal-five-costs",
+        "joiner-in-debt",
+        "continue-without-half",
+        "two-fall-back-to-empty-redis",
+    ];
     for name in reduced {
         let scenario = load(&format!("../crates/sim/tests/found/{name}"));
         let seeds: Vec<u64> = (0..scenario.seeds).map(|n| scenario.seed + n).collect();

@@ -57,6 +57,10 @@ impl Leases {
         if may_lack_grant && is_too_full(cx, lease, unbooked.refunded, now) {
             return;
         }
+        if awaits_member && unbooked.refunded > 0 && seems_cancelled(cx, lease, now) {
+            return;
+        }
+
         let (rule, due) = due(cx, lease, unbooked, now);
         if !cx.limiter.store_decides() || due == Counted::default() {
             self.count_booking(cx, id, unbooked, due, now);
@@ -224,6 +228,13 @@ fn is_charge_cancelled(shard: &Shard, periods: &Periods, lease: &Lease) -> bool 
     }
     let stays = shard.stays_of_key(lease.key, &lease.rule).filter(|stay| !periods.is_cancelled(*stay));
     record.is_charged_outside(&Vec::from_iter(stays.filter_map(hash_of)))
+}
+
+/// Whether [`is_charge_cancelled`] holds. While a member is silent, this node may just not have heard of its stay.
+fn seems_cancelled(cx: &Context<'_>, lease: &Lease, now: Now) -> bool {
+    let (mut shard, index, ..) = locate(cx.table(), lease, now);
+    let key = shard.at(index, now).key;
+    shard.entry(key).is_some_and(|entry| is_charge_cancelled(&shard, entry.periods(), lease))
 }
 
 /// A stay of a lease's key that has `tokens` above the lease's estimate.

@@ -162,6 +162,9 @@ pub struct Episode {
     /// Whether the first comparison of a key is [`Compare::Replace`]. That is so in fallback mode, once the node has
     /// had its cluster's counts.
     pub replaces: bool,
+    /// In fallback mode, whether a key's first query has only the cluster's total, and no owed tokens. The node hears
+    /// some peers, whose totals include those tokens. The sum would count them twice.
+    pub sends_totals: bool,
     /// Whether the round has begun because the store has lost its data.
     pub restores: bool,
     /// A number that grows each time the store may have lost its last writes, for example in a failover. 0 until the

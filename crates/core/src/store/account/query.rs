@@ -49,6 +49,13 @@ impl Account {
         let has_receipt = episode.server > 0 && rule.is_slow();
         let part = receipt_part(rule, own.part);
         self.forget_ended_windows(rule, own, granted);
+
+        let is_first = self.response.is_none() && !own.is_stored;
+        let owes_only_grants = self.owed(granted) > 0 && !self.pending.is_urgent;
+        if episode.sends_totals && rule.is_slow() && is_first && owes_only_grants {
+            self.counted = granted.wrapping_sub(self.queries.under_way);
+        }
+
         self.add_receipt(query, has_receipt, part, now.at);
 
         query.account = Some(self.id);

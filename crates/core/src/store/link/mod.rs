@@ -103,6 +103,8 @@ pub(crate) struct Link {
     cluster: u64,
     shares: bool,
     is_alone: bool,
+    /// See [`Episode::sends_totals`].
+    sends_totals: bool,
     /// Whether the node has adopted levels from the store since it last had its peers' counts.
     was_alone: bool,
     /// Until when a starting node waits for the store. It is [`Instant::NEVER`] before the first tick, and `None` once
@@ -132,6 +134,7 @@ impl Link {
             cluster: 0,
             shares: false,
             is_alone: decider == Decider::Store && reset_stage.is_none(),
+            sends_totals: false,
             was_alone: false,
             awaited_until,
             is_behind: false,
@@ -146,7 +149,12 @@ impl Link {
     }
 
     pub const fn episode(&self) -> Episode {
-        Episode { agreement: self.agreement, cluster: self.cluster, ..self.episodes.current() }
+        Episode {
+            agreement: self.agreement,
+            cluster: self.cluster,
+            sends_totals: self.sends_totals,
+            ..self.episodes.current()
+        }
     }
 
     /// Whether a snapshot has to keep what the node owes. `is_last` says whether the process stops.
@@ -205,6 +213,7 @@ impl Link {
         // own slice.
         self.shares = is_fallback && self.others.has_one_without_store(peers, self.episodes.has_just_returned(now));
         self.is_alone = !self.shares && !peers.iter().any(|peer| peer.state == PeerState::Alive);
+        self.sends_totals = is_fallback && self.prefers_totals(peers, now);
         let decider = if is_fallback { self.switch_if_due(peers, now) } else { None };
         let has_fallen_back = is_fallback && self.switch.decider() == Decider::Store;
         let has_counts = around.has_table && is_whole(peers) && !has_fallen_back;
@@ -229,6 +238,12 @@ impl Link {
             self.was_alone = false;
         }
         Changes { decider, has_given_up, has_counts_again }
+    }
+
+    /// A total lacks the grants of a node that is cut off. After an outage, that does less harm than doubled grants.
+    fn prefers_totals(&self, peers: &[PeerView], now: Instant) -> bool {
+        let hears_a_peer = peers.iter().any(|peer| peer.state == PeerState::Alive);
+        hears_a_peer && (self.others.are_all_heard(peers) || self.episodes.has_just_returned(now))
     }
 
     fn stop_waiting_if_due(&mut self, now: Instant) -> bool {

@@ -94,6 +94,12 @@ impl Others {
         !self.cut_off.is_empty()
     }
 
+    /// Whether each node that uses the store is among the `peers` that are alive.
+    pub fn are_all_heard(&self, peers: &[PeerView]) -> bool {
+        let alive = peers.iter().filter(|peer| peer.state == PeerState::Alive);
+        alive.filter(|peer| self.recent.contains_key(&*peer.replica.node)).count() == self.recent.len()
+    }
+
     /// Whether the store decides for all `peers`, and no other node uses it.
     pub fn are_peers_that_ask_store(&self, peers: &[PeerView]) -> bool {
         let asks_store = |peer: &PeerView| self.recent.get(&*peer.replica.node) == Some(&Decider::Store);
