@@ -272,6 +272,20 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// Combines the result of a charge with the `denial` of the same `cost` before it, and keeps the stricter figures.
+    ///
+    /// They differ if the charge has used the plan of an earlier check, or if a central store has made only one of them.
+    pub(crate) fn after_denial(self, denial: &Self, cost: u64) -> Self {
+        let is_counted = self.used > 0;
+        Self {
+            used: if is_counted { self.used.max(denial.used.saturating_add(cost)) } else { 0 },
+            remaining: self.remaining.min(denial.remaining.saturating_sub(cost)),
+            retry_after: self.retry_after.max(denial.retry_after),
+            reset_after: self.reset_after.max(denial.reset_after),
+            ..self
+        }
+    }
+
     /// Whether the request is neither allowed nor denied, see [`Reason::Unavailable`].
     #[must_use]
     #[inline]

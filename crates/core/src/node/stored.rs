@@ -38,7 +38,7 @@ impl Node {
         now: Now,
     ) -> Result<Decision, CheckError> {
         if let Some(stored) = stored {
-            return Ok(self.with_own_usage(check, stored, now).decision);
+            return Ok(self.with_own_usage(check, stored, now).decision.after_denial(refused, check.cost));
         }
         let decision = self.count_refused(check, refused, now)?;
         self.owe(check, StoreOp::Charge, now);

@@ -324,16 +324,7 @@ impl Limiter {
             return Ok(*refused);
         }
         let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?;
-        // The refusal may come from a central store, which knows of grants that this node does not. So report the
-        // stricter of the two results.
-        let is_counted = own.used > 0;
-        Ok(Decision {
-            used: if is_counted { own.used.max(refused.used.saturating_add(check.cost)) } else { 0 },
-            remaining: own.remaining.min(refused.remaining.saturating_sub(check.cost)),
-            retry_after: own.retry_after.max(refused.retry_after),
-            reset_after: own.reset_after.max(refused.reset_after),
-            ..own
-        })
+        Ok(own.after_denial(refused, check.cost))
     }
 
     fn take_in_full(
