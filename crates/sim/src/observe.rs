@@ -352,6 +352,26 @@ pub enum Observation<'a> {
         /// The tokens.
         tokens: u64,
     },
+    /// A node has evicted a key that had usage.
+    Evicted {
+        /// When it was reported.
+        at: Nanos,
+        /// The limit.
+        limit: LimitIndex,
+        /// The key.
+        key: KeyIndex,
+    },
+    /// How a node uses Redis. This is reported at short intervals.
+    Redis {
+        /// When it was reported.
+        at: Nanos,
+        /// The node.
+        node: Endpoint,
+        /// Whether Redis responds to the node.
+        is_up: bool,
+        /// Whether the node grants what Redis allows, even beyond its own slice.
+        decides_alone: bool,
+    },
     /// The size of a node's table of keys.
     Table {
         /// When it was sampled.

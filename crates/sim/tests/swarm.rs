@@ -97,3 +97,16 @@ fn random_users_who_keep_their_limits_are_served() {
 fn random_restarts_harm_no_customer_with_a_plan() {
     spillgate_seeds::run(0..20, |seed| _ = run_without_violations(&load("restart-plans"), &[seed], 1));
 }
+
+#[test]
+fn random_faults_keep_the_bound_of_the_fallback_to_redis() {
+    let mut swarm = swarm_without_users().swarm.expect("a swarm");
+    swarm.has_redis = true;
+    swarm.rate_max = 500;
+
+    spillgate_seeds::run(0..30, |seed| {
+        let text = swarm.text(seed).replace("mode = \"always\"", "mode = \"fallback\"");
+        let scenario = Scenario::parse("fallback", &text, &|_| Err(String::new())).expect("a scenario");
+        run_without_violations(&scenario, &[seed], 1);
+    });
+}

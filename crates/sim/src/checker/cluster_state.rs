@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spillgate_core::limit::{Algorithm, OnPartition, Rule};
+use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::Nanos;
 
+use super::excuses::Excuses;
 use super::extremes::{longest_way, narrowest, wall_jumps, worst_loss, wrong_clocks};
+use super::fallback::Fallback;
 use crate::observe::{Fault, Observation};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
 
@@ -62,14 +64,15 @@ pub(super) struct ClusterState<'s> {
     forgotten: BTreeMap<(LimitIndex, KeyIndex), u64>,
     /// The evictions that each node has last reported, and those of all processes together.
     evictions: (BTreeMap<Endpoint, u64>, u64),
-    /// Whether membership has ever called a peer dead.
+    /// Whether membership has called a peer dead since the cluster last recovered.
     any_dead: bool,
     /// Whether a link or a node has ever been in trouble, or a node has crashed.
     has_failed: bool,
     /// How many nodes have a share, and how many pairs of them are apart.
     sides: (usize, usize),
-    /// The most sides at the same time. Each has a whole limit.
+    /// The most sides at the same time since the cluster last recovered. Each has a whole limit.
     most_sides: usize,
+    fallback: Fallback,
     /// Whether running nodes may be apart, because one was silent for too long or started when it could not reach all
     /// others.
     may_part: bool,
@@ -100,6 +103,7 @@ impl<'s> ClusterState<'s> {
             has_failed: false,
             sides: (0, 0),
             most_sides: 1,
+            fallback: Fallback::default(),
             may_part: false,
             wrong_clocks: wrong_clocks(scenario),
             was_alone: false,
@@ -120,7 +124,11 @@ impl<'s> ClusterState<'s> {
                 self.sides = (*with_share, *apart);
                 if self.has_settled(*at) {
                     self.calm = *at;
+                    self.end_excuses(*at, *sides);
                 }
+            }
+            Observation::Redis { node, is_up, decides_alone, .. } => {
+                self.fallback.note(*node, *is_up, *decides_alone, self.running.len());
             }
             Observation::Forgotten { limit, key, tokens, .. } => {
                 *self.forgotten.entry((*limit, *key)).or_default() += tokens;
@@ -130,6 +138,15 @@ impl<'s> ClusterState<'s> {
                 self.evictions.1 += evictions.saturating_sub(before);
             }
             _ => {}
+        }
+    }
+
+    /// Ends each excuse for an overshoot whose cause is over. The cluster has settled, and has that many `sides`.
+    fn end_excuses(&mut self, at: Nanos, sides: usize) {
+        self.most_sides = sides.max(1);
+        self.any_dead &= !self.nobody_missing(at);
+        if !self.fallback.is_active() {
+            self.fallback = Fallback::default();
         }
     }
 
@@ -150,6 +167,7 @@ impl<'s> ClusterState<'s> {
                     self.has_failed = true;
                 }
                 self.running.remove(&node);
+                self.fallback.note_ended(node);
                 let gone: Vec<_> = self.called_dead.iter().filter(|(n, p)| *n == node || *p == node).copied().collect();
                 for pair in gone {
                     self.alive(at, pair);
@@ -229,9 +247,14 @@ impl<'s> ClusterState<'s> {
         self.sides.1
     }
 
-    /// The most sides that there have been at the same time.
-    pub const fn most_sides(&self) -> usize {
-        self.most_sides
+    /// The excuses for an overshoot that apply now.
+    pub fn excuses(&self) -> Excuses {
+        Excuses {
+            sides: self.most_sides,
+            nodes_that_continue: if self.any_dead { self.scenario.nodes.all.len() } else { 0 },
+            redis_doubles_capacity: self.fallback.doubles_capacity(),
+            redis_doubles_rate: self.fallback.doubles_rate(),
+        }
     }
 
     /// How many nodes have a share at this time.
@@ -241,9 +264,7 @@ impl<'s> ClusterState<'s> {
 
     /// How many whole limits the cluster may have granted by, beside the one that it should.
     pub fn further_limits(&self, rule: &Rule) -> usize {
-        // each node may also grant what it believes the others to hold
-        let continues = rule.spec().on_partition == OnPartition::Continue && self.any_dead;
-        let sides = if continues { self.scenario.nodes.all.len() } else { self.most_sides };
+        let sides = self.excuses().buckets(rule);
         // nodes that are in different windows each keep the limit in their own
         let windows = if self.windows_differ(rule) { 1 + wall_jumps(self.scenario) } else { 0 };
         if self.may_shift(rule) { 2 * sides - 1 + windows } else { sides - 1 + windows }

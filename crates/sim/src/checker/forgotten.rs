@@ -35,8 +35,9 @@ pub(super) struct Forgotten<'s> {
     unevicted: BTreeSet<Endpoint>,
     /// Whether each node's last process may have had no peer to hand its counts to when it ended.
     was_cut_off: BTreeMap<Endpoint, bool>,
-    /// The processes that began to leave as the last one with a share, during a fault. The cluster has not been
-    /// whole since.
+    /// The processes that are leaving.
+    leaving: BTreeSet<Endpoint>,
+    /// The processes that were leaving during a fault while no other had a share. The cluster has not been whole since.
     leaving_in_fault: BTreeSet<Endpoint>,
     tally: Tally,
     found: Option<Finding>,
@@ -52,6 +53,7 @@ impl<'s> Forgotten<'s> {
             started: BTreeMap::new(),
             unevicted: BTreeSet::new(),
             was_cut_off: BTreeMap::new(),
+            leaving: BTreeSet::new(),
             leaving_in_fault: BTreeSet::new(),
             tally: Tally::new(scenario, "only the last grants die", Unit::Seconds),
             found: None,
@@ -119,7 +121,11 @@ impl Checker for Forgotten<'_> {
                 };
             }
             Observation::Table { node, evictions: 1.., .. } => _ = self.unevicted.remove(&node),
+            Observation::Sides { with_share: 0, .. } if !self.state.whole() => {
+                self.leaving_in_fault.extend(&self.leaving)
+            }
             Observation::Fault { fault: Leaving(node), .. } => {
+                self.leaving.insert(node);
                 self.was_cut_off.insert(node, self.state.apart() > 0);
                 if self.state.with_share() <= 1 && !self.state.whole() {
                     self.leaving_in_fault.insert(node);
@@ -132,6 +138,7 @@ impl Checker for Forgotten<'_> {
                 } else if fault == Crashed(node) {
                     self.was_cut_off.insert(node, self.state.apart() > 0);
                 }
+                self.leaving.remove(&node);
                 self.started.remove(&node);
                 self.ended.insert(node, at);
             }

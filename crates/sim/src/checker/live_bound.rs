@@ -2,10 +2,11 @@
 
 use spillgate_core::time::Nanos;
 
-use super::cluster_state::{ByKey, ClusterState, named};
+use super::cluster_state::{ClusterState, named};
+use super::overshoot::Overshoot;
 use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
-use crate::measure::{Excess, Stated, Uncovered};
+use crate::measure::{Stated, Uncovered};
 use crate::observe::{Decided, Observation};
 use crate::scenario::{LimitIndex, Scenario};
 use crate::stage::Stage;
@@ -14,15 +15,14 @@ const ROUNDING: f64 = 1e-4;
 
 /// A node states how far all nodes together may have exceeded a limit: not at all under `strict`, and under `bounded`
 /// by the debts that all members may have (see `promise`). Under `gossip` it states nothing, because every node counts
-/// the whole limit by itself. [`Excess`] tells how far the limit was really exceeded, and [`Stated`] compares that with
+/// the whole limit by itself. [`Overshoot`] tells how far the limit was really exceeded, and [`Stated`] compares that with
 /// the bounds.
 ///
 /// Keys with their own rule are left out, because the bound is that of the limit's rule. No node can state what is forgotten,
 /// what other sides grant, or what it has evicted. So forgotten tokens are subtracted, and `promise` checks the rest.
 pub(super) struct LiveBound<'s> {
     state: ClusterState<'s>,
-    excess: ByKey<Excess>,
-    faster: f64,
+    overshoot: Overshoot,
     stated: Vec<Stated>,
     tally: Tally,
     found: Option<Finding>,
@@ -32,22 +32,21 @@ impl<'s> LiveBound<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
         Self {
             state: ClusterState::new(scenario),
-            excess: ByKey::new(scenario),
-            faster: super::extremes::fastest(scenario),
+            overshoot: Overshoot::new(scenario),
             stated: vec![Stated::default(); scenario.limits.len()],
             tally: Tally::new(scenario, "a stated bound holds", Unit::Percent),
             found: None,
         }
     }
 
-    fn admitted(&mut self, Decided { at, request, .. }: &Decided) {
+    fn admitted(&mut self, decided: &Decided) {
+        let Decided { at, request, .. } = decided;
         let rule = self.state.scenario.rule(request.limit, request.key);
-        let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
-        let over = excess.admit_faster(rule, *at, request.cost, self.faster);
+        let over = self.overshoot.admit(&self.state, decided);
+
         let (forgotten, stated) = (self.state.forgotten(request.limit, request.key), &mut self.stated[request.limit]);
         let own = rule == self.state.scenario.limits[request.limit].own_rule();
-        let applies =
-            stated.has_bound() && own && self.state.further_limits(rule) == 0 && !self.state.scenario.is_crowded();
+        let applies = stated.has_bound() && own && self.state.further_limits(rule) == 0;
         if self.tally.judges(*at, applies, percent(forgotten, rule.capacity()) + 100.0 * ROUNDING) {
             stated.admitted(*at, request.key, over - forgotten);
         }
@@ -75,7 +74,7 @@ impl Checker for LiveBound<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.state.note(seen);
+        self.overshoot.note(&mut self.state, seen);
         match seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.admitted(decided);

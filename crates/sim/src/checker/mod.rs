@@ -4,7 +4,9 @@ mod agreement;
 mod available;
 mod bills;
 mod cluster_state;
+mod excuses;
 mod extremes;
+mod fallback;
 mod forgotten;
 mod holders;
 mod ledger;
@@ -12,6 +14,7 @@ mod live_bound;
 mod memory;
 mod not_for_good;
 mod nothing_lost;
+mod overshoot;
 mod own_trouble;
 mod promise;
 mod same_records;
@@ -110,9 +113,17 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
             Box::new(same_records::SameRecords::new(scenario)),
         ];
     }
-    if scenario.redis.is_some() && !scenario.has_leases() {
-        // the checkers of the limits assume that all tokens come from slices
-        return vec![Box::new(memory::Memory::new(scenario)), Box::new(same_records::SameRecords::new(scenario))];
+    if let Some(redis) = scenario.redis
+        && !scenario.has_leases()
+    {
+        // the other checkers of the limits assume that all tokens come from slices
+        let mut checkers: Vec<Box<dyn Checker>> =
+            vec![Box::new(memory::Memory::new(scenario)), Box::new(same_records::SameRecords::new(scenario))];
+        if redis.is_fallback {
+            checkers.push(Box::new(promise::Promise::new(scenario, strategy)));
+            checkers.push(Box::new(forgotten::Forgotten::new(scenario)));
+        }
+        return checkers;
     }
     if scenario.has_leases() {
         return vec![

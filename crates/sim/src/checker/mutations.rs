@@ -1,6 +1,7 @@
 //! Tests that each checker catches a fault in the nodes of a real run.
 
 mod broken;
+mod excuses;
 mod redis;
 
 use std::collections::BTreeSet;

@@ -84,11 +84,6 @@ impl Tally {
         is_judged
     }
 
-    /// Adds to the tolerance of all cases.
-    pub(super) fn widen(&mut self, tolerance: f64) {
-        self.tolerance += tolerance;
-    }
-
     /// The result, once the run is over.
     #[must_use]
     pub fn result(&self, checker: &str) -> Judged {

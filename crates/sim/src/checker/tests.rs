@@ -190,12 +190,18 @@ fn only_the_last_grants_may_be_forgotten_and_made_again() {
 }
 
 #[test]
-fn each_eviction_allows_one_more_capacity() {
-    let found = |evictions, tokens| {
-        let table = Observation::Table { at: Nanos::SECOND, node: 0, keys: 1, evictions };
-        names(&find(&scenario(QUOTA), "strict", &[Observation::Decided(&granted(0, tokens)), table]))
+fn an_eviction_refills_only_its_key_and_only_from_then_on() {
+    let found = |before, key, after| {
+        let grants = [granted(0, before), granted(2000, after)];
+        let evicted = Observation::Evicted { at: Nanos::SECOND, limit: 0, key };
+        names(&find(
+            &scenario(QUOTA),
+            "strict",
+            &[Observation::Decided(&grants[0]), evicted, Observation::Decided(&grants[1])],
+        ))
     };
-    assert_eq!((found(1, 200), found(1, 201)), (vec![], vec!["promise"]));
+    assert_eq!(found(100, 0, 100), [""; 0]);
+    assert_eq!([found(101, 0, 1), found(1, 0, 101), found(100, 1, 1)], [["promise"]; 3]);
 }
 
 #[test]

@@ -62,6 +62,13 @@ impl Excess {
         rule.capacity() as f64 - self.used
     }
 
+    /// Forgets what a bucket has admitted above its capacity. A window keeps that until it ends.
+    pub fn forgive(&mut self, rule: &Rule) {
+        if !rule.algorithm().windowed() {
+            self.used = self.used.min(rule.capacity() as f64);
+        }
+    }
+
     /// The most by which the limit was ever exceeded, in tokens.
     #[must_use]
     pub const fn worst(&self) -> f64 {

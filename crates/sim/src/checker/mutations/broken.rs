@@ -7,7 +7,7 @@ use spillgate_core::decision::Decision;
 use spillgate_core::membership::Stage;
 use spillgate_core::node::Outbox;
 use spillgate_core::records::{decode, encode};
-use spillgate_core::store::Agreement;
+use spillgate_core::store::{Agreement, Compare};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Item, KeyItem, Piece};
 
@@ -61,6 +61,8 @@ pub(super) enum Mutation {
     CountsNoRefunds,
     /// Redis neither takes the cluster's counts, nor hears of the periods whose usage has moved.
     NeverAgrees,
+    /// A node that falls back does not tell Redis what the cluster has granted.
+    HandsNothingOver,
 }
 
 /// The first byte of a request for records.
@@ -84,6 +86,9 @@ impl Broken {
         sound.denies_when_unavailable = how == SaysNo;
         if how == NeverAgrees {
             sound.alter_query = |query| (query.agreement, query.resting) = (Agreement::Never, Vec::new());
+        }
+        if how == HandsNothingOver {
+            sound.alter_query = |query| query.compare = Compare::Never;
         }
         Self { sound, how }
     }

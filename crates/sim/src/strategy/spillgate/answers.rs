@@ -37,6 +37,7 @@ impl Spillgate {
         if self.denies_when_unavailable && verdict.reason == Reason::Unavailable {
             verdict.reason = Reason::Unconfirmed;
         }
+        self.report_evictions(world, request.node);
         world.decide(request, verdict);
         let Some(process) = self.processes[request.node].as_mut().filter(|_| !verdict.allowed) else { return };
         process.standing.note(process.node.summary(), at);

@@ -5,6 +5,7 @@ mod answers;
 mod batches;
 mod billing;
 mod disk;
+mod evictions;
 mod holders;
 mod processes;
 mod reach;
@@ -108,6 +109,8 @@ pub(crate) struct Spillgate {
     server: Option<Server>,
     sides: Sides,
     watched: Vec<(LimitIndex, KeyIndex)>,
+    /// `None` until a node has evicted a key.
+    keys_by_id: Option<evictions::KeysById>,
     /// Whether limits are cut into slices. Under `gossip` they are not.
     sliced: bool,
     shards: usize,
@@ -163,6 +166,7 @@ impl Strategy for Spillgate {
             names: nodes.all.iter().map(|n| n.name.as_str().into()).collect(),
             processes: nodes.all.iter().map(|_| None).collect(),
             has_imported: false,
+            keys_by_id: None,
             holders: BTreeMap::new(),
             batch: Vec::new(),
             callers: Callers::default(),
@@ -408,9 +412,14 @@ impl Spillgate {
             out.answers.iter().flat_map(batches::by_request).filter_map(answered).collect();
         let sooner = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due));
         process.due = sooner.or(process.due);
+
+        let evictions = self.report_evictions(world, from);
         for (request, decision) in &answers {
             self.answer(world, request, decision);
+            // the core does not say whether these came before or after the grant
+            evictions.iter().for_each(|evicted| world.observe(evicted));
         }
+
         if let Some(next) = sooner {
             // no timer is finer than this, and on a fast clock a shorter one could seem not to have passed
             world.timer(from, next.since(now.at).max(Nanos(1000)), DUE);

@@ -56,6 +56,7 @@ impl Spillgate {
             standing: Standing::default(),
             redis,
         });
+        self.report_evictions(world, node);
         if clustered {
             self.route_traffic(world, node);
             world.timer(node, LOOK_EVERY, LOOK);

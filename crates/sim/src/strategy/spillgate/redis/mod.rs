@@ -17,6 +17,7 @@ use self::server::Connection;
 pub(super) use self::server::Server;
 use super::answers::Ruling;
 use super::{BEAT, FIRST_TIMEOUT, PeerMessage, REDIS_TICK, Spillgate, time};
+use crate::observe::Observation;
 use crate::scenario::{Endpoint, Redis};
 use crate::world::{Message, World};
 
@@ -154,6 +155,15 @@ impl Spillgate {
             store_of(node).note_new_connection();
         }
         let _ = store_of(node).tick(now);
+        let status = store_of(node).status();
+        let decides_alone = node.limiter().store_decides() && !status.shares;
+        world.observe(&Observation::Redis {
+            at: world.stage().scenario_time(),
+            node: at,
+            is_up: status.is_up,
+            decides_alone,
+        });
+
         if client.backlog.is_none() {
             client.backlog = store_of(node).begin_report();
         }
