@@ -8,8 +8,10 @@
 //! | `SPILLGATE_SEEDS` | the seeds to run instead: `57`, or `0..1000` for 0 to 999 |
 //! | `SPILLGATE_SEEDS_SECONDS` | no further seed begins after that many seconds |
 //!
-//! A seed that the file lists as known to fail must fail. So the list can't outlive the fault.
+//! A seed that the file lists as known to fail must fail with the listed message. So the list can neither outlive the
+//! fault, nor hide another.
 
+use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -53,17 +55,19 @@ pub fn run_at_once(threads: usize, usual: Range<u64>, trial: impl Fn(u64) + Sync
 struct FailedSeed {
     test: String,
     seed: u64,
-    /// Whether the seed is known to fail, because its fault has not been fixed.
-    is_known: bool,
+    /// A part of the message with which the seed is known to fail, because its fault has not been fixed.
+    known: Option<String>,
 }
 
 /// What is wrong with the outcome of a seed of the test at `path`, if anything.
-fn complaint(path: &str, &Outcome { seed, has_passed }: &Outcome, listed: &[FailedSeed]) -> Option<String> {
-    let is_known = listed.iter().any(|failed| failed.seed == seed && failed.is_known);
-    match (has_passed, is_known) {
-        (true, true) => Some(format!("seed {seed} passes, but tests/seeds.txt says that it is known to fail")),
-        (false, false) => Some(repeating_command(path, seed)),
-        _ => None,
+fn complaint(path: &str, Outcome { seed, panic }: &Outcome, listed: &[FailedSeed]) -> Option<String> {
+    let known = listed.iter().filter(|failed| failed.seed == *seed).find_map(|failed| failed.known.as_ref());
+    match (panic, known) {
+        (None, None) => None,
+        (Some(message), Some(known)) if message.contains(known) => None,
+        (Some(_), Some(known)) => Some(format!("seed {seed} fails, but not with {known:?} as tests/seeds.txt says")),
+        (None, Some(_)) => Some(format!("seed {seed} passes, but tests/seeds.txt says that it is known to fail")),
+        (Some(_), None) => Some(repeating_command(path, *seed)),
     }
 }
 
@@ -71,7 +75,8 @@ fn complaint(path: &str, &Outcome { seed, has_passed }: &Outcome, listed: &[Fail
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Outcome {
     seed: u64,
-    has_passed: bool,
+    /// The message of its panic. `None` if it has passed.
+    panic: Option<String>,
 }
 
 /// Runs `seeds` until there are no more or the `time` is up. Each thread runs at least one seed, if there are enough.
@@ -86,11 +91,11 @@ fn try_seeds(
     let work = || {
         let mut outcomes = Vec::new();
         while let Some(seed) = next_seed() {
-            let has_passed = catch_unwind(AssertUnwindSafe(|| trial(seed))).is_ok();
-            if !has_passed {
+            let panic = catch_unwind(AssertUnwindSafe(|| trial(seed))).err().map(|payload| message_of(&*payload));
+            if panic.is_some() {
                 eprintln!("the panic above is from seed {seed}");
             }
-            outcomes.push(Outcome { seed, has_passed });
+            outcomes.push(Outcome { seed, panic });
             if begun.elapsed() >= time {
                 break;
             }
@@ -103,6 +108,11 @@ fn try_seeds(
     });
     outcomes.sort();
     outcomes
+}
+
+fn message_of(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref().copied()).unwrap_or_default().to_owned()
 }
 
 /// Reads `57` or `0..1000`. An empty range is `None`, because a test without seeds would pass.
@@ -118,7 +128,10 @@ fn failed_seeds() -> Vec<FailedSeed> {
     let text = std::fs::read_to_string(FAILED_SEEDS).expect("tests/seeds.txt can be read");
     let read = |line: &str| {
         let failed = parse_line(line);
-        assert!(failed.is_some(), "tests/seeds.txt: {line:?} is not like `TEST SEED` or `TEST SEED known: CAUSE`");
+        assert!(
+            failed.is_some(),
+            "tests/seeds.txt: {line:?} is not like `TEST SEED` or `TEST SEED known: CAUSE | MESSAGE`"
+        );
         failed
     };
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).filter_map(read).collect()
@@ -126,12 +139,12 @@ fn failed_seeds() -> Vec<FailedSeed> {
 
 fn parse_line(line: &str) -> Option<FailedSeed> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let (test, seed, is_known) = match words[..] {
-        [test, seed] => (test, seed, false),
-        [test, seed, "known:", _, ..] => (test, seed, true),
+    let (test, seed, known) = match words[..] {
+        [test, seed] => (test, seed, None),
+        [test, seed, "known:", _, ..] => (test, seed, Some(line.split_once(" | ")?.1.to_owned())),
         _ => return None,
     };
-    Some(FailedSeed { test: test.to_owned(), seed: seed.parse().ok()?, is_known })
+    Some(FailedSeed { test: test.to_owned(), seed: seed.parse().ok()?, known })
 }
 
 /// The command that runs one seed of the test at `path` in this test program. `tests/soak` reads these commands.
@@ -151,13 +164,13 @@ mod tests {
     #[test]
     fn a_failed_seed_does_not_stop_the_later_ones() {
         let outcomes = try_seeds(2, 0..4, Duration::MAX, |seed| assert_ne!(seed, 1));
-        let passed: Vec<(u64, bool)> = outcomes.iter().map(|outcome| (outcome.seed, outcome.has_passed)).collect();
+        let passed: Vec<(u64, bool)> = outcomes.iter().map(|outcome| (outcome.seed, outcome.panic.is_none())).collect();
         assert_eq!(passed, [(0, true), (1, false), (2, true), (3, true)]);
     }
 
     #[test]
     fn no_seed_begins_when_the_time_is_up() {
-        assert_eq!(try_seeds(1, 7.., Duration::ZERO, |_| {}), [Outcome { seed: 7, has_passed: true }]);
+        assert_eq!(try_seeds(1, 7.., Duration::ZERO, |_| {}), [Outcome { seed: 7, panic: None }]);
     }
 
     #[test]
@@ -168,12 +181,20 @@ mod tests {
 
     #[test]
     fn a_seed_must_fail_if_it_is_known_to_and_must_pass_otherwise() {
-        let listed = ["random_x 1", "random_x 2 known: a cause"].map(|line| parse_line(line).unwrap());
-        let complaint = |seed, has_passed| complaint("m::random_x", &Outcome { seed, has_passed }, &listed);
-        assert_eq!([complaint(1, true), complaint(2, false), complaint(3, true)], [const { None }; 3]);
-        assert!(complaint(1, false).unwrap().starts_with("SPILLGATE_SEEDS=1 cargo test"));
-        assert!(complaint(2, true).unwrap().contains("known to fail"));
-        assert!(parse_line("random_x 2 known:").is_none(), "a known failure needs its cause");
+        let listed = ["random_x 1", "random_x 2 known: a cause | 3 tokens"].map(|line| parse_line(line).unwrap());
+        let complaint = |seed, panic: Option<&str>| {
+            let outcomes = try_seeds(1, seed..=seed, Duration::MAX, |_| assert_eq!(panic, None));
+            complaint("m::random_x", &outcomes[0], &listed)
+        };
+
+        assert_eq!(
+            [complaint(1, None), complaint(2, Some("3 tokens are lost")), complaint(3, None)],
+            [const { None }; 3]
+        );
+        assert!(complaint(1, Some("3 tokens")).unwrap().starts_with("SPILLGATE_SEEDS=1 cargo test"));
+        assert!(complaint(2, None).unwrap().contains("known to fail"));
+        assert!(complaint(2, Some("index out of bounds")).unwrap().contains("but not with"));
+        assert!(parse_line("random_x 2 known: a cause").is_none(), "a known failure needs its message");
     }
 
     /// A test that is renamed must not lose its seeds.
