@@ -96,7 +96,7 @@ pub struct ChangeView {
 /// Whether the nodes or Redis decide.
 #[derive(Clone, Debug)]
 pub struct DeciderView {
-    /// `local`, `redis`, `memcached`, or `degraded` if a server should decide but can't be reached.
+    /// `local`, `redis`, `memcached`, or `degraded` if a server should decide but fails.
     pub mode: &'static str,
     /// The central Redis, if one is configured.
     pub store: Option<Redis>,

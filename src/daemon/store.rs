@@ -74,7 +74,7 @@ impl Store {
             Self::None => DeciderView::LOCAL,
             Self::Memcached(memcached) => {
                 let servers = memcached.view();
-                let mode = if servers.iter().all(|server| server.state == "up") { "memcached" } else { "degraded" };
+                let mode = if servers.iter().all(|server| !server.failing) { "memcached" } else { "degraded" };
                 DeciderView { mode, store: None, memcached: servers }
             }
             Self::Redis(redis, when) => {

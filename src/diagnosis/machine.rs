@@ -68,10 +68,14 @@ fn redis(redis: &Redis) -> Check {
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
     let failing = cluster.memcached.iter().filter_map(|server| {
-        let what = if server.state == "up" { "has failed for a key" } else { "does not answer" };
+        let what = match (server.state == "up", server.failing) {
+            (false, _) => "does not answer",
+            (true, true) => "does not share all counts",
+            (true, false) => "answers now, but needs a look",
+        };
         Some(Finding::new(
             format!("Memcached at {} {what}: {}", printable(&server.address), one_line(server.last_error.as_ref()?)),
-            "Repair the server or the [memcached] section. Until then the nodes decide for those keys by themselves.",
+            "Repair the server or the [memcached] section. Until then a limit can be exceeded.",
         ))
     });
     let with_nodes = limits.limits.iter().filter(|limit| limit.algorithm == "concurrency" || limit.is_metered());

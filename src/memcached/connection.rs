@@ -1,4 +1,4 @@
-//! Memcached's text protocol: `gets`, `cas`, `add`, `append` and `version`.
+//! Memcached's text protocol: `gets`, `cas`, `add`, `append` and `set`.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -44,6 +44,10 @@ pub(super) enum Write {
         expiry: u64,
     },
     Append(Vec<u8>),
+    Set {
+        value: Vec<u8>,
+        expiry: u64,
+    },
 }
 
 impl Write {
@@ -83,7 +87,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 /// A connection. It is of no use after an error, or after a call was cancelled.
 pub(super) struct Connection(BufReader<Box<dyn Stream>>);
 
+/// For each key that the server has, its value. For each that it can't read, its reason.
+pub(super) type Values = HashMap<u128, Result<Stored, String>>;
+
 fn unexpected(line: &str) -> io::Error {
+    if line.contains("Too many open connections") {
+        return io::Error::other("the server has too many open connections; raise its option -c");
+    }
     io::Error::other(format!(
         "unexpected response \"{}\"; is this a Memcached without authentication?",
         printable(line)
@@ -91,26 +101,17 @@ fn unexpected(line: &str) -> io::Error {
 }
 
 fn closed() -> io::Error {
-    io::Error::other("the server has closed the connection")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the server has closed the connection")
 }
 
 impl Connection {
     pub async fn open(address: &str, tls: Option<&MemcachedTls>) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let mut connection = Self(BufReader::new(match tls {
+        Ok(Self(BufReader::new(match tls {
             Some(files) => Box::new(tls::connect(files, address, stream).await?),
             None => Box::new(stream),
-        }));
-        let hint = if tls.is_some() { "does it want a client certificate?" } else { "if it wants TLS, set tls = true" };
-        connection.ping().await.map_err(|error| io::Error::other(format!("{error}; {hint}")))?;
-        Ok(connection)
-    }
-
-    pub async fn ping(&mut self) -> io::Result<()> {
-        self.send(b"version\r\n").await?;
-        let line = self.line().await?;
-        if line.starts_with("VERSION") { Ok(()) } else { Err(unexpected(&line)) }
+        })))
     }
 
     /// Waits until the server ends an idle connection. This call may be cancelled.
@@ -122,31 +123,41 @@ impl Connection {
         }
     }
 
-    /// Returns the values that the server has.
-    pub async fn read(&mut self, names: &[u128]) -> io::Result<HashMap<u128, Stored>> {
-        let mut command = b"gets".to_vec();
-        names.iter().try_for_each(|name| write!(command, " {}", Name(*name)))?;
-        command.extend(b"\r\n");
-        self.send(&command).await?;
+    /// Reads these keys. Each has its own command, because a proxy fails a whole command for one dead server behind it.
+    pub async fn read(&mut self, names: &[u128]) -> io::Result<Values> {
+        let mut commands = Vec::new();
+        names.iter().try_for_each(|name| write!(commands, "gets {}\r\n", Name(*name)))?;
+        self.send(&commands).await?;
+
         let mut values = HashMap::with_capacity(names.len());
-        loop {
+        for name in names {
             let line = self.line().await?;
-            if line == "END" {
-                return Ok(values);
+            if let Some(why) = line.strip_prefix("SERVER_ERROR ") {
+                values.insert(*name, Err(printable(why)));
+            } else if line != "END" {
+                values.insert(*name, Ok(self.value(*name, &line).await?));
             }
-            let head = value_head(&line).filter(|_| values.len() < names.len());
-            let (name, bytes, token) = head.ok_or_else(|| unexpected(&line))?;
-            if token == 0 {
-                return Err(io::Error::other("compare-and-swap is switched off; start Memcached without -C"));
-            }
-            let mut value = vec![0; bytes.min(VALUE_BYTES_MAX) as usize];
-            self.0.read_exact(&mut value).await?;
-            if bytes > VALUE_BYTES_MAX {
-                tokio::io::copy(&mut (&mut self.0).take(bytes - VALUE_BYTES_MAX), &mut tokio::io::sink()).await?;
-            }
-            self.line().await?;
-            values.insert(name, Stored { value, token });
         }
+        Ok(values)
+    }
+
+    /// Reads the rest of a response to `gets`, which has begun with the line `head`.
+    async fn value(&mut self, name: u128, head: &str) -> io::Result<Stored> {
+        let (_, bytes, token) =
+            value_head(head).filter(|(found, ..)| *found == name).ok_or_else(|| unexpected(head))?;
+        if token == 0 {
+            return Err(io::Error::other("compare-and-swap is switched off; start Memcached without -C"));
+        }
+
+        let mut value = vec![0; bytes.min(VALUE_BYTES_MAX) as usize];
+        self.0.read_exact(&mut value).await?;
+        if bytes > VALUE_BYTES_MAX {
+            tokio::io::copy(&mut (&mut self.0).take(bytes - VALUE_BYTES_MAX), &mut tokio::io::sink()).await?;
+        }
+        self.line().await?;
+
+        let end = self.line().await?;
+        if end == "END" { Ok(Stored { value, token }) } else { Err(unexpected(&end)) }
     }
 
     /// Sends all writes at once, and returns their results in order.
@@ -154,13 +165,14 @@ impl Connection {
         let mut commands = Vec::new();
         for (name, write) in writes {
             let name = Name(*name);
-            let (Write::Replace { value, .. } | Write::Append(value)) = write;
+            let (Write::Replace { value, .. } | Write::Append(value) | Write::Set { value, .. }) = write;
             let bytes = value.len();
             match write {
                 Write::Replace { token: Some(token), expiry, .. } => {
                     write!(commands, "cas {name} 0 {expiry} {bytes} {token}")
                 }
                 Write::Replace { token: None, expiry, .. } => write!(commands, "add {name} 0 {expiry} {bytes}"),
+                Write::Set { expiry, .. } => write!(commands, "set {name} 0 {expiry} {bytes}"),
                 Write::Append(_) => write!(commands, "append {name} 0 0 {bytes}"),
             }?;
             [b"\r\n", value.as_slice(), b"\r\n"].into_iter().for_each(|part| commands.extend_from_slice(part));

@@ -9,9 +9,12 @@
 mod batch;
 mod claims;
 mod connection;
+mod health;
 mod job;
+mod probe;
 mod round;
 mod server;
+mod timeout;
 mod tls;
 
 use std::sync::Arc;
@@ -76,7 +79,8 @@ impl Memcached {
         if let Some(files) = &section.tls {
             tls::check(files)?;
         }
-        let workers = join_all(section.servers.iter().map(|address| Worker::connect(address, section, driver))).await;
+        let workers =
+            join_all(section.servers.iter().map(|address| Worker::connect(address, cluster, section, driver))).await;
         let memcached =
             Arc::new(Self { cluster: cluster.to_owned(), servers: workers.iter().map(Worker::server).collect() });
         driver.set_simple_store(memcached.clone());

@@ -2,18 +2,21 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
 use parking_lot::Mutex;
 use spillgate_core::requests::SharedRequest;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::connection::{Connection, Name, Written};
+use super::health::Health;
 use super::job::{Job, Reply};
+use super::probe::{Flaw, Probe, warning_of_name};
 use super::round::{Decided, Step, Waiting};
+use super::timeout::within;
 use crate::config::MemcachedSection;
 use crate::driver::Driver;
 use crate::responses::MemcachedServer;
@@ -22,20 +25,19 @@ use crate::responses::MemcachedServer;
 const ROUND_COUNTS_MAX: usize = 128;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
-/// How often an idle connection is tested.
-const PING_EVERY: Duration = Duration::from_secs(1);
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// When a server is back, the peers get this time to connect and to write their probes.
+const PEERS_AWAITED: Duration = Duration::from_secs(3);
 /// A node that has lost all races for so long decides by itself. Claims prevent that, unless clocks differ.
 const RACING_MAX: Duration = Duration::from_millis(500);
-/// An error about a single key is shown for so long. No other one is logged meanwhile.
-const ERROR_SHOWN: Duration = Duration::from_secs(60);
 
 /// What callers share with a server's [`Worker`].
 pub(super) struct Server {
     address: String,
     pub hash: u128,
     queue: mpsc::UnboundedSender<Job>,
-    is_up: AtomicBool,
-    error: Mutex<Option<(String, Instant)>>,
+    health: Mutex<Health>,
+    probe: Probe,
     answered: AtomicU64,
     failed: AtomicU64,
     lost_races: AtomicU64,
@@ -56,54 +58,50 @@ impl Server {
 
     pub fn view(&self) -> MemcachedServer {
         MemcachedServer {
-            address: self.address.clone(),
-            state: if self.is_up.load(Relaxed) { "up" } else { "down" }.to_owned(),
-            last_error: self.recent_error(),
             answered: self.answered.load(Relaxed),
             failed: self.failed.load(Relaxed),
             lost_races: self.lost_races.load(Relaxed),
+            ..self.health.lock().view()
         }
     }
 
-    fn recent_error(&self) -> Option<String> {
-        self.error.lock().as_ref().filter(|(_, at)| at.elapsed() < ERROR_SHOWN).map(|(text, _)| text.clone())
-    }
-
-    fn note_down(&self, error: &io::Error) {
-        let text = error.to_string();
-        if self.is_up.swap(false, Relaxed) || self.recent_error().as_ref() != Some(&text) {
-            tracing::warn!(server = self.address, error = text, "Memcached fails: the node decides for its keys");
-        }
-        *self.error.lock() = Some((text, Instant::now()));
-    }
-
-    fn note_up(&self) {
-        tracing::info!(server = self.address, "Memcached answers");
-        *self.error.lock() = None;
-        self.is_up.store(true, Relaxed);
-    }
-
-    /// Opens a connection on which the server responds in time.
     async fn connect(&self, section: &MemcachedSection) -> Option<Connection> {
-        let patience = Duration::from(section.timeout);
-        let opening = async {
-            let mut connection =
-                within(CONNECT_TIMEOUT + patience, Connection::open(&self.address, section.tls.as_ref())).await?;
-            within(patience, connection.ping()).await.map(|()| connection)
+        self.open(section).await.inspect_err(|error| self.health.lock().note_down(error.to_string())).ok()
+    }
+
+    /// Opens a connection on which the server responds to a probe in time.
+    async fn open(&self, section: &MemcachedSection) -> io::Result<Connection> {
+        let timeout = CONNECT_TIMEOUT + self.probe.timeout;
+        let mut connection = within(timeout, Connection::open(&self.address, section.tls.as_ref())).await?;
+        within(timeout, connection.read(&[0])).await.map_err(|error| with_tls_hint(error, section))?;
+        self.run_probe(&mut connection, false).await?;
+
+        // a node with peers reads their probes instead
+        let name_warning = if self.probe.driver.node().limiter().is_clustered() {
+            None
+        } else {
+            within(timeout, warning_of_name(&self.address)).await.unwrap_or_default()
         };
-        opening.await.inspect(|_| self.note_up()).inspect_err(|error| self.note_down(error)).ok()
+        self.health.lock().note_up(name_warning);
+        Ok(connection)
+    }
+
+    async fn run_probe(&self, connection: &mut Connection, expects_peers: bool) -> io::Result<()> {
+        let flaw = self.probe.run(connection).await?.filter(|flaw| expects_peers || !matches!(flaw, Flaw::Lacks(_)));
+        self.health.lock().note_probe(flaw.as_ref().map(Flaw::explain));
+        Ok(())
     }
 }
 
-/// Waits for `time` in two halves, so that a pause of this process uses up only one of them.
-async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let mut work = std::pin::pin!(work);
-    for _ in 0..2 {
-        if let Ok(result) = timeout(time / 2, &mut work).await {
-            return result;
-        }
+/// Adds a hint to the error of a connection's first command, unless the server has responded with text.
+fn with_tls_hint(error: io::Error, section: &MemcachedSection) -> io::Error {
+    if matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::TimedOut) {
+        return error;
     }
-    Err(io::Error::other(format!("no response within {time:?}")))
+
+    let hint =
+        if section.tls.is_some() { "does it want a client certificate?" } else { "if it wants TLS, set tls = true" };
+    io::Error::other(format!("{error}; {hint}"))
 }
 
 /// Serves the jobs of one server.
@@ -119,14 +117,14 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Makes the first attempt to connect.
-    pub async fn connect(address: &str, section: &MemcachedSection, driver: &Driver) -> Self {
+    pub async fn connect(address: &str, cluster: &str, section: &MemcachedSection, driver: &Driver) -> Self {
         let (sender, queue) = mpsc::unbounded_channel();
         let server = Arc::new(Server {
             address: address.to_owned(),
             hash: super::hash(address),
             queue: sender,
-            is_up: AtomicBool::new(false),
-            error: Mutex::new(None),
+            health: Mutex::new(Health::new(address)),
+            probe: Probe { cluster: cluster.to_owned(), driver: driver.clone(), timeout: section.timeout.into() },
             answered: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             lost_races: AtomicU64::new(0),
@@ -147,21 +145,28 @@ impl Worker {
     }
 
     pub async fn run(mut self) {
+        let mut pause = RECONNECT_AFTER;
         loop {
-            let mut connection = match self.first_connection.take() {
-                Some(connection) => connection,
-                None => self.reconnect().await,
+            let (mut connection, peers_awaited) = match self.first_connection.take() {
+                Some(connection) => (connection, Duration::ZERO),
+                None => (self.reconnect(pause).await, PEERS_AWAITED),
             };
-            let Err(error) = self.serve(&mut connection).await;
-            self.server.note_down(&error);
+            let opened = Instant::now();
+            let Err(error) = self.serve(&mut connection, opened + peers_awaited).await;
+            pause = RECONNECT_AFTER.saturating_sub(opened.elapsed());
+
+            self.server.health.lock().note_down(error.to_string());
             let jobs: usize = self.waiting.drain(..).map(|(_, waiting)| waiting.jobs.len()).sum();
             self.server.failed.fetch_add(jobs as u64, Relaxed);
         }
     }
 
-    /// Tries to connect until it succeeds. Meanwhile, each job goes back to the node at once.
-    async fn reconnect(&mut self) -> Connection {
+    /// Tries to connect after `pause`, until it succeeds. Meanwhile, each job goes back to the node at once.
+    async fn reconnect(&mut self, pause: Duration) -> Connection {
         let mut connecting = std::pin::pin!(async {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             loop {
                 match self.server.connect(&self.section).await {
                     Some(connection) => return connection,
@@ -180,15 +185,24 @@ impl Worker {
         }
     }
 
-    async fn serve(&mut self, connection: &mut Connection) -> io::Result<std::convert::Infallible> {
-        let patience = Duration::from(self.section.timeout);
+    /// Serves jobs and probes the server until the connection fails. The peers' probes must be there from `peers_due` on.
+    async fn serve(&mut self, connection: &mut Connection, peers_due: Instant) -> io::Result<std::convert::Infallible> {
+        let timeout = Duration::from(self.section.timeout);
+        let mut probed = Instant::now();
+        let mut members = self.driver.node().summary().members;
         loop {
-            while self.waiting.is_empty() {
+            let members_before = std::mem::replace(&mut members, self.driver.node().summary().members);
+            if probed.elapsed() >= PROBE_EVERY || members != members_before {
+                self.server.run_probe(connection, Instant::now() >= peers_due).await?;
+                probed = Instant::now();
+            }
+
+            if self.waiting.is_empty() {
                 tokio::select! {
                     biased;
                     error = connection.closed() => return Err(error),
                     Some(job) = self.queue.recv() => self.add(job),
-                    () = sleep(PING_EVERY) => within(patience, connection.ping()).await?,
+                    () = sleep(PROBE_EVERY.saturating_sub(probed.elapsed())) => continue,
                 }
             }
             while self.waiting.len() < ROUND_COUNTS_MAX
@@ -196,7 +210,7 @@ impl Worker {
             {
                 self.add(job);
             }
-            self.round(connection, patience).await?;
+            self.round(connection, timeout).await?;
         }
     }
 
@@ -205,24 +219,31 @@ impl Worker {
     }
 
     /// Reads all waiting counts, and writes those that change. A count that another node has changed meanwhile stays.
-    async fn round(&mut self, connection: &mut Connection, patience: Duration) -> io::Result<()> {
+    async fn round(&mut self, connection: &mut Connection, timeout: Duration) -> io::Result<()> {
         let names: Vec<u128> = self.waiting.keys().copied().collect();
         let asked = Instant::now();
-        let stored = within(patience, connection.read(&names)).await?;
+        let mut values = within(timeout, connection.read(&names)).await?;
         let trip = asked.elapsed();
         let now = self.driver.now();
         let mut writes = Vec::new();
         let mut decisions = Vec::new();
         for name in names {
+            let stored = match values.remove(&name).transpose() {
+                Ok(stored) => stored,
+                Err(why) => {
+                    self.give_up(name, &format!("can't be read: {why}"));
+                    continue;
+                }
+            };
             let waiting = &mut self.waiting[&name];
-            if waiting.since.elapsed() > RACING_MAX + 4 * patience {
+            if waiting.since.elapsed() > RACING_MAX + 4 * timeout {
                 self.give_up(
                     name,
                     "is always changed by other nodes first; the server is slow, or their clocks differ",
                 );
                 continue;
             }
-            let (decided, write) = match waiting.step(stored.get(&name), trip, self.driver.node().limiter(), now) {
+            let (decided, write) = match waiting.step(stored.as_ref(), trip, self.driver.node().limiter(), now) {
                 Ok(Step::Write(decided, write)) => (Some(decided), write),
                 Ok(Step::Wait(Some(claim))) => (None, claim),
                 Ok(Step::Wait(None)) => continue,
@@ -238,7 +259,7 @@ impl Worker {
             writes.push((name, write));
             decisions.push((name, decided));
         }
-        let results = within(patience, connection.write(&writes)).await?;
+        let results = within(timeout, connection.write(&writes)).await?;
         for ((name, decided), written) in decisions.into_iter().zip(results) {
             match (written, decided) {
                 (Written::Refused(why), _) => self.give_up(name, &format!("can't be written: {why}")),
@@ -263,29 +284,8 @@ impl Worker {
     fn give_up(&mut self, name: u128, why: &str) {
         let Some(waiting) = self.waiting.swap_remove(&name) else { return };
         self.server.failed.fetch_add(waiting.jobs.len() as u64, Relaxed);
-        if self.server.recent_error().is_none() {
-            let error = format!("the key {} of limit {} {why}", Name(name), waiting.jobs[0].requests[0].rule.limit());
-            tracing::warn!(server = self.server.address, error, "Memcached fails for a key: the node decides");
-            *self.server.error.lock() = Some((error, Instant::now()));
-        }
-    }
-}
 
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt as _;
-    use tokio::time::advance;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pause_of_this_process_is_no_timeout_of_the_server() {
-        let patience = Duration::from_millis(20);
-        let mut waiting = std::pin::pin!(within(patience, std::future::pending::<io::Result<()>>()));
-        for time in [100 * patience, patience] {
-            assert!(waiting.as_mut().now_or_never().is_none());
-            advance(time).await;
-        }
-        assert!(waiting.now_or_never().is_some_and(|result| result.is_err()));
+        let error = format!("the key {} of limit {} {why}", Name(name), waiting.jobs[0].requests[0].rule.limit());
+        self.server.health.lock().note_key_error(error);
     }
 }

@@ -25,7 +25,7 @@ pub struct Cluster {
     pub state: String,
     /// The same as `began_alone` in `health`.
     pub began_alone: bool,
-    /// `local`, `redis`, `memcached`, or `degraded` if a server should decide but can't be reached.
+    /// `local`, `redis`, `memcached`, or `degraded` if a server should decide but fails.
     pub mode: String,
     /// The central Redis, if one is configured.
     pub redis: Option<Redis>,
@@ -70,7 +70,9 @@ pub struct MemcachedServer {
     pub address: String,
     /// `up` if it responds, else `down`.
     pub state: String,
-    /// Why it is down, or why it has failed for a key in the last minute.
+    /// Whether it is down, has failed for a key in the last minute, or lacks what a peer writes.
+    pub failing: bool,
+    /// Why it is failing, or was down in the last minute. Otherwise a warning about its name, if there is one.
     pub last_error: Option<String>,
     /// The requests that were decided on its counts.
     pub answered: u64,

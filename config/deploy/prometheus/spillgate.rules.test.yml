@@ -149,7 +149,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: warning, job: spillgate, instance: a, mode: degraded }
-            exp_annotations: { summary: a decides by itself because Redis or Memcached does not answer }
+            exp_annotations: { summary: a decides by itself because Redis or Memcached fails }
 
   - name: certificates that live for a day, one renewed every 16 hours, one not
     interval: 1h

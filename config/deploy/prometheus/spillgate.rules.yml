@@ -133,7 +133,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} decides by itself because Redis or Memcached does not answer"
+          summary: "{{ $labels.instance }} decides by itself because Redis or Memcached fails"
 
       - alert: SpillgateCertificateExpires
         expr: |

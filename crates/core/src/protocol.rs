@@ -30,6 +30,8 @@ impl Revision {
     pub const CURRENT: Self = Self(33);
     /// From this revision on, a node obeys a limit's switch and the bans of networks, and responds to its peers' queries.
     pub const OBEYS_SWITCHES: Self = Self(33);
+    /// From this revision on, a node writes probes to Memcached, which its peers can read.
+    pub const WRITES_PROBES: Self = Self(33);
     /// From this revision on, a node sends ended leases after the recount, and says when it has sent all.
     pub(crate) const DEFERS_LEASES: Self = Self(32);
     /// From this revision on, a reset of a metered key names the stays that it cancels.

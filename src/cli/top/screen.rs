@@ -142,7 +142,7 @@ impl Screen {
         let decides = match cluster.mode.as_str() {
             "redis" => "Redis decides",
             "memcached" => "Memcached decides",
-            "degraded" if !cluster.memcached.is_empty() => "a Memcached server is down",
+            "degraded" if !cluster.memcached.is_empty() => "a Memcached server fails",
             "degraded" => "decides itself, Redis is down",
             _ => "decides itself",
         };

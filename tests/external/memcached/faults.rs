@@ -28,7 +28,8 @@ impl Scene {
         while keys.iter().any(|keys| keys.len() < 2) {
             let key = format!("k{}", keys[0].len() + keys[1].len());
             daemons[0].check(&key, 0).await;
-            let is_second = servers[1].stat("cmd_get").await > keys[1].len() as u64;
+            let is_second = daemons[0].get("/v1/cluster").await["memcached"][1]["answered"].as_u64().unwrap()
+                > keys[1].len() as u64;
             keys[usize::from(is_second)].push(key);
         }
         Self { servers, daemons, keys }
@@ -54,7 +55,7 @@ impl Scene {
         };
         let (of_failing, of_sound, ()) = tokio::join!(flood(failing), flood(sound), fault(&mut servers[0]));
         assert_eq!(of_sound + race(daemons, sound, 100).await, 40);
-        assert_eq!(servers[1].stat("curr_items").await, 1, "no key has moved");
+        assert_eq!(servers[1].stat("curr_items").await, 1 + 3, "no key has moved; each node has a probe");
         60 + of_failing + race(daemons, failing, 100).await
     }
 

@@ -1,6 +1,7 @@
 //! Nodes that keep their counts in real Memcached servers.
 
 mod faults;
+mod health;
 mod results;
 mod settings;
 

@@ -96,11 +96,15 @@ async fn racing_nodes_grant_exactly_the_limit_and_a_refusal_writes_nothing() {
     let servers = [Memcached::start(&[]).await];
     let daemons = nodes(&servers, "10s", &API.replace("100", "900")).await;
     assert_eq!((race(&daemons, "within", 300).await, race(&daemons, "beyond", 500).await), (900, 900));
-    let writes = servers[0].stat("cmd_set").await;
+    // probes use `set`, and add no item
+    let stats = async || {
+        [servers[0].stat("cas_hits").await, servers[0].stat("cas_badval").await, servers[0].stat("curr_items").await]
+    };
+    let writes = stats().await;
     assert_eq!(race(&daemons, "beyond", 20).await, 0);
     let batch = json!({"mode": "all", "checks": [{"limit": "api", "key": "new"}, {"limit": "api", "key": "beyond"}]});
     assert_eq!(daemons[0].post("/v1/checks", batch).await.unwrap()["allowed"], false);
-    assert_eq!(servers[0].stat("cmd_set").await, writes);
+    assert_eq!(stats().await, writes);
 }
 
 #[tokio::test]
@@ -169,8 +173,21 @@ async fn a_cluster_keeps_its_metered_limits_and_goes_on_from_the_shared_counts()
         assert_eq!(daemons[0].post("/v1/checks", batch(api, quota)).await.unwrap()["allowed"], is_allowed);
     }
     assert_eq!(check(&daemons[0], "quota", "k", 0).await["remaining"], 3);
-    assert_eq!(server.stat("curr_items").await, 1);
+    assert_eq!(server.stat("curr_items").await, 1 + 3, "one count, and the probes");
     drop(server);
     all_see(&daemons, "k", 40.0).await;
     assert_eq!(exhaust(&daemons, "k").await, 40);
+}
+
+#[tokio::test]
+async fn a_denied_count_has_nothing_remaining_after_a_check_with_a_larger_plan() {
+    let servers = [Memcached::start(&[]).await];
+    let limits = "[[limit]]\nname = 'api'\nrate = '10/d'\n[[limit.plan]]\nname = 'pro'\nrate = '100/d'\n";
+    let daemons = nodes(&servers, "10s", limits).await;
+
+    for daemon in [&super::start_with("plain", limits).await, &daemons[0]] {
+        daemon.post("/v1/check", json!({"limit": "api", "key": "k", "plan": "pro", "cost": 50})).await.unwrap();
+        let counted = daemon.post("/v1/count", json!({"limit": "api", "key": "k"})).await.unwrap();
+        assert_eq!([&counted["allowed"], &counted["remaining"]], [&json!(false), &json!(0)]);
+    }
 }
