@@ -1,4 +1,4 @@
-//! Memcached's text protocol: `gets`, `cas`, `add`, `append` and `set`.
+//! Memcached's text protocol: `gets`, `cas`, `add`, `append` and `replace`.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -44,7 +44,8 @@ pub(super) enum Write {
         expiry: u64,
     },
     Append(Vec<u8>),
-    Set {
+    /// Succeeds only if the key has a value.
+    Overwrite {
         value: Vec<u8>,
         expiry: u64,
     },
@@ -165,14 +166,14 @@ impl Connection {
         let mut commands = Vec::new();
         for (name, write) in writes {
             let name = Name(*name);
-            let (Write::Replace { value, .. } | Write::Append(value) | Write::Set { value, .. }) = write;
+            let (Write::Replace { value, .. } | Write::Append(value) | Write::Overwrite { value, .. }) = write;
             let bytes = value.len();
             match write {
                 Write::Replace { token: Some(token), expiry, .. } => {
                     write!(commands, "cas {name} 0 {expiry} {bytes} {token}")
                 }
                 Write::Replace { token: None, expiry, .. } => write!(commands, "add {name} 0 {expiry} {bytes}"),
-                Write::Set { expiry, .. } => write!(commands, "set {name} 0 {expiry} {bytes}"),
+                Write::Overwrite { expiry, .. } => write!(commands, "replace {name} 0 {expiry} {bytes}"),
                 Write::Append(_) => write!(commands, "append {name} 0 0 {bytes}"),
             }?;
             [b"\r\n", value.as_slice(), b"\r\n"].into_iter().for_each(|part| commands.extend_from_slice(part));

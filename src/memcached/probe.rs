@@ -16,7 +16,8 @@ use super::timeout::within;
 use crate::driver::Driver;
 use crate::text::printable;
 
-const EXPIRY_SECONDS: u64 = 10;
+const VALUE: &[u8] = b"probe";
+const EXPIRY_SECONDS: u64 = 60;
 /// The most peers whose values a probe reads.
 const PEERS_MAX: usize = 32;
 
@@ -50,8 +51,12 @@ impl Probe {
     /// Returns an error if the connection is of no use.
     pub async fn run(&self, connection: &mut Connection) -> io::Result<Option<Flaw>> {
         let own = self.name_of(&self.driver.node().replica().node);
-        let write = Write::Set { value: b"probe".to_vec(), expiry: EXPIRY_SECONDS };
-        if let Some(Written::Refused(why)) = within(self.timeout, connection.write(&[(own, write)])).await?.pop() {
+        // On a full server, `set` would delete the old value. Counts could then be written at times, and be granted twice.
+        let add = Write::Replace { value: VALUE.to_vec(), token: None, expiry: EXPIRY_SECONDS };
+        let replace = Write::Overwrite { value: VALUE.to_vec(), expiry: EXPIRY_SECONDS };
+        if let Some(Written::Refused(why)) =
+            within(self.timeout, connection.write(&[(own, add), (own, replace)])).await?.pop()
+        {
             return Ok(Some(Flaw::Rejects(why)));
         }
 

@@ -91,7 +91,7 @@ async fn a_cluster_that_shares_a_server_reports_nothing() {
     let daemons = start_cluster(3, &config(server.port)).await;
 
     let probes = server.stat("cmd_set").await;
-    until("each node has probed again", async || server.stat("cmd_set").await >= probes + 6).await;
+    until("each node has probed again", async || server.stat("cmd_set").await >= probes + 12).await;
     assert!(daemons.iter().all(|daemon| daemon.logged("Memcached does not share") == 0));
 }
 

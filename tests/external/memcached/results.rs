@@ -96,7 +96,7 @@ async fn racing_nodes_grant_exactly_the_limit_and_a_refusal_writes_nothing() {
     let servers = [Memcached::start(&[]).await];
     let daemons = nodes(&servers, "10s", &API.replace("100", "900")).await;
     assert_eq!((race(&daemons, "within", 300).await, race(&daemons, "beyond", 500).await), (900, 900));
-    // probes use `set`, and add no item
+    // probes use no `cas`, and add no item
     let stats = async || {
         [servers[0].stat("cas_hits").await, servers[0].stat("cas_badval").await, servers[0].stat("curr_items").await]
     };
