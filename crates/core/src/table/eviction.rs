@@ -95,7 +95,9 @@ impl Eviction {
                 return at;
             }
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
-            let keys = if entry.is_billed() { 0 } else { keys };
+            // a request that waits for peers would lose its search, and the pieces that it has got
+            let is_spared = entry.is_billed() || !entry.search().is_idle();
+            let keys = if is_spared { 0 } else { keys };
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {
                 best = rank;
