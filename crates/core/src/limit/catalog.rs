@@ -128,12 +128,9 @@ impl Catalog {
         }
     }
 
-    /// The wall-clock time of the last known change of a limit, or of the settings of its `key`. 0 if there is none.
-    pub(crate) fn changed_at(&self, limit: &str, key: Option<&str>, now: Now) -> u64 {
-        let of_limit = self.limits.find(limit).and_then(Limit::changed_at);
-        let of_settings =
-            key.and_then(|key| self.records.changed_at(Subject { kind: Kind::Settings, limit, key }, now));
-        of_limit.max(of_settings).unwrap_or(0)
+    /// The wall-clock time of the last known change of a key's settings.
+    pub(crate) fn settings_changed_at(&self, limit: &str, key: &str, now: Now) -> Option<u64> {
+        self.records.changed_at(Subject { kind: Kind::Settings, limit, key }, now)
     }
 
     /// The encoded settings of a key.

@@ -22,9 +22,10 @@ impl Shard {
     pub(super) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: u64, now: Now) {
         let entry = &mut self.entries[index];
 
-        // The rule follows from the limit, the settings and the named plan. It only applies since the last of them.
-        let of_records = self.catalog.changed_at(rule.limit(), entry.text.as_deref(), now);
-        let since = changed.max(of_records).max(entry.named_at());
+        // The key has only had its plan since the last change of its settings, or since a request has named it.
+        let of_settings =
+            entry.text.as_deref().and_then(|key| self.catalog.settings_changed_at(rule.limit(), key, now));
+        let since = changed.max(of_settings.unwrap_or(0)).max(entry.named_at());
 
         // A joining node gets all old records, in any order. The rows in its copy of the table have them already.
         entry.apply_late_rule(rule, since.max(self.copied_at), now);

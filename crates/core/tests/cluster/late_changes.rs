@@ -1,17 +1,20 @@
 //! The plan and the rate of an ended row, when changes reach a node late.
 
 use spillgate_core::limit::{KeySettings, Limit, Limits};
-use spillgate_core::records::{Kind, Subject};
+use spillgate_core::records::{Kind, Record, Subject};
 
 use crate::metering::monthly;
 use crate::network::{Cluster, EPOCH, SECOND, Snapshot, limits};
 
-fn set_rate(cluster: &mut Cluster, rate: Option<&str>) {
+fn settings_with(cluster: &Cluster, rate: Option<&str>) -> Record {
     let settings = KeySettings { rate: rate.map(str::to_owned), ..KeySettings::default() };
     let subject = Subject { kind: Kind::Settings, limit: "api", key: "k" };
     let ends = rate.is_none().then_some(0);
-    let record = cluster.node(0).records().make(subject, settings.encode(), ends, cluster.present(0));
-    cluster.publish(vec![record]);
+    cluster.node(0).records().make(subject, settings.encode(), ends, cluster.present(0))
+}
+
+fn set_rate(cluster: &mut Cluster, rate: Option<&str>) {
+    cluster.publish(vec![settings_with(cluster, rate)]);
 }
 
 /// Two of three nodes run. A period has ended in which the key had a capacity of 5000.
@@ -55,4 +58,18 @@ fn old_records_change_no_row_that_a_new_node_has_copied() {
     cluster.start(2);
     cluster.settle();
     assert_eq!(capacities_after_old_change(cluster, 2), [Some(5000); 3]);
+}
+
+#[test]
+fn late_settings_correct_a_row_although_the_limit_has_changed_since() {
+    let cluster = &mut Cluster::formed(2, limits(monthly(23)));
+    assert!(cluster.check(0, "k", 100).allowed);
+    let late = settings_with(cluster, Some("5000/month"));
+    cluster.run(4 * SECOND);
+
+    let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
+    let changed = Limits::new([limit]).unwrap();
+    (0..2).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now)));
+    cluster.publish(vec![late]);
+    assert_eq!(cluster.node(0).metering().rows("api", "k", cluster.present(0))[0].capacity, Some(5000));
 }
