@@ -163,7 +163,7 @@ pub struct Episode {
     /// had its cluster's counts.
     pub replaces: bool,
     /// In fallback mode, whether a key's first query has only the cluster's total, and no owed tokens. The node hears
-    /// some peers, whose totals include those tokens. The sum would count them twice.
+    /// all other users of the store, whose totals include those tokens. The sum would count them twice.
     pub sends_totals: bool,
     /// Whether the round has begun because the store has lost its data.
     pub restores: bool,

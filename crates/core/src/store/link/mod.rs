@@ -213,7 +213,7 @@ impl Link {
         // own slice.
         self.shares = is_fallback && self.others.has_one_without_store(peers, self.episodes.has_just_returned(now));
         self.is_alone = !self.shares && !peers.iter().any(|peer| peer.state == PeerState::Alive);
-        self.sends_totals = is_fallback && self.prefers_totals(peers, now);
+        self.sends_totals = is_fallback && self.others.are_all_heard(peers);
         let decider = if is_fallback { self.switch_if_due(peers, now) } else { None };
         let has_fallen_back = is_fallback && self.switch.decider() == Decider::Store;
         let has_counts = around.has_table && is_whole(peers) && !has_fallen_back;
@@ -238,12 +238,6 @@ impl Link {
             self.was_alone = false;
         }
         Changes { decider, has_given_up, has_counts_again }
-    }
-
-    /// A total lacks the grants of a node that is cut off. After an outage, that does less harm than doubled grants.
-    fn prefers_totals(&self, peers: &[PeerView], now: Instant) -> bool {
-        let hears_a_peer = peers.iter().any(|peer| peer.state == PeerState::Alive);
-        hears_a_peer && (self.others.are_all_heard(peers) || self.episodes.has_just_returned(now))
     }
 
     fn stop_waiting_if_due(&mut self, now: Instant) -> bool {

@@ -94,10 +94,11 @@ impl Others {
         !self.cut_off.is_empty()
     }
 
-    /// Whether each node that uses the store is among the `peers` that are alive.
+    /// Whether some of the `peers` are alive, and no node but these uses the store.
     pub fn are_all_heard(&self, peers: &[PeerView]) -> bool {
-        let alive = peers.iter().filter(|peer| peer.state == PeerState::Alive);
-        alive.filter(|peer| self.recent.contains_key(&*peer.replica.node)).count() == self.recent.len()
+        let alive = || peers.iter().filter(|peer| peer.state == PeerState::Alive);
+        let heard_users = alive().filter(|peer| self.recent.contains_key(&*peer.replica.node)).count();
+        alive().next().is_some() && heard_users == self.recent.len()
     }
 
     /// Whether the store decides for all `peers`, and no other node uses it.
