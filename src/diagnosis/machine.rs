@@ -68,13 +68,13 @@ fn redis(redis: &Redis) -> Check {
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
     let failing = cluster.memcached.iter().filter_map(|server| {
-        let what = match (server.state == "up", server.failing) {
-            (false, _) => "does not answer",
-            (true, true) => "does not share all counts",
-            (true, false) => "answers now, but needs a look",
+        let (what, cause) = match (server.state == "up", server.failing) {
+            (false, _) => ("does not answer", &server.last_error),
+            (true, true) => ("does not share all counts", &server.last_error),
+            (true, false) => ("may not share the counts", &server.warning),
         };
         Some(Finding::new(
-            format!("Memcached at {} {what}: {}", printable(&server.address), one_line(server.last_error.as_ref()?)),
+            format!("Memcached at {} {what}: {}", printable(&server.address), one_line(cause.as_ref()?)),
             "Repair the server or the [memcached] section. Until then a limit can be exceeded.",
         ))
     });

@@ -35,7 +35,8 @@ impl Health {
             address: self.server.clone(),
             state: if self.is_up { "up" } else { "down" }.to_owned(),
             failing: !self.is_up || failure.is_some(),
-            last_error: failure.or(recent(self.connection_error.as_ref())).or(self.name_warning.as_ref()).cloned(),
+            last_error: failure.or(recent(self.connection_error.as_ref())).cloned(),
+            warning: self.name_warning.clone(),
             ..MemcachedServer::default()
         }
     }

@@ -34,7 +34,7 @@ impl Flaw {
         match self {
             Self::Rejects(why) => format!("a test value can't be stored: {why}"),
             Self::Lacks(peer) => format!(
-                "it lacks what node {} writes; that node can't use it, or the address leads to several servers: name each one",
+                "it lacks what node {} writes; if this lasts, that node does not use it, or the address leads to several servers: name each one",
                 printable(peer)
             ),
         }

@@ -72,8 +72,10 @@ pub struct MemcachedServer {
     pub state: String,
     /// Whether it is down, has failed for a key in the last minute, or lacks what a peer writes.
     pub failing: bool,
-    /// Why it is failing, or was down in the last minute. Otherwise a warning about its name, if there is one.
+    /// Why it is failing, or was down in the last minute.
     pub last_error: Option<String>,
+    /// Why its name may stand for several servers.
+    pub warning: Option<String>,
     /// The requests that were decided on its counts.
     pub answered: u64,
     /// The requests that the node has decided in its place.

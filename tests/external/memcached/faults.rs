@@ -28,8 +28,9 @@ impl Scene {
         while keys.iter().any(|keys| keys.len() < 2) {
             let key = format!("k{}", keys[0].len() + keys[1].len());
             daemons[0].check(&key, 0).await;
-            let is_second = daemons[0].get("/v1/cluster").await["memcached"][1]["answered"].as_u64().unwrap()
-                > keys[1].len() as u64;
+            let all = daemons[0].get("/v1/cluster").await["memcached"].take();
+            let second = all.as_array().unwrap().iter().find(|one| one["address"] == servers[1].address()).unwrap();
+            let is_second = second["answered"] != keys[1].len();
             keys[usize::from(is_second)].push(key);
         }
         Self { servers, daemons, keys }
@@ -81,6 +82,7 @@ async fn the_nodes_decide_while_a_server_is_dead_and_refill_it_after_a_restart()
     scene.servers[0] = Memcached::start_on(scene.servers[0].port, &[]).await;
     scene.assert_exact_again().await;
     assert_eq!(race(&scene.daemons, &scene.keys[0][0], 20).await, 0);
+    assert!(!run(&["doctor", "--addr", &node]).await.out.contains("Memcached at"));
 }
 
 #[tokio::test]
