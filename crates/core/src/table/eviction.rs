@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::entry::Entry;
+use super::queued::QueuedTokens;
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::{LimitId, Rule};
@@ -72,7 +73,13 @@ impl Eviction {
     ///
     /// `is_usual` says whether an entry still has the share that the last recount gave it, that is, has neither lent
     /// nor borrowed.
-    pub fn choose(&mut self, entries: &[Entry], is_usual: impl Fn(&Entry) -> bool, now: Now) -> usize {
+    pub fn choose(
+        &mut self,
+        entries: &[Entry],
+        queued: &QueuedTokens,
+        is_usual: impl Fn(&Entry) -> bool,
+        now: Now,
+    ) -> usize {
         debug_assert!(!entries.is_empty(), "an empty shard has nothing to evict");
         let others = entries.len().saturating_sub(self.metered);
         if others * 10 <= entries.len() {
@@ -96,7 +103,7 @@ impl Eviction {
             }
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
             // a request that waits for peers would lose its search, and the pieces that it has got
-            let is_spared = entry.is_billed() || !entry.search().is_idle();
+            let is_spared = entry.is_billed() || !entry.search().is_idle() || queued.is_awaited(entry.key);
             let keys = if is_spared { 0 } else { keys };
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {

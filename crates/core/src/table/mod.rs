@@ -314,7 +314,7 @@ impl Shard {
     fn evict(&mut self, now: Now) {
         let portion = Arc::clone(self.portion());
         let is_usual = |entry: &Entry| entry.slice.share() == portion.share(entry.key, &entry.rule);
-        let index = EntryIndex(self.eviction.choose(self.entries.all(), is_usual, now));
+        let index = EntryIndex(self.eviction.choose(self.entries.all(), &self.queued, is_usual, now));
         let entry = self.at(index, now);
         let key = entry.key;
         let has_moved = !is_usual(entry);

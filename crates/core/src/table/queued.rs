@@ -25,6 +25,11 @@ impl QueuedTokens {
         self.claims.get(&key).copied().unwrap_or(0)
     }
 
+    /// Whether a request waits for tokens of the key.
+    pub fn is_awaited(&self, key: KeyId) -> bool {
+        self.claims.contains_key(&key) || self.queues.contains_key(&key)
+    }
+
     /// The tokens that queued requests wait for, here and at peers, ahead of a new request that must leave `reserved`
     /// tokens.
     ///
