@@ -152,6 +152,7 @@ fn what_was_found_is_mended() {
         "joiner-in-debt",
         "continue-without-half",
         "two-fall-back-to-empty-redis",
+        "two-sides-fall-back-to-empty-redis",
     ];
     for name in reduced {
         let scenario = load(&format!("../crates/sim/tests/found/{name}"));

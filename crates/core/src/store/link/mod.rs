@@ -149,12 +149,9 @@ impl Link {
     }
 
     pub const fn episode(&self) -> Episode {
-        Episode {
-            agreement: self.agreement,
-            cluster: self.cluster,
-            sends_totals: self.sends_totals,
-            ..self.episodes.current()
-        }
+        // without heartbeats, the node does not know who uses the store
+        let sends_totals = self.sends_totals && self.breaker.is_reachable();
+        Episode { agreement: self.agreement, cluster: self.cluster, sends_totals, ..self.episodes.current() }
     }
 
     /// Whether a snapshot has to keep what the node owes. `is_last` says whether the process stops.
@@ -198,6 +195,7 @@ impl Link {
             self.agreement = self.agreement.min(Agreement::Later);
         }
         self.others.note_heartbeat(reply, is_back);
+        self.sends_totals &= self.others.are_all_heard(peers);
         self.breaker.note_heartbeat(self.has_reported);
         if self.breaker.is_up() {
             self.awaited_until = None;
