@@ -130,8 +130,8 @@ impl Client {
     /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
     pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
         let timing = self.timing(Lane::Checks, check.wait());
-        let answer = self.send_check("/v1/check", &check.key, check, timing).await;
-        self.or_decide(answer, |allowed| (check.unanswered(allowed), HeaderMap::new()))
+        let response = self.send_check("/v1/check", &check.key, check, timing).await;
+        self.or_decide(response, |allowed| (check.unanswered(allowed), HeaderMap::new()))
     }
 
     /// Sends several checks in one request.
@@ -139,8 +139,8 @@ impl Client {
         let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
         let body = json!({ "checks": checks, "mode": mode });
         let keys: String = checks.iter().map(|check| check.key.as_str()).collect();
-        let answer = self.send_check("/v1/checks", &keys, &body, timing).await;
-        self.or_decide(answer.map(|(decisions, _)| decisions), |allowed| Decisions {
+        let response = self.send_check("/v1/checks", &keys, &body, timing).await;
+        self.or_decide(response.map(|(decisions, _)| decisions), |allowed| Decisions {
             allowed,
             results: checks.iter().map(|check| check.unanswered(allowed)).collect(),
         })
@@ -214,22 +214,25 @@ impl Client {
         self.call(&method, path, &json, self.timing(Lane::Alone, wait))?.response().await
     }
 
-    /// Returns the daemon's answer. If there is none, reports that, and applies [`Client::unavailable`]. `own` makes
-    /// the client's own answer, which allows or denies.
-    pub(crate) fn or_decide<T>(&self, answer: Result<T, Error>, own: impl FnOnce(bool) -> T) -> Result<T, Error> {
-        let Err(cause @ Error::Unavailable(_)) = &answer else {
+    /// Returns the daemon's response. If there is none, reports that, and applies [`Client::unavailable`]. `own` makes
+    /// the client's own decision, which allows or denies.
+    pub(crate) fn or_decide<T>(&self, response: Result<T, Error>, own: impl FnOnce(bool) -> T) -> Result<T, Error> {
+        let Err(cause @ Error::Unavailable(_)) = &response else {
             self.outages.answered();
-            return answer;
+            return response;
         };
+
         if self.outages.missed(Instant::now()) {
-            let (unavailable, count) = (self.unavailable, self.outages.count());
+            let unavailable = self.unavailable;
+            let count = self.outages.count();
             tracing::warn!(%cause, ?unavailable, count, "requests are decided without spillgate");
         }
         self.on_unavailable.iter().for_each(|callback| callback.0(cause));
+
         match self.unavailable {
             Unavailable::Allow => Ok(own(true)),
             Unavailable::Deny => Ok(own(false)),
-            Unavailable::Error => answer,
+            Unavailable::Error => response,
         }
     }
 
@@ -297,10 +300,13 @@ impl Client {
     }
 
     fn call(&self, method: &Method, path: &str, json: &[u8], timing: Timing) -> Result<Call, NoResponse> {
-        let target = PathAndQuery::try_from(path).ok().filter(|_| path.starts_with('/'));
-        let target = target.ok_or_else(|| {
-            NoResponse::Exchange(format!("the path is {path:?}, it must begin with a slash and be percent-encoded"))
-        })?;
+        let target = match PathAndQuery::try_from(path) {
+            Ok(target) if path.starts_with('/') => target,
+            _ => {
+                let cause = format!("the path is {path:?}, it must begin with a slash and be percent-encoded");
+                return Err(NoResponse::Exchange(cause));
+            }
+        };
         Ok(self.pool.send(method, target.as_str(), &self.headers, json, timing))
     }
 }

@@ -13,7 +13,7 @@ use crate::transport::Lane;
 use crate::{Client, Error};
 
 /// How much longer than a check these requests may take. They can be large, and the daemon writes them to its disk.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of one key. `None` selects what the plan or the limit has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct KeyPage {
     pub next: Option<String>,
 }
 
-/// A key that is refused whatever tokens it has.
+/// A key that is denied whatever tokens it has.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Ban {
     /// The limit's name.
@@ -123,7 +123,7 @@ impl Client {
         self.manage(Method::GET, &path, None).await
     }
 
-    /// Refuses a key on all nodes for `duration`.
+    /// Denies a key on all nodes for `duration`.
     pub async fn ban(&self, limit: &str, key: &str, duration: Duration) -> Result<Ban, Error> {
         let body = json!({ "for": format!("{}ms", duration.as_millis()) });
         self.manage(Method::PUT, &ban_path(limit, &self.prefix.before(key)), Some(body)).await
@@ -146,7 +146,7 @@ impl Client {
         path: &str,
         body: Option<Value>,
     ) -> Result<T, Error> {
-        Ok(self.send(method, path, body.as_ref(), self.patient(Lane::Alone, PATIENCE)).await?.0)
+        Ok(self.send(method, path, body.as_ref(), self.patient(Lane::Alone, EXTRA_TIMEOUT)).await?.0)
     }
 }
 

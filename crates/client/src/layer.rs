@@ -11,7 +11,7 @@ use tower_service::Service;
 
 use crate::{Check, Client, Decision, Error};
 
-/// A layer that checks each request with spillgate. It answers denied requests with status 429, or with
+/// A layer that checks each request with spillgate. It responds to denied requests with status 429, or with
 /// `RESOURCE_EXHAUSTED` for gRPC. Responses have the headers `RateLimit` and `RateLimit-Policy`, and those to denied
 /// requests also `Retry-After`.
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ where
 
 /// The response to a denied request. `told` are the daemon's headers.
 pub(crate) fn denial<R: Default>(grpc: bool, decision: &Decision, told: &HeaderMap) -> Response<R> {
-    let mut response = refusal(grpc, StatusCode::TOO_MANY_REQUESTS, "8");
+    let mut response = error_response(grpc, StatusCode::TOO_MANY_REQUESTS, "8");
     copy(told, response.headers_mut());
     if let Some(wait) = decision.retry_after_ms {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(wait.div_ceil(1000)));
@@ -100,10 +100,10 @@ pub(crate) fn denial<R: Default>(grpc: bool, decision: &Decision, told: &HeaderM
 pub(crate) fn failure<R: Default>(grpc: bool, error: &Error) -> Response<R> {
     if matches!(error, Error::Unavailable(_)) {
         // the client has logged the outage
-        return refusal(grpc, StatusCode::SERVICE_UNAVAILABLE, "14");
+        return error_response(grpc, StatusCode::SERVICE_UNAVAILABLE, "14");
     }
     tracing::error!(%error, "a request was not let through");
-    refusal(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13")
+    error_response(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13")
 }
 
 /// A key for a client's address. For IPv6, it is the /64 network, because one client has a whole one.
@@ -123,7 +123,7 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 /// Creates the response to a request that is not let through. gRPC has a status header of its own, and HTTP status 200.
-fn refusal<R: Default>(grpc: bool, status: StatusCode, grpc_status: &'static str) -> Response<R> {
+fn error_response<R: Default>(grpc: bool, status: StatusCode, grpc_status: &'static str) -> Response<R> {
     let mut response = Response::new(R::default());
     if grpc {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -134,7 +134,7 @@ fn refusal<R: Default>(grpc: bool, status: StatusCode, grpc_status: &'static str
     response
 }
 
-/// Adds the daemon's headers to a response. Those of an inner layer stay, because its limit may have refused.
+/// Adds the daemon's headers to a response. Those of an inner layer stay, because its limit may have denied.
 pub(crate) fn copy(told: &HeaderMap, headers: &mut HeaderMap) {
     for name in ["ratelimit", "ratelimit-policy"] {
         if let Some(value) = told.get(name) {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_client_has_a_whole_network_of_ipv6() {
+    fn ipv6_addresses_of_one_network_share_a_key() {
         let key = |address: &str| address_key(address.parse().unwrap());
         assert_eq!(key("2001:db8::1"), "2001:db8::/64");
         assert_eq!(key("2001:db8:0:1::2"), "2001:db8:0:1::/64");

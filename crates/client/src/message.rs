@@ -1,4 +1,4 @@
-//! The requests to the daemon, and its responses. docs/reference/http-api.md explains their members.
+//! The requests to the daemon, and its responses. docs/reference/http-api.md explains their fields.
 
 use std::hash::Hasher;
 use std::time::Duration;
@@ -130,7 +130,7 @@ pub(crate) fn hashed(key: &str) -> String {
     format!("{:032x}", hasher.finish128().as_u128())
 }
 
-/// The answer to a check.
+/// The response to a check.
 #[derive(Clone, Debug, Deserialize)]
 #[allow(missing_docs)]
 pub struct Decision {
@@ -149,7 +149,7 @@ pub struct Decision {
     pub reason: Option<String>,
 }
 
-/// The answer to a count.
+/// The response to a count.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Counted {
     /// Whether the request was within the limit.
@@ -168,7 +168,7 @@ pub enum Mode {
     All,
 }
 
-/// The answer to several checks.
+/// The response to several checks.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Decisions {
     /// Whether all checks are allowed.
@@ -177,7 +177,7 @@ pub struct Decisions {
     pub results: Vec<Decision>,
 }
 
-/// The answer to a refund or a reset.
+/// The response to a refund or a reset.
 #[derive(Clone, Debug, Deserialize)]
 #[allow(missing_docs)]
 pub struct Refund {

@@ -27,7 +27,7 @@ impl fmt::Debug for Callback {
 pub(crate) struct Outages {
     count: AtomicU64,
     /// Whether the daemon has decided a request since the last failure.
-    has_answered: AtomicBool,
+    has_responded: AtomicBool,
     last: Mutex<Option<Last>>,
 }
 
@@ -44,15 +44,15 @@ impl Outages {
 
     /// Records a request that the daemon has decided.
     pub fn answered(&self) {
-        self.has_answered.store(true, Relaxed);
+        self.has_responded.store(true, Relaxed);
     }
 
     /// Records a request that the daemon has not decided. Returns whether a warning is due.
     pub fn missed(&self, now: Instant) -> bool {
         self.count.fetch_add(1, Relaxed);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_answered = self.has_answered.swap(false, Relaxed);
-        let same_outage = last.filter(|last| !has_answered || now - last.failure < RECOVERY_TIME);
+        let has_responded = self.has_responded.swap(false, Relaxed);
+        let same_outage = last.filter(|last| !has_responded || now - last.failure < RECOVERY_TIME);
         let recent_warning = same_outage.map(|last| last.warning).filter(|at| now - *at < WARNING_INTERVAL);
         *last = Some(Last { failure: now, warning: recent_warning.unwrap_or(now) });
         recent_warning.is_none()

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::message::{KEY_BYTES_MAX, fitting, hashed};
 
-/// The members of requests and responses that are lists of items with a key.
+/// The fields of requests and responses that are lists of items with a key.
 const LISTS: [&str; 5] = ["checks", "results", "keys", "usage", "bans"];
 /// A longer prefix is replaced by its hash, so that keys and idempotency keys have room.
 const BYTES_MAX: usize = 128;

@@ -72,8 +72,8 @@ impl Cluster {
         seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(SeedReach::None)
     }
 
-    /// Returns the addresses of seeds at which a node answers that is not of this cluster. One name may stand for nodes
-    /// of both kinds.
+    /// Returns the addresses of seeds at which a node responds that is not of this cluster. One name may stand for
+    /// nodes of both kinds.
     #[must_use]
     pub fn seeds_refusing(&self) -> Vec<SocketAddr> {
         let is_refusing = |address: &SocketAddr| matches!(self.unreached(*address), Some(DialFailure::Refused(_)));

@@ -195,6 +195,7 @@ impl Cluster {
         if !(1..=255).contains(&config.name.len()) {
             return Err(ClusterError::Name { name: config.name });
         }
+
         let port = Port::of(&socket);
         let tls = Tls::new(&config.credentials, &config.name, &config.node)?;
         let towards = config.seeds.iter().find_map(|seed| seed.parse().ok());
@@ -206,11 +207,13 @@ impl Cluster {
             peers: 0,
         };
         let endpoint = connections::endpoint::open(socket, &tls).map_err(bind_error)?;
+
         let (membership_in, membership) = mpsc::channel(QUEUE);
         let (events_in, events) = mpsc::channel(QUEUE);
         let roster = Arc::new(Mutex::new(Roster::new(hello.replica())));
         let mesh = Mesh::new(endpoint, hello, tls, config.message_bytes_max, membership_in, events_in, roster.clone());
         let stopped = mesh.ended.clone();
+
         Ok(Self {
             shared: Arc::new(Shared {
                 mesh: Arc::new(mesh),
@@ -243,6 +246,7 @@ impl Cluster {
         };
         // only the first call reaches this line, so the cell is empty
         let _ = mesh.inbox.set(inbox.clone());
+
         let mut tasks = self.shared.tasks.lock();
         tasks.spawn_on(mesh.clone().accept(), runtime);
         for seed in &self.shared.seeds {
@@ -253,8 +257,10 @@ impl Cluster {
                 runtime,
             );
         }
+
         let interval = self.shared.membership_interval;
-        let (agreement, notices) = (self.shared.agreement.clone(), self.shared.notices.clone());
+        let agreement = self.shared.agreement.clone();
+        let notices = self.shared.notices.clone();
         let gateway_rules = self.shared.gateway_rules.clone();
         let member = Membership {
             gateway_rules,

@@ -10,7 +10,7 @@ use spillgate_core::view::ReplicaId;
 
 use super::{Member, MemberState, OutdatedPeer};
 
-/// How long a replica that is gone is remembered. During this time, neither late news about it nor its own process can
+/// How long a replica that is gone is remembered. During this time, neither late updates on it nor its own process can
 /// bring it back.
 pub(super) const REMEMBERED: Duration = Duration::from_secs(600);
 
@@ -108,8 +108,11 @@ impl Roster {
                 }
             }
         }
+
         if let Some(entry) = self.proved.get_mut(&replica.node) {
-            (entry.connected, entry.address, entry.since) = (true, address, now);
+            entry.connected = true;
+            entry.address = address;
+            entry.since = now;
             changes.extend(entry.settle(self.alive.contains_key(replica), now));
         }
         changes
@@ -118,7 +121,8 @@ impl Roster {
     /// Handles the loss of the replica's last connection.
     pub(super) fn disconnected(&mut self, replica: &ReplicaId, now: Instant) {
         if let Some(entry) = self.proved.get_mut(&replica.node).filter(|entry| entry.replica == *replica) {
-            (entry.connected, entry.since) = (false, now);
+            entry.connected = false;
+            entry.since = now;
         }
     }
 
@@ -136,7 +140,8 @@ impl Roster {
             return Vec::new();
         };
         let told = entry.phase;
-        (entry.phase, entry.since) = (Phase::Left, now);
+        entry.phase = Phase::Left;
+        entry.since = now;
         match told {
             Phase::Left => Vec::new(),
             Phase::Nothing => vec![Change::Close(replica.clone())],
@@ -150,7 +155,8 @@ impl Roster {
         let Some(entry) = self.proved.get_mut(&replica.node).filter(|entry| entry.replica == *replica) else {
             return Vec::new();
         };
-        (entry.outdated, entry.since) = (Some(reason), now);
+        entry.outdated = Some(reason);
+        entry.since = now;
         entry.settle(false, now).into_iter().chain([Change::Refuse(replica.clone())]).collect()
     }
 
@@ -260,7 +266,8 @@ impl Entry {
             Phase::Up if !alive => (Phase::Dead, Change::Dead(self.replica.clone())),
             _ => return None,
         };
-        (self.phase, self.since) = (phase, now);
+        self.phase = phase;
+        self.since = now;
         Some(change)
     }
 
@@ -297,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn up_needs_both_life_and_a_connection_in_either_order() {
+    fn a_peer_is_up_once_alive_and_connected_in_either_order() {
         let (b, c) = (replica("b", 1), replica("c", 1));
         let (mut roster, now) = roster();
         assert_eq!(roster.connected(&b, at(2), now), vec![]);
@@ -324,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_incarnation_ends_the_old_one_and_refuses_its_ghost() {
+    fn a_newer_incarnation_ends_the_old_one_and_refuses_its_connections() {
         let (old, new) = (replica("b", 1), replica("b", 2));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&old, 2)]), now);
@@ -338,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn hearsay_of_a_newer_incarnation_ends_nothing_but_is_dialed() {
+    fn an_incarnation_known_only_by_gossip_is_dialed_but_supersedes_nothing() {
         let (old, new) = (replica("b", 1), replica("b", u64::MAX));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&old, 2)]), now);
@@ -387,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_up_alive_or_connected_is_forgotten() {
+    fn a_peer_that_is_up_alive_or_connected_is_never_forgotten() {
         let (b, c) = (replica("b", 1), replica("c", 1));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&b, 2)]), now);

@@ -67,7 +67,7 @@ fn records_come_to_one_peer_or_all_and_too_large_ones_harm_nothing() {
 /// All messages share a stream. If a message isn't read to its end, those after it can't be read either, so the
 /// connection ends.
 #[test]
-fn a_message_over_the_limit_is_refused_and_those_after_it_come_on_a_new_connection() {
+fn an_oversized_message_is_rejected_and_later_ones_use_a_new_connection() {
     let a = Setup::new("a").start();
     let b = Setup { message_bytes_max: 1000, ..Setup::new("b").seed(&a) }.start();
     a.meets(&b);
@@ -94,7 +94,7 @@ fn messages_come_in_their_order_each_once() {
 }
 
 #[test]
-fn what_is_sent_on_peer_up_is_heard_though_the_other_end_is_not_there_yet() {
+fn a_message_sent_on_peer_up_arrives_even_if_the_receiver_is_not_ready() {
     let a = Setup { greets: true, ..Setup::new("a") }.start();
     let b = Setup { greets: true, ..Setup::new("b").seed(&a) }.start();
     a.sees(&Event::Message(b.id(), b"hello".to_vec()));
@@ -178,7 +178,7 @@ fn a_crash_is_noticed_in_a_cluster_that_leaves_exchanges_out() {
 }
 
 #[test]
-fn a_new_run_before_the_old_one_is_missed_ends_it_too() {
+fn a_restart_supersedes_the_old_run_before_its_crash_is_detected() {
     let a = Setup::new("a").start();
     let mut b = Setup::new("b").seed(&a).start();
     a.meets(&b);
@@ -268,7 +268,7 @@ fn membership_too_large_for_a_datagram_takes_a_stream() {
 }
 
 #[test]
-fn secrets_rotate_one_step_at_a_time_and_no_two() {
+fn nodes_connect_across_one_step_of_secret_rotation_but_not_two() {
     let new = "the-new-secret-of-the-cluster";
     let steps = [OLD.to_owned(), format!("{OLD}\n{new}"), format!("{new}\n{OLD}"), new.to_owned()];
     for pair in steps.windows(2) {
@@ -282,7 +282,7 @@ fn secrets_rotate_one_step_at_a_time_and_no_two() {
 }
 
 #[test]
-fn another_secret_or_cluster_name_never_meets_and_learns_nothing() {
+fn nodes_with_different_secrets_or_cluster_names_never_connect() {
     let a = Setup::new("a").start();
     let friend = Setup::new("friend").seed(&a).start();
     a.meets(&friend);
@@ -296,12 +296,12 @@ fn another_secret_or_cluster_name_never_meets_and_learns_nothing() {
 
 /// Asserts that both nodes have dialed and refused each other more than once, and that neither has anything to report.
 fn stay_apart(a: &Node, b: &Node) {
-    let refused = |node: &Node| node.cluster().shared.mesh.endpoint.stats();
+    let stats = |node: &Node| node.cluster().shared.mesh.endpoint.stats();
     let to_b = b.cluster().local_addr();
     until("handshakes have failed both ways", || {
         let mesh = a.cluster().shared.mesh.clone();
         a.runtime().block_on(async { mesh.dial(to_b, None) });
-        refused(a).outgoing_handshakes >= 2 && refused(b).outgoing_handshakes >= 2
+        stats(a).outgoing_handshakes >= 2 && stats(b).outgoing_handshakes >= 2
     });
     until("no handshake is under way", || a.cluster().shared.mesh.registry.session_at(to_b).is_none());
     assert!(states(b).is_empty() && b.inbox.events().is_empty(), "{:?} {:?}", states(b), b.inbox.events());
@@ -330,7 +330,7 @@ fn one_id_used_twice_stays_with_the_process_that_is_up_whichever_clock_is_ahead(
 
 /// A node was cut off for a while, and another process was started in its place.
 #[test]
-fn of_two_that_each_were_up_the_one_without_peers_gives_way() {
+fn of_two_processes_with_one_id_the_one_without_peers_stops() {
     let a = Setup::new("a").start();
     let alone = Setup::new("twin").start();
     let newer = Setup { incarnation: 2, ..Setup::new("twin").seed(&a) }.start();
@@ -342,7 +342,7 @@ fn of_two_that_each_were_up_the_one_without_peers_gives_way() {
 }
 
 #[test]
-fn a_node_whose_clock_went_back_is_taken_up_again() {
+fn a_node_whose_clock_went_back_can_rejoin() {
     let a = Setup::new("a").start();
     let mut b = Setup { incarnation: 9, ..Setup::new("b").seed(&a) }.start();
     a.meets(&b);
@@ -365,17 +365,17 @@ fn certificates_from_files_join_nodes_by_their_names() {
 }
 
 #[test]
-fn what_cannot_be_bound_or_named_is_said() {
+fn bind_reports_a_port_in_use_and_invalid_names() {
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let port: SocketAddr = taken.local_addr().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let refused = |setup: Setup| runtime.block_on(Cluster::bind(setup.config())).err().unwrap().to_string();
-    let error = refused(Setup { listen: port, ..Setup::new("a") });
+    let bind_error = |setup: Setup| runtime.block_on(Cluster::bind(setup.config())).err().unwrap().to_string();
+    let error = bind_error(Setup { listen: port, ..Setup::new("a") });
     assert!(error.contains(&port.to_string()), "{error}");
-    let error = refused(Setup::new("not a name"));
+    let error = bind_error(Setup::new("not a name"));
     assert!(error.contains("not a name"), "{error}");
-    let error = refused(Setup::new(&"n".repeat(256)));
+    let error = bind_error(Setup::new(&"n".repeat(256)));
     assert!(error.contains("255"), "{error}");
-    let error = refused(Setup { name: String::new(), ..Setup::new("a") });
+    let error = bind_error(Setup { name: String::new(), ..Setup::new("a") });
     assert!(error.contains("cluster name"), "{error}");
 }

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_has_one_key() {
+    fn all_spellings_of_a_client_address_give_one_key() {
         for (key, texts) in [
             ("192.0.2.7", &["192.0.2.7:4711", " 192.0.2.7 ", "::ffff:192.0.2.7", "64:ff9b::c000:207"][..]),
             ("2001:db8:1:2::/64", &["2001:db8:1:2:3:4:5:6", "[2001:db8:1:2::9]:80", "\"[2001:DB8:1:2::1]\""]),

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn no_spelling_of_another_path_is_excused() {
+    fn no_spelling_of_another_path_is_exempt() {
         let disguised = [
             "/static/../search",
             "/static/%2e%2e/search",
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_excused_only_in_its_exact_case_and_on_every_line() {
+    fn a_value_is_exempt_only_in_its_exact_case_and_on_every_line() {
         check("header:a", &["*bot*"], [&["a: Googlebot/2"], &["a: AhrefsBot", "a: bot\na: x"], &["a: x", "b: bot"]]);
         check("header:a", &["*"], [&["a: x"], &["a: \na: x"], &["a: ", ""]]);
         check("cookie:a", &["*"], [&["cookie: a=1"], &["cookie: A=1", "cookie: a=; a=1"], &["cookie: a=", ""]]);

@@ -110,7 +110,7 @@ impl<'r> Forwarded<'r> {
     #[must_use]
     pub fn methods(&self) -> Vec<String> {
         let own = Some(self.method.as_str().as_bytes());
-        let methods = self.told("x-forwarded-method", self.bytes("x-original-method"), own);
+        let methods = self.reported("x-forwarded-method", self.bytes("x-original-method"), own);
         methods.map(|method| text_of(method).to_ascii_uppercase()).collect()
     }
 
@@ -126,16 +126,11 @@ impl<'r> Forwarded<'r> {
     pub fn hosts(&self) -> Vec<String> {
         let original = self.bytes("x-original-url").and_then(|url| split_uri(url).0);
         let own = self.bytes("host").or(self.authority.map(str::as_bytes));
-        let bare = |host: &[u8]| {
-            let host = text_of(host).to_ascii_lowercase();
-            let port = host.rfind(':').filter(|at| host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
-            host[..port.unwrap_or(host.len())].trim_end_matches('.').to_owned()
-        };
         // ingress-nginx names spillgate in `Host`. Other gateways may keep the client's, who may forge `X-Original-URL`.
         let is_ingress = original.is_some() && self.rest.is_empty() && self.bytes("x-forwarded-uri").is_none();
         let own = if is_ingress { None } else { own };
         let hosts = self.bytes("x-forwarded-host").or(own).into_iter().chain(original);
-        hosts.map(bare).filter(|host| !host.is_empty()).collect()
+        hosts.map(bare_host).filter(|host| !host.is_empty()).collect()
     }
 
     /// The paths.
@@ -148,7 +143,7 @@ impl<'r> Forwarded<'r> {
     #[must_use]
     pub fn request_line(&self) -> (&'r [u8], &'r [u8]) {
         let own = Some(self.method.as_str().as_bytes());
-        let method = self.told("x-forwarded-method", self.bytes("x-original-method"), own).next();
+        let method = self.reported("x-forwarded-method", self.bytes("x-original-method"), own).next();
 
         let uri = self.uris().next().unwrap_or_default();
         let path = split_uri(uri).1.split(|byte| b"?#;".contains(byte)).next();
@@ -157,20 +152,27 @@ impl<'r> Forwarded<'r> {
 
     /// The URIs as the client has written them.
     pub(super) fn uris(&self) -> impl Iterator<Item = &'r [u8]> + use<'r> {
-        self.told("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest))
+        self.reported("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest))
     }
 
     /// The values of the header `forwarded` and of ingress-nginx's header. The value of the gateway's `own` request
     /// counts if there is neither, or in place of the first if the gateway repeats the client's request.
-    fn told(
+    fn reported(
         &self,
         forwarded: &str,
         original: Option<&'r [u8]>,
         own: Option<&'r [u8]>,
     ) -> impl Iterator<Item = &'r [u8]> + use<'r> {
-        let own = own.filter(|_| original.is_none() || !self.rest.is_empty());
+        let own = if original.is_none() || !self.rest.is_empty() { own } else { None };
         self.bytes(forwarded).or(own).into_iter().chain(original)
     }
+}
+
+/// The host in lower case, without its port and its final dots.
+fn bare_host(host: &[u8]) -> String {
+    let host = text_of(host).to_ascii_lowercase();
+    let port = host.rfind(':').filter(|at| host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
+    host[..port.unwrap_or(host.len())].trim_end_matches('.').to_owned()
 }
 
 fn distinct(mut texts: Vec<String>) -> Vec<String> {
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_headers_of_another_gateway_hide_nothing() {
+    fn headers_of_two_kinds_of_gateway_both_count() {
         assert_eq!(described("", &[&FORWARDED[..], &ORIGINAL].concat()), ["POST PATCH", "/a /e", "a.b c.d"]);
         assert_eq!(described("/b", &ORIGINAL), ["PUT PATCH", "/b /e", "[::1] c.d"]);
         assert_eq!(described("", &[&FORWARDED[..2], &ORIGINAL].concat())[2], "[::1] c.d");

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_can_pass_for_another() {
+    fn ambiguous_values_are_quoted_so_that_keys_do_not_collide() {
         let one = |value| key(&[&["header:a"]], &[("a", value)]);
         assert_eq!(one("192.0.2.7"), "\"192.0.2.7\"");
         assert_eq!(one("2001:db8::/64"), "\"2001:db8::/64\"");

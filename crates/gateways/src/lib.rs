@@ -59,7 +59,7 @@ pub struct Gateways {
     pub secret_limits: BTreeSet<String>,
     /// The patterns in `rules` that can't match, each with its file and line. They don't stop a node.
     pub dead_patterns: Vec<String>,
-    /// What may be a mistake in `rules` or has no effect in `files`, with its place.
+    /// What may be an error in `rules` or has no effect in `files`, with its place.
     pub warnings: Vec<String>,
 }
 

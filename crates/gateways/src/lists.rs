@@ -1,4 +1,4 @@
-//! A rule's lists of addresses: clients that are not counted, and clients that are refused.
+//! A rule's lists of addresses: clients that are not counted, and clients that are denied.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use super::networks::{Networks, ipv4_within};
 pub enum Listed {
     /// Its requests are allowed and not counted.
     Exempt,
-    /// Its requests are refused.
+    /// Its requests are denied.
     Denied,
 }
 

@@ -12,24 +12,26 @@ impl RuleLimit {
             return false;
         }
 
-        let own = self.key_form.prefixes;
-        let shares_prefix = own.ipv4 == other.key_form.prefixes.ipv4 || own.ipv6 == other.key_form.prefixes.ipv6;
-        let shares_key = |clauses: &[&Clause]| {
-            let is_present = |part: &_| clauses.iter().any(|clause| clause.part() == part);
-            let others = other.key.possible_ways(is_present);
-            self.key
-                .possible_ways(is_present)
-                .iter()
-                .any(|way| others.contains(way) && (shares_prefix || !way.contains(&Part::Address)))
-        };
         let others = other.alternatives();
         self.alternatives().iter().any(|own| {
             others.iter().any(|others| {
                 let both = [&own[..], &others[..]].concat();
                 let is_impossible = own.iter().any(|one| others.iter().any(|other| one.contradicts(other)));
-                !is_impossible && !self.excuses(&both) && !other.excuses(&both) && shares_key(&both)
+                !is_impossible && !self.excuses(&both) && !other.excuses(&both) && self.builds_same_key(other, &both)
             })
         })
+    }
+
+    /// Whether both entries can build the same key for a request that meets `clauses`.
+    fn builds_same_key(&self, other: &Self, clauses: &[&Clause]) -> bool {
+        let own = self.key_form.prefixes;
+        let shares_prefix = own.ipv4 == other.key_form.prefixes.ipv4 || own.ipv6 == other.key_form.prefixes.ipv6;
+        let is_present = |part: &_| clauses.iter().any(|clause| clause.part() == part);
+        let others = other.key.possible_ways(is_present);
+        self.key
+            .possible_ways(is_present)
+            .iter()
+            .any(|way| others.contains(way) && (shares_prefix || !way.contains(&Part::Address)))
     }
 
     /// The lists of clauses of which a counted request matches at least one.

@@ -95,16 +95,16 @@ fn fold(name: &str) -> String {
 
 /// Resolves the escapes in a cookie as Python does: `\141` and `\a` are both `a`.
 fn unescape(mut text: &[u8]) -> Vec<u8> {
-    let mut plain = Vec::with_capacity(text.len());
+    let mut decoded = Vec::with_capacity(text.len());
     loop {
         let (byte, rest) = match text {
             [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7', rest @ ..] => {
                 ((high - b'0') * 64 + (middle - b'0') * 8 + (low - b'0'), rest)
             }
             [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (*byte, rest),
-            [] => return plain,
+            [] => return decoded,
         };
-        plain.push(byte);
+        decoded.push(byte);
         text = rest;
     }
 }

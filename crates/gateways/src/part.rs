@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_parts_are_taken() {
+    fn only_known_key_parts_are_accepted() {
         for wrong in
             ["", "header", "header:", "header:a b", "ip", "text:", "Address", "query:", "query:a=1", "cookie: a"]
         {

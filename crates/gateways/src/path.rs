@@ -121,7 +121,10 @@ pub fn text_of(value: &[u8]) -> Cow<'_, str> {
 pub(super) fn split_uri(uri: &[u8]) -> (Option<&[u8]>, &[u8]) {
     let uri = &uri[..uri.iter().position(|byte| matches!(byte, b'?' | b'#')).unwrap_or(uri.len())];
     let scheme = uri.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
-    let Some(rest) = uri[scheme..].strip_prefix(b"://").filter(|_| scheme > 0) else { return (None, uri) };
+    if scheme == 0 {
+        return (None, uri);
+    }
+    let Some(rest) = uri[scheme..].strip_prefix(b"://") else { return (None, uri) };
     let (authority, path) = rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
     (Some(authority), path)
 }
@@ -146,7 +149,8 @@ fn join(path: &str, separators: Separators, dots: Dots) -> String {
     let all = separators == Separators::All;
     let mut segments = Vec::new();
     for segment in path.split(|c| c == '/' || all && c == '\\') {
-        match segment.split_once(';').filter(|_| all).map_or(segment, |(name, _)| name) {
+        let name = if all && let Some((name, _)) = segment.split_once(';') { name } else { segment };
+        match name {
             "" => {}
             "." if dots == Dots::Resolve => {}
             ".." if dots == Dots::Resolve => drop(segments.pop()),
@@ -163,20 +167,21 @@ fn decode(text: &str) -> String {
     }
     let text = text.as_bytes();
     let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-    let (mut plain, mut at) = (Vec::with_capacity(text.len()), 0);
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut at = 0;
     while let Some(byte) = text.get(at) {
         match (byte, digit(at + 1), digit(at + 2)) {
             (b'%', Some(high), Some(low)) => {
-                plain.push((high << 4 | low) as u8);
+                decoded.push((high << 4 | low) as u8);
                 at += 3;
             }
             _ => {
-                plain.push(*byte);
+                decoded.push(*byte);
                 at += 1;
             }
         }
     }
-    String::from_utf8_lossy(&plain).chars().flat_map(char::to_lowercase).collect()
+    String::from_utf8_lossy(&decoded).chars().flat_map(char::to_lowercase).collect()
 }
 
 #[cfg(test)]

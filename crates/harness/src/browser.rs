@@ -69,8 +69,8 @@ impl Browser {
     /// Loads a page and waits until that is done.
     pub async fn visit(&mut self, url: &str) {
         self.events.clear();
-        let answer = self.call("Page.navigate", json!({"url": url})).await;
-        assert!(answer.get("errorText").is_none(), "{answer}");
+        let response = self.call("Page.navigate", json!({"url": url})).await;
+        assert!(response.get("errorText").is_none(), "{response}");
         self.until_loaded().await;
     }
 
@@ -90,9 +90,9 @@ impl Browser {
 
     /// Evaluates an expression in the page.
     pub async fn evaluate(&mut self, expression: &str) -> Value {
-        let answer = self.call("Runtime.evaluate", json!({"expression": expression, "returnByValue": true})).await;
-        assert!(answer.get("exceptionDetails").is_none(), "{answer}");
-        answer["result"]["value"].clone()
+        let response = self.call("Runtime.evaluate", json!({"expression": expression, "returnByValue": true})).await;
+        assert!(response.get("exceptionDetails").is_none(), "{response}");
+        response["result"]["value"].clone()
     }
 
     /// Presses and releases a key, named as in the standard of `KeyboardEvent`.
@@ -130,7 +130,7 @@ impl Browser {
             request["sessionId"] = self.page.clone().into();
         }
         let request = [request.to_string().as_bytes(), &[0]].concat();
-        // if the browser has ended, no answer comes and the next line reports that
+        // if the browser has ended, no response comes and the next line reports that
         let _ = self.input.write_all(&request).await;
         loop {
             let message = self.listen().await;

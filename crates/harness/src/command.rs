@@ -1,4 +1,4 @@
-//! Runs the program as a command: arguments in; exit code, output and errors out.
+//! Runs the binary as a command: arguments in; exit code, output and errors out.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -33,7 +33,7 @@ impl Outcome {
     }
 }
 
-/// The program, without the user's own settings.
+/// The binary, without the user's own settings.
 pub fn command(args: &[&str]) -> Command {
     let mut command = Command::new(program());
     for (variable, _) in std::env::vars_os().filter(|(v, _)| v.to_string_lossy().starts_with("SPILLGATE_")) {
@@ -43,7 +43,7 @@ pub fn command(args: &[&str]) -> Command {
     command
 }
 
-/// Runs the program to its end.
+/// Runs the binary to its end.
 pub async fn run(args: &[&str]) -> Outcome {
     finish(command(args)).await
 }
@@ -55,7 +55,7 @@ impl crate::daemon::Daemon {
     }
 }
 
-/// Runs the program to its end in `directory`.
+/// Runs the binary to its end in `directory`.
 pub async fn run_in(directory: &Path, args: &[&str]) -> Outcome {
     let mut command = command(args);
     command.current_dir(directory);

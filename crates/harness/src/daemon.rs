@@ -22,7 +22,7 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// The program under test. `SPILLGATE_TEST_PROGRAM` names another build, for example an earlier version.
+/// The binary under test. `SPILLGATE_TEST_PROGRAM` names another build, for example an earlier version.
 pub fn program() -> &'static str {
     static PROGRAM: LazyLock<String> = LazyLock::new(|| {
         let named = std::env::var("SPILLGATE_TEST_PROGRAM").or_else(|_| std::env::var("CARGO_BIN_EXE_spillgate"));
@@ -59,7 +59,7 @@ pub struct Setup {
     pub advertise: Option<SocketAddr>,
     /// Environment variables.
     pub variables: Vec<(String, String)>,
-    /// The program to run. The default is the [`program`] under test.
+    /// The binary to run. The default is the [`program`] under test.
     pub program: PathBuf,
 }
 
@@ -237,14 +237,14 @@ impl Daemon {
         self.get("/v1/limits").await["limits"].take()
     }
 
-    /// The whole answer to `GET path`, including status line and headers.
+    /// The whole response to `GET path`, including status line and headers.
     pub async fn text(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(self.http).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\r\n", self.http);
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     pub async fn post(&self, path: &str, body: Value) -> Result<Value, ClientError> {
@@ -255,7 +255,7 @@ impl Daemon {
     pub async fn try_check(&self, body: Value) -> Value {
         match self.post("/v1/check", body).await {
             Err(ClientError::Refused { kind, .. }) if kind.ends_with(":unavailable") => Value::Null,
-            answer => answer.unwrap_or_else(|e| panic!("check at {}: {e}", self.name)),
+            response => response.unwrap_or_else(|e| panic!("check at {}: {e}", self.name)),
         }
     }
 

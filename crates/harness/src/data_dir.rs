@@ -61,8 +61,8 @@ pub async fn spend_sixty(daemons: &[Daemon]) {
     for daemon in daemons {
         spend(daemon, "k", 20).await;
         let body = json!({"limit": "bucket", "key": "k", "cost": 20, "wait_ms": 1000});
-        let answer = daemon.post("/v1/check", body).await.unwrap();
-        assert_eq!(answer["allowed"], true, "{answer}");
+        let response = daemon.post("/v1/check", body).await.unwrap();
+        assert_eq!(response["allowed"], true, "{response}");
     }
     all_see(daemons, "k", 40.0).await;
     for daemon in daemons {

@@ -60,7 +60,7 @@ async fn contradictions(daemon: &Daemon, facts: &[Fact]) -> Vec<String> {
     wrong
 }
 
-/// Whether the values are equal, apart from the order of arrays and further members in the objects of `whole`. A string
+/// Whether the values are equal, apart from the order of arrays and further fields in the objects of `whole`. A string
 /// or an array of `part` that ends in "..." may go on in `whole`.
 fn includes(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
@@ -104,7 +104,7 @@ pub async fn grants_exactly(daemon: &Daemon, limit: &str, key: &str, tokens: i64
 
 /// Sends a request that must succeed, and returns the response.
 pub async fn change(daemon: &Daemon, method: &str, path: &str, body: Value) -> Value {
-    let answer = daemon.send(method, path, body).await;
-    assert!(answer.status < 300, "{method} {path} at {}: {}", daemon.name, answer.text());
-    answer.json()
+    let response = daemon.send(method, path, body).await;
+    assert!(response.status < 300, "{method} {path} at {}: {}", daemon.name, response.text());
+    response.json()
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::daemon::{DEADLINE, Daemon};
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: u16,
@@ -37,7 +37,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(&self.body)))
     }
 
-    /// Checks that the answer is a well-formed problem with this status and type, whose detail contains each of
+    /// Checks that the response is a well-formed problem with this status and type, whose detail contains each of
     /// `parts`.
     pub fn assert_problem(&self, status: u16, kind: &str, parts: &[&str]) {
         let shown = String::from_utf8_lossy(&self.body);
@@ -58,7 +58,7 @@ impl Answer {
 /// A connection.
 pub struct Http1<S> {
     pub stream: S,
-    /// Bytes that were read but don't belong to a returned answer yet.
+    /// Bytes that were read but don't belong to a returned response yet.
     seen: Vec<u8>,
 }
 
@@ -110,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
         n
     }
 
-    /// The next answer, or `None` if the connection ends before it starts.
+    /// The next response, or `None` if the connection ends before it starts.
     pub async fn answer_or_end(&mut self) -> Option<Answer> {
         let head_end = loop {
             match self.seen.windows(4).position(|w| w == b"\r\n\r\n") {
@@ -123,6 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
                 None => {}
             }
         };
+
         let head = String::from_utf8(self.seen.drain(..head_end).collect()).unwrap();
         let mut lines = head.trim_end().split("\r\n");
         let status = lines.next().unwrap().strip_prefix("HTTP/1.").expect("HTTP/1").split(' ').nth(1).unwrap();
@@ -130,17 +131,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
             .map(|line| line.split_once(": ").unwrap_or_else(|| panic!("{line:?} is no header")))
             .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
             .collect();
-        let mut answer = Answer { status: status.parse().unwrap(), headers, body: Vec::new() };
-        assert_eq!(answer.header("transfer-encoding"), None, "answers are known before they are sent");
-        let length = answer.header("content-length").map_or(0, |n| n.parse().unwrap());
+        let mut response = Answer { status: status.parse().unwrap(), headers, body: Vec::new() };
+        assert_eq!(response.header("transfer-encoding"), None, "answers are known before they are sent");
+
+        let length = response.header("content-length").map_or(0, |n| n.parse().unwrap());
         while self.seen.len() < length {
             assert!(self.read().await > 0, "closed in the middle of a body");
         }
-        answer.body = self.seen.drain(..length).collect();
-        Some(answer)
+        response.body = self.seen.drain(..length).collect();
+        Some(response)
     }
 
-    /// The next answer.
+    /// The next response.
     pub async fn answer(&mut self) -> Answer {
         self.answer_or_end().await.expect("closed without an answer")
     }
@@ -151,7 +153,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
         assert!(more.is_none(), "there is more: {more:?}");
     }
 
-    /// Sends a request and reads the answer.
+    /// Sends a request and reads the response.
     pub async fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
         self.send(request(method, path, headers, body)).await;
         self.answer().await

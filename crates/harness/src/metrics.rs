@@ -19,10 +19,10 @@ pub struct Scraped {
 
 impl Scraped {
     pub async fn of(daemon: &Daemon) -> Self {
-        let answer = daemon.get_raw("/metrics").await;
-        assert_eq!(answer.status, 200);
-        assert_eq!(answer.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
-        Self::parse(answer.text())
+        let response = daemon.get_raw("/metrics").await;
+        assert_eq!(response.status, 200);
+        assert_eq!(response.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
+        Self::parse(response.text())
     }
 
     /// Parses the text format and checks its rules: each metric has one TYPE before its samples, no sample is there

@@ -15,7 +15,7 @@ use crate::relay::Relay;
 const WAIT_MS: u64 = 300;
 /// The same for a request that has to get all remaining tokens. On a busy machine, tokens of another node may come
 /// late.
-const PATIENCE_MS: u64 = 2000;
+const DRAIN_WAIT_MS: u64 = 2000;
 
 /// The setup of a cluster's node in `directory`, without seeds.
 pub fn member(directory: &TempDir, name: &str, limits: &str) -> Setup {
@@ -66,8 +66,8 @@ pub async fn meet_behind(relay: &mut Relay, names: &[&str], limits: &str) -> Vec
 
 /// Requests one token under `api` from a node that is ready. Waits a moment for tokens from peers.
 pub async fn take_one(daemon: &Daemon, key: &str) -> Value {
-    let answer = daemon.post("/v1/check", json!({"limit": "api", "key": key, "wait_ms": WAIT_MS})).await;
-    answer.unwrap_or_else(|e| panic!("check at {}: {e}", daemon.name))
+    let response = daemon.post("/v1/check", json!({"limit": "api", "key": key, "wait_ms": WAIT_MS})).await;
+    response.unwrap_or_else(|e| panic!("check at {}: {e}", daemon.name))
 }
 
 /// Waits until the node is ready, and then takes tokens one by one until it has this many.
@@ -95,17 +95,17 @@ pub async fn at_rest(daemons: &[Daemon], key: &str) {
     }
 }
 
-/// Takes tokens at all nodes at once, until each node refuses for good. Returns the number of tokens.
+/// Takes tokens at all nodes at once, until each node denies for good. Returns the number of tokens.
 pub async fn exhaust(daemons: &[Daemon], key: &str) -> u64 {
     let mut spending = JoinSet::new();
     for daemon in daemons {
         let (client, name, key) = (daemon.client(), daemon.name.clone(), key.to_owned());
         spending.spawn(async move {
-            let body = json!({"limit": "api", "key": key, "wait_ms": PATIENCE_MS});
-            let wait = Duration::from_millis(PATIENCE_MS);
+            let body = json!({"limit": "api", "key": key, "wait_ms": DRAIN_WAIT_MS});
+            let wait = Duration::from_millis(DRAIN_WAIT_MS);
             for granted in 0.. {
-                let answer = client.post("/v1/check", &body, wait).await;
-                if answer.unwrap_or_else(|e| panic!("check at {name}: {e}"))["allowed"] == false {
+                let response = client.post("/v1/check", &body, wait).await;
+                if response.unwrap_or_else(|e| panic!("check at {name}: {e}"))["allowed"] == false {
                     return granted;
                 }
             }
@@ -127,7 +127,7 @@ pub async fn all_see(daemons: &[Daemon], key: &str, tokens: f64) {
     }
 }
 
-/// A node that waits for a seed which never answers. The relay must be kept.
+/// A node that waits for a seed which never responds. The relay must be kept.
 pub async fn joining_with(limits: &str) -> (Daemon, Relay) {
     let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
     let mut setups = behind(&mut relay, &directory, &["a", "b"], limits).await;

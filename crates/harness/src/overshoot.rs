@@ -2,17 +2,17 @@
 
 use spillgate::cli::demo::measure::Answer;
 
-/// The smallest overshoot, in tokens, that is consistent with these answers.
+/// The smallest overshoot, in tokens, that is consistent with these responses.
 ///
-/// A token was granted at some moment between its request and its answer, on the same clock. So it certainly belongs to
-/// every time span that contains both, even if a busy machine delayed one of the messages. Spans that contain only one
-/// of them don't count it. If a span has more tokens than `burst + rate * span`, the limit was certainly exceeded. The
-/// count needs no allowance for errors of measurement.
-pub fn certain_overshoot(answers: &[Answer], rate: f64, burst: f64) -> f64 {
-    let mut granted: Vec<(f64, f64)> = answers
+/// A token was granted at some moment between its request and its response, on the same clock. So it certainly belongs
+/// to every time span that contains both, even if a busy machine delayed one of the messages. Spans that contain only
+/// one of them don't count it. If a span has more tokens than `burst + rate * span`, the limit was certainly exceeded.
+/// The count needs no allowance for errors of measurement.
+pub fn certain_overshoot(responses: &[Answer], rate: f64, burst: f64) -> f64 {
+    let mut granted: Vec<(f64, f64)> = responses
         .iter()
-        .filter(|answer| answer.allowed)
-        .map(|answer| (answer.sent.as_secs_f64(), answer.answered.as_secs_f64()))
+        .filter(|response| response.allowed)
+        .map(|response| (response.sent.as_secs_f64(), response.answered.as_secs_f64()))
         .collect();
     let mut begins: Vec<f64> = granted.iter().map(|(sent, _)| *sent).collect();
     begins.sort_by(f64::total_cmp);

@@ -17,9 +17,9 @@ pub fn post(path: &str, body: &Value) -> Vec<u8> {
 pub async fn bodies(connection: &mut Http1<TcpStream>, n: usize) -> Vec<Value> {
     let mut bodies = Vec::new();
     for _ in 0..n {
-        let answer = connection.answer().await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        bodies.push(answer.json());
+        let response = connection.answer().await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        bodies.push(response.json());
     }
     bodies
 }

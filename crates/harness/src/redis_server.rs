@@ -50,7 +50,7 @@ impl Redis {
 
     async fn start_from(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
         let redis = Self::listen(config, arguments, password, ca).await;
-        redis.answers().await;
+        redis.wait_until_ready().await;
         redis
     }
 
@@ -70,7 +70,7 @@ impl Redis {
         panic!("redis-server does not start; is it installed?");
     }
 
-    async fn answers(&self) {
+    async fn wait_until_ready(&self) {
         until("Redis answers", async || self.try_ask::<String>(&redis::cmd("PING")).await.is_ok()).await;
     }
 
@@ -82,7 +82,7 @@ impl Redis {
     /// Starts the server again on the same port, with the data of its last `SAVE` or none.
     pub async fn start_again(&mut self) {
         self.child = spawn(self.port, self.ca.is_some(), &self.arguments, self.directory.path());
-        self.answers().await;
+        self.wait_until_ready().await;
     }
 
     /// Sends a signal, named without "SIG".
@@ -110,9 +110,9 @@ impl Redis {
             }
             None => Client::open(info)?,
         };
-        let patient = Duration::from_secs(10);
+        let timeout = Duration::from_secs(10);
         let config =
-            AsyncConnectionConfig::new().set_connection_timeout(Some(patient)).set_response_timeout(Some(patient));
+            AsyncConnectionConfig::new().set_connection_timeout(Some(timeout)).set_response_timeout(Some(timeout));
         client.get_multiplexed_async_connection_with_config(&config).await
     }
 
@@ -195,6 +195,7 @@ impl RedisCluster {
             let arguments = [&arguments, more].concat();
             masters.push((Redis::start_with(&arguments, password, authority.clone()).await, bus));
         }
+
         let (first, _) = &masters[0];
         for (other, bus) in &masters[1..] {
             first.ask::<()>(&["CLUSTER", "MEET", "127.0.0.1", &other.port.to_string(), bus]).await;
@@ -202,6 +203,7 @@ impl RedisCluster {
         for ((master, _), [from, to]) in masters.iter().zip([["0", "5460"], ["5461", "10922"], ["10923", "16383"]]) {
             master.ask::<()>(&["CLUSTER", "ADDSLOTSRANGE", from, to]).await;
         }
+
         let cluster = Self { masters: masters.into_iter().map(|(master, _)| master).collect() };
         for master in &cluster.masters {
             until("the Redis Cluster is whole", async || {

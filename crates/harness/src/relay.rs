@@ -3,7 +3,7 @@
 //!
 //! The relay has a socket for each node, whose address the node advertises. A datagram from X to Y goes from X's own
 //! port to Y's socket in the relay, and from X's socket in the relay to Y's own port. So each node sees every other
-//! node at its advertised address, no matter which of them dialed. Answers take the same way back, until
+//! node at its advertised address, no matter which of them dialed. Responses take the same way back, until
 //! [`Relay::rebind`] changes it.
 //!
 //! What happens to the n-th datagram of a direction (lost, doubled, delayed) depends only on the seed, the names of the

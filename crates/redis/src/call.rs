@@ -21,7 +21,7 @@ pub struct Call {
     pub script: Script,
     /// The keys that every command must declare.
     pub keys: Vec<String>,
-    /// Keys that usually don't exist. While a slot moves, a Redis Cluster refuses a command that declares such a key.
+    /// Keys that usually don't exist. While a slot moves, a Redis Cluster rejects a command that declares such a key.
     pub optional_keys: Vec<String>,
     /// The arguments.
     pub arguments: Vec<String>,
@@ -45,11 +45,13 @@ impl Caller {
         let mut call =
             Call { script: Script::of(queries), keys: Vec::new(), optional_keys: Vec::new(), arguments: Vec::new() };
         for (text, query) in texts.into_iter().zip(queries) {
-            let (limit, tag) = (limit_name(query), query.rule.count_tag());
+            let limit = limit_name(query);
+            let tag = query.rule.count_tag();
             // a plan with another period than its limit has a count of its own
             let tagged = |key: &str, tag: u64| if tag == 0 { key.to_owned() } else { format!("{key}@{tag:x}") };
             let [main, notes] = keys(&self.cluster, text, &limit);
-            let (notes, others) = (tagged(&notes, tag), query.merged.iter().copied().chain((tag != 0).then_some(0)));
+            let notes = tagged(&notes, tag);
+            let others = query.merged.iter().copied().chain((tag != 0).then_some(0));
             call.keys.push(tagged(&main, tag));
             call.optional_keys.extend(others.map(|other| tagged(&main, other)).chain([notes.clone()]));
             // the fields that decide.lua names, in the same order
@@ -165,17 +167,27 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 22] {
         Compare::Replace => "replace",
     };
     let agreement = if query.agreement == Agreement::Now { "now" } else { "later" };
+
     // A report keeps the count with its cluster. After a loss of data, the reports may add a grant twice, and a node can't
     // tell a peer that restarts from one that is cut off.
     let is_apart = query.agreement == Agreement::Never && query.op != StoreOp::Read;
     // in microseconds, because the script would round a larger number
     let cluster = if is_apart { 0 } else { query.episode.cluster / 1000 };
+
     let parts = match query.known {
         StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
         _ => String::new(),
     };
-    let ((window, used), receipt, debt) = (known(query), query.receipt, query.inherited.as_ref());
+    let (window, used) = known(query);
+    let receipt = query.receipt;
+    let debt = query.inherited.as_ref();
     let outage = debt.map_or(query.episode.outage.0, |debt| debt.saved);
+    let owner = if receipt.is_some() {
+        debt.map_or_else(|| caller.replica.to_string(), |debt| debt.owner.clone())
+    } else {
+        String::new()
+    };
+
     [
         compare.to_owned(),
         agreement.to_owned(),
@@ -195,8 +207,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 22] {
         query.most_added.map_or_else(|| "any".to_owned(), |most| most.to_string()),
         flag(caller.is_fallback),
         flag(query.episode.is_catching_up),
-        receipt
-            .map_or_else(String::new, |_| debt.map_or_else(|| caller.replica.to_string(), |debt| debt.owner.clone())),
+        owner,
         // the script would read digits alone as a number, and round it
         receipt.map_or_else(String::new, |receipt| format!("a{}", receipt.id)),
         receipt.map_or(0, |receipt| receipt.server).to_string(),

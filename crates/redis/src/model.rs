@@ -57,15 +57,16 @@ impl Model {
     /// If Lua gets no memory.
     #[must_use]
     pub fn new(undoable_for: Nanos) -> Self {
-        let start = || {
-            let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
-            lua.set_app_data(Data { undoable_for, ..Data::default() });
-            let call = lua.create_function(call_command)?;
-            // no other program writes to the model, so no command of a script has an error to catch
-            lua.globals().set("redis", lua.create_table_from([("call", call.clone()), ("pcall", call)])?)?;
-            mlua::Result::Ok(lua)
-        };
-        Self { lua: start().expect("Lua has memory"), compiled: Default::default() }
+        Self { lua: Self::start_lua(undoable_for).expect("Lua has memory"), compiled: Default::default() }
+    }
+
+    fn start_lua(undoable_for: Nanos) -> mlua::Result<Lua> {
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
+        lua.set_app_data(Data { undoable_for, ..Data::default() });
+        let call = lua.create_function(call_command)?;
+        // no other program writes to the model, so no command of a script has an error to catch
+        lua.globals().set("redis", lua.create_table_from([("call", call.clone()), ("pcall", call)])?)?;
+        Ok(lua)
     }
 
     /// Runs a script at the time `now`, and returns its reply.
@@ -157,6 +158,7 @@ impl Data {
             edit(&mut fields);
             Some(Stored { value: Value::Hash(fields), expires: stored.map_or(u64::MAX, |stored| stored.expires) })
         };
+
         let written = match *words {
             ["TIME"] => {
                 let parts = [self.now / Nanos::SECOND.0, self.now % Nanos::SECOND.0 / 1000];
@@ -176,6 +178,7 @@ impl Data {
             },
             _ => return None,
         };
+
         let before = self.keys.insert(words[1].to_owned(), written);
         self.writes.push_back((self.now, words[1].to_owned(), before));
         Some(Reply::Nil)
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn it_loses_its_last_writes_or_all_and_drops_keys_that_have_expired() {
+    fn the_model_can_lose_recent_or_all_writes_and_drops_expired_keys() {
         let model = &mut Model::new(Nanos::from_secs(5));
         for (node, second) in [("a", 10), ("b", 11), ("c", 12)] {
             beat(model, node, second);

@@ -86,28 +86,34 @@ fn try_seeds(
     time: Duration,
     trial: impl Fn(u64) + Sync,
 ) -> Vec<Outcome> {
-    let (seeds, begun) = (Mutex::new(seeds), Instant::now());
+    let seeds = Mutex::new(seeds);
+    let begun = Instant::now();
     let next_seed = || seeds.lock().expect("no trial holds the lock").next();
     let work = || {
         let mut outcomes = Vec::new();
         while let Some(seed) = next_seed() {
-            let panic = catch_unwind(AssertUnwindSafe(|| trial(seed))).err().map(|payload| message_of(&*payload));
-            if panic.is_some() {
-                eprintln!("the panic above is from seed {seed}");
-            }
-            outcomes.push(Outcome { seed, panic });
+            outcomes.push(try_seed(seed, &trial));
             if begun.elapsed() >= time {
                 break;
             }
         }
         outcomes
     };
+
     let mut outcomes: Vec<Outcome> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|worker| worker.join().expect("a trial's panic is caught")).collect()
     });
     outcomes.sort();
     outcomes
+}
+
+fn try_seed(seed: u64, trial: &impl Fn(u64)) -> Outcome {
+    let panic = catch_unwind(AssertUnwindSafe(|| trial(seed))).err().map(|payload| message_of(&*payload));
+    if panic.is_some() {
+        eprintln!("the panic above is from seed {seed}");
+    }
+    Outcome { seed, panic }
 }
 
 fn message_of(panic: &(dyn Any + Send)) -> String {

@@ -1,7 +1,7 @@
 //! Recognises what people paste into TOML files by mistake: other formats, and the spaces and quotes of web pages and
 //! word processors.
 
-/// Says which format a line has that is not TOML, and what to write instead. Returns `None` for a mistake in TOML.
+/// Says which format a line has that is not TOML, and what to write instead. Returns `None` for an error in TOML.
 pub(crate) fn recognise(line: &str) -> Option<String> {
     let line = line.trim();
     if line.starts_with("```") {

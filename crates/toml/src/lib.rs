@@ -1,4 +1,4 @@
-//! Reads TOML files that people write: the configuration of a node, and the simulator's scenarios. All mistakes in a
+//! Reads TOML files that people write: the configuration of a node, and the simulator's scenarios. All errors in a
 //! file are reported at once, each with its line and what is allowed there.
 
 #![forbid(unsafe_code)]

@@ -30,7 +30,8 @@ impl<'a> Table<'a> {
     /// The top-level table of a document. `values` is the result of [`Document::parse`].
     #[must_use]
     pub fn root(document: &'a Document<'a>, values: &'a DeTable<'a>) -> Self {
-        let (prefix, path) = (String::new(), String::new());
+        let prefix = String::new();
+        let path = String::new();
         Self { document, prefix, path, values: Some(values), line: 1, known: RefCell::default() }
     }
 
@@ -152,11 +153,11 @@ impl<'a> Table<'a> {
             known.push(key);
         }
         let value = self.get(key)?;
-        let refusal = match convert(value.get_ref()) {
+        let rejection = match convert(value.get_ref()) {
             Ok(converted) => return Some(converted),
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
-        self.report(key, &refusal.unwrap_or_else(|| format!("{key} {} must be {expected}", self.excerpt(value))));
+        self.report(key, &rejection.unwrap_or_else(|| format!("{key} {} must be {expected}", self.excerpt(value))));
         None
     }
 
@@ -184,20 +185,27 @@ impl<'a> Table<'a> {
                 Some(text) => format!("{key} takes tables: write {key} = [{{ {named_by} = {:?} }}]", shorten(text)),
                 None => format!("{key} can stand more than once; its header must be [[{header}]]"),
             };
-            let items = value.as_array().into_iter().flat_map(|items| items.iter());
-            let tables: Option<Vec<_>> =
-                items.map(|item| Some((item.get_ref().as_table()?, self.document.line(item.span().start)))).collect();
-            tables.filter(|_| value.is_array()).ok_or(Some(expected))
+            let Some(items) = value.as_array() else { return Err(Some(expected)) };
+            let tables: Option<Vec<_>> = items
+                .iter()
+                .map(|item| Some((item.get_ref().as_table()?, self.document.line(item.span().start))))
+                .collect();
+            tables.ok_or(Some(expected))
         });
+
         let open = |(n, (values, line)): (usize, (&'a DeTable<'a>, usize))| {
-            let own = values.get(named_by).and_then(|value| value.get_ref().as_str()).map(shorten);
-            let own = own.map_or_else(|| format!("#{}", n + 1), |own| format!("\"{own}\""));
-            let parent = self.prefix.trim_end_matches(": ");
-            let prefix =
-                format!("{parent}{}{key} {own}: ", if parent.is_empty() || parent.ends_with('.') { "" } else { " " });
+            let prefix = self.item_prefix(key, n, values, named_by);
             self.below(prefix, header.clone(), Some(values), line)
         };
         items.unwrap_or_default().into_iter().enumerate().map(open).collect()
+    }
+
+    /// The start of messages about the table with index `n` in the array `key`.
+    fn item_prefix(&self, key: &str, n: usize, values: &'a DeTable<'a>, named_by: &str) -> String {
+        let own = values.get(named_by).and_then(|value| value.get_ref().as_str()).map(shorten);
+        let own = own.map_or_else(|| format!("#{}", n + 1), |own| format!("\"{own}\""));
+        let parent = self.prefix.trim_end_matches(": ");
+        format!("{parent}{}{key} {own}: ", if parent.is_empty() || parent.ends_with('.') { "" } else { " " })
     }
 
     fn below(&self, prefix: String, header: String, values: Option<&'a DeTable<'a>>, line: usize) -> Self {

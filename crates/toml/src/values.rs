@@ -9,7 +9,7 @@ use toml::de::DeValue;
 
 use crate::wording::{nearest, one_of, shorten};
 
-/// Why a value is refused: a message that names the value, or `None` if it only has the wrong form for its key.
+/// Why a value is rejected: a message that names the value, or `None` if it only has the wrong form for its key.
 pub type Refusal = Option<String>;
 
 /// What [`rate`] accepts, to follow "must be" in messages.

@@ -32,7 +32,7 @@ pub(super) struct Held {
     client: Client,
     pub id: String,
     ttl: Duration,
-    /// The ways to end the lease, the preferred one last. The one before applies if the daemon refuses it. Empty once
+    /// The ways to end the lease, the preferred one last. The one before applies if the daemon rejects it. Empty once
     /// the lease has ended.
     endings: Mutex<Vec<Ending>>,
 }
@@ -100,7 +100,8 @@ impl Held {
         let path = format!("/v1/leases/{}/renew", escape(&self.id));
         let timing = self.client.patient(Lane::Updates, self.ttl / 4);
         // the lease's life may have begun long before its grant was read, so the first renewal counts from the request
-        let (mut due, mut failure) = (asked + self.ttl / 3, None);
+        let mut due = asked + self.ttl / 3;
+        let mut failure = None;
         loop {
             let until = *deadline.borrow();
             let renewal = async {
@@ -110,7 +111,8 @@ impl Held {
             match timeout_at(until, renewal).await {
                 Ok((sent, Ok(_))) if Instant::now() < until => {
                     deadline.send_replace(self.deadline(sent));
-                    (due, failure) = (sent + self.ttl / 3, None);
+                    due = sent + self.ttl / 3;
+                    failure = None;
                 }
                 Ok((_, Err(ended @ Error::Refused { status: StatusCode::GONE, .. }))) => return ended,
                 Ok((_, Err(error))) => (due, failure) = (Instant::now() + self.retry_interval(), Some(error)),
@@ -134,9 +136,9 @@ impl Held {
                 (Ok(_), _) | (Err(Error::Refused { status: StatusCode::GONE, .. }), Ending::Release) => {
                     self.endings().clear();
                 }
-                (Err(refused @ Error::Refused { .. }), _) => {
+                (Err(rejected @ Error::Refused { .. }), _) => {
                     self.endings().pop();
-                    result = result.and(Err(refused));
+                    result = result.and(Err(rejected));
                 }
                 (Err(error), _) => return result.and(Err(error)),
             }

@@ -15,7 +15,7 @@ use crate::Client;
 use crate::layer::{copy, denial, failure, is_grpc};
 
 /// A layer that takes a lease for each request, and holds it until the response's body has ended or is dropped. It
-/// refuses requests as [`RateLimit`](crate::RateLimit) does.
+/// denies requests as [`RateLimit`](crate::RateLimit) does.
 #[derive(Clone, Debug)]
 pub struct HoldLease<F> {
     client: Client,

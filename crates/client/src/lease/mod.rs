@@ -74,7 +74,7 @@ impl LeaseRequest {
     }
 }
 
-/// The answer to a request for a lease.
+/// The response to a request for a lease.
 #[derive(Debug)]
 #[must_use = "the lease ends when this is dropped"]
 pub enum Leased {
@@ -107,7 +107,7 @@ struct Keeper {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct LeaseResponse {
     #[serde(flatten)]
     decision: Decision,
     lease: Option<String>,
@@ -131,15 +131,17 @@ impl Client {
             Some(&request),
             self.timing(Lane::Leases, request.check.wait()),
         )?;
-        let (answer, answered) = oneshot::channel();
-        tokio::spawn(self.clone().receive(call, Instant::now(), repeatable.is_some(), answer));
-        let taken = answered.await.unwrap_or_else(|_| Err(runtime_gone()));
+
+        let (sender, receiver) = oneshot::channel();
+        tokio::spawn(self.clone().receive(call, Instant::now(), repeatable.is_some(), sender));
+        let taken = receiver.await.unwrap_or_else(|_| Err(runtime_gone()));
         if let Ok((Leased::Granted(Lease { decision, keeper: Some(keeper) }), headers)) = &taken {
             let policy = headers.get("ratelimit-policy").and_then(|policy| policy.to_str().ok());
             let is_concurrency = policy.is_some_and(|policy| policy.contains("qu=\"concurrent-requests\""));
             let is_returned = is_concurrency || request.on_expiry.is_some();
             keeper.held.accept(if is_returned { Ending::Release } else { Ending::Settle(decision.cost) });
         }
+
         self.or_decide(taken, |allowed| {
             let decision = request.check.unanswered(allowed);
             let own =
@@ -148,7 +150,7 @@ impl Client {
         })
     }
 
-    /// Passes the answer to a request for a lease on to its caller. A lease that no caller accepts is dropped, and so
+    /// Passes the response to a request for a lease on to its caller. A lease that no caller accepts is dropped, and so
     /// released, unless the request may be repeated.
     async fn receive(
         self,
@@ -157,8 +159,7 @@ impl Client {
         is_repeatable: bool,
         mut caller: oneshot::Sender<Result<(Leased, HeaderMap), Error>>,
     ) {
-        let leased =
-            |response| parse(response, &self.prefix).map(|(answer, headers)| (self.hold(answer, asked), headers));
+        let leased = |response| parse(response, &self.prefix).map(|(body, headers)| (self.hold(body, asked), headers));
         tokio::select! {
             biased;
             () = caller.closed() => {}
@@ -169,11 +170,12 @@ impl Client {
         }
     }
 
-    /// Begins to renew the lease in `answer`, if it has one.
-    fn hold(&self, Answer { decision, lease, expires_in_ms }: Answer, asked: Instant) -> Leased {
+    /// Begins to renew the lease in the response, if it has one.
+    fn hold(&self, LeaseResponse { decision, lease, expires_in_ms }: LeaseResponse, asked: Instant) -> Leased {
         let Some(id) = lease else { return Leased::Denied(decision) };
         let held = Arc::new(Held::new(self.clone(), id, Duration::from_millis(expires_in_ms)));
-        let ((end, ended), (renewed, deadline)) = (oneshot::channel(), watch::channel(held.deadline(Instant::now())));
+        let (end, ended) = oneshot::channel();
+        let (renewed, deadline) = watch::channel(held.deadline(Instant::now()));
         tokio::spawn(held.clone().keep(asked, ended, renewed));
         Leased::Granted(Lease { decision, keeper: Some(Keeper { held, end, deadline }) })
     }

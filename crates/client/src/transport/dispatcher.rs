@@ -18,9 +18,13 @@ use super::queues::{Batch, Queues};
 
 /// Handles the jobs from `incoming` until it closes.
 pub(super) async fn run(endpoint: Arc<Endpoint>, mut incoming: UnboundedReceiver<Job>) {
-    let (endpoint, health) = (&*endpoint, &Health::default());
+    let endpoint = &*endpoint;
+    let health = &Health::default();
     let mut monitor = pin!(health.monitor(endpoint));
-    let (mut queues, mut idle, mut exchanges) = (Queues::default(), Idle::default(), FuturesUnordered::new());
+    let mut queues = Queues::default();
+    let mut idle = Idle::default();
+    let mut exchanges = FuturesUnordered::new();
+
     loop {
         let alarm = queues.next_start().into_iter().chain(idle.next_sweep).min();
         tokio::select! {
@@ -49,6 +53,7 @@ pub(super) async fn run(endpoint: Arc<Endpoint>, mut incoming: UnboundedReceiver
             }
             () = async { sleep_until(alarm.unwrap_or_else(Instant::now)).await }, if alarm.is_some() => {}
         }
+
         idle.sweep();
         while let Some((batch, jobs)) = queues.start(health) {
             let connection = idle.take(batch.lane);

@@ -63,7 +63,8 @@ impl Endpoint {
 
     /// The bytes of a request. `json` may be empty.
     pub(super) fn request(&self, method: &Method, path: &str, headers: &HeaderMap, json: &[u8]) -> Vec<u8> {
-        let (Self { host, base, .. }, length) = (self, json.len());
+        let Self { host, base, .. } = self;
+        let length = json.len();
         let mut bytes = Vec::with_capacity(256 + length);
         // writing to a vector can't fail
         let _ = write!(bytes, "{method} {base}{path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n");

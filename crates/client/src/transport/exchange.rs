@@ -48,8 +48,10 @@ pub(super) async fn exchange(
         Ok(connection) => connection,
         Err(error) => return fail(&mut jobs, &error),
     };
+
     jobs.retain(|job| !job.is_cancelled());
     connection.writer.unsent = jobs.iter().map(|job| &job.request[..]).collect::<Vec<_>>().concat().into();
+
     while let Some(mut job) = jobs.pop_front() {
         match receive(&mut connection, &mut job, health).await {
             Ok(Received { response, is_last }) => {
@@ -79,8 +81,10 @@ fn fail(jobs: &mut VecDeque<Job>, error: &NoResponse) -> Outcome {
 
 /// Waits for the response to `job`, which is the next one.
 async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) -> Result<Received, NoResponse> {
-    let (Connection { reader, writer }, Timing { timeout, wait, .. }) = (connection, job.timing);
+    let Connection { reader, writer } = connection;
+    let Timing { timeout, wait, .. } = job.timing;
     let is_head = job.is_head();
+
     let overdue = async {
         let mut is_cancelled = false;
         if !wait.is_zero() {
@@ -91,6 +95,7 @@ async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) ->
                 () = sleep(wait) => {}
             }
         }
+
         let writing = async {
             writer.send().await;
             if is_cancelled {
@@ -104,6 +109,7 @@ async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) ->
             () = health.overdue(timeout) => {}
         }
     };
+
     tokio::select! {
         biased;
         received = reader.receive(is_head) => received,

@@ -22,7 +22,7 @@ const PROBE_TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 pub(super) struct Health {
     state: Mutex<State>,
     /// Asks [`Health::monitor`] for a probe.
-    doubt: Notify,
+    probe_wanted: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -55,12 +55,12 @@ impl Health {
         loop {
             sleep_awake(timeout / 2).await;
             let responses = self.state().responses;
-            self.doubt.notify_one();
+            self.probe_wanted.notify_one();
             sleep_awake(timeout / 2).await;
             let mut state = self.state();
             if state.responses == responses {
                 state.silent_for = state.silent_for.max(Some(timeout));
-                return self.doubt.notify_one();
+                return self.probe_wanted.notify_one();
             }
             if start.elapsed() >= SLOW_REQUEST_MAX {
                 return;
@@ -68,11 +68,11 @@ impl Health {
         }
     }
 
-    /// Probes the daemon whenever it is in doubt, until it responds or the connection fails.
+    /// Probes the daemon whenever a probe is wanted, until it responds or the connection fails.
     pub async fn monitor(&self, endpoint: &Endpoint) -> Infallible {
         loop {
-            self.doubt.notified().await;
-            let patience = self.state().silent_for.unwrap_or_default().clamp(PROBE_TIMES.0, PROBE_TIMES.1);
+            self.probe_wanted.notified().await;
+            let timeout = self.state().silent_for.unwrap_or_default().clamp(PROBE_TIMES.0, PROBE_TIMES.1);
             tokio::select! {
                 biased;
                 probed = probe(endpoint) => match probed {
@@ -80,9 +80,9 @@ impl Health {
                     // requests fail as quickly by themselves, and they name the cause
                     Err(_) => self.state().silent_for = None,
                 },
-                () = async { sleep_awake(patience / 2).await; sleep_awake(patience / 2).await } => {
+                () = async { sleep_awake(timeout / 2).await; sleep_awake(timeout / 2).await } => {
                     if self.state().silent_for.is_some() {
-                        self.doubt.notify_one();
+                        self.probe_wanted.notify_one();
                     }
                 }
             }

@@ -53,8 +53,9 @@ pub(crate) struct Call {
 
 impl Job {
     pub fn new(request: Vec<u8>, timing: Timing) -> (Self, Call) {
-        let (reply, late) = (oneshot::channel(), oneshot::channel());
-        (Self { request, timing, reply: Some(reply.0), late: late.0 }, Call { reply: reply.1, late: late.1 })
+        let (reply_sender, reply) = oneshot::channel();
+        let (late_sender, late) = oneshot::channel();
+        (Self { request, timing, reply: Some(reply_sender), late: late_sender }, Call { reply, late })
     }
 
     /// Whether the request's method is `HEAD`, whose response has no body.

@@ -24,7 +24,7 @@ pub(super) struct Batch {
     started: Instant,
 }
 
-/// The unsent requests of one lane that have the same timeout, so that none waits behind a more patient one.
+/// The unsent requests of one lane that have the same timeout, so that none waits behind a longer timeout.
 struct Queue {
     lane: Lane,
     timeout: Duration,
@@ -36,10 +36,14 @@ struct Queue {
 impl Queue {
     /// When the next batch may start. Returns `None` if there is none, or if it must wait for another to finish.
     fn next_start(&self, now: Instant) -> Option<Instant> {
-        match self.batches.last().filter(|_| self.lane != Lane::Alone) {
-            _ if self.jobs.is_empty() => None,
-            Some(latest) => (self.batches.len() < BATCHES_MAX).then(|| *latest + BATCH_TIME),
-            None => Some(now),
+        if self.jobs.is_empty() {
+            return None;
+        }
+        match self.batches.last() {
+            Some(latest) if self.lane != Lane::Alone => {
+                (self.batches.len() < BATCHES_MAX).then(|| *latest + BATCH_TIME)
+            }
+            _ => Some(now),
         }
     }
 }
@@ -55,7 +59,8 @@ impl Queues {
 
     /// The queue in which `job` belongs.
     pub fn of(&mut self, job: &Job) -> &mut VecDeque<Job> {
-        let (lane, timeout) = (job.timing.lane, job.timing.timeout);
+        let lane = job.timing.lane;
+        let timeout = job.timing.timeout;
         let at = self.position(lane, timeout).unwrap_or_else(|| {
             self.0.push(Queue { lane, timeout, jobs: VecDeque::new(), batches: Vec::new() });
             self.0.len() - 1

@@ -31,7 +31,9 @@ pub(super) fn take(buffer: &mut BytesMut, is_head: bool, is_eof: bool) -> Result
             None => return Ok(None),
         }
     };
-    let (headers, rest) = (head.headers(), &buffer[start..]);
+
+    let headers = head.headers();
+    let rest = &buffer[start..];
     let is_last = head.version() == Version::HTTP_10 || has_token(headers, &CONNECTION, "close");
     let (length, unchunked) = if is_head || matches!(head.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         (0, None)
@@ -45,6 +47,7 @@ pub(super) fn take(buffer: &mut BytesMut, is_head: bool, is_eof: bool) -> Result
             _ => return Ok(None),
         }
     };
+
     buffer.advance(start);
     let body = buffer.split_to(length).freeze();
     Ok(Some(Received { response: head.map(|()| unchunked.unwrap_or(body)), is_last }))
@@ -90,7 +93,8 @@ fn content_length(headers: &HeaderMap) -> Result<Option<usize>, String> {
 
 /// Decodes a chunked body. Also returns its length before decoding.
 fn chunked(bytes: &[u8]) -> Result<Option<(usize, Bytes)>, String> {
-    let (mut at, mut chunks) = (0, Vec::<Range<usize>>::new());
+    let mut at = 0;
+    let mut chunks = Vec::<Range<usize>>::new();
     loop {
         let line = httparse::parse_chunk_size(&bytes[at..]).map_err(invalid)?;
         let Status::Complete((line, size)) = line else { return Ok(None) };
@@ -130,7 +134,7 @@ mod tests {
     const OK: &str = "HTTP/1.1 200 OK\r\n";
 
     #[test]
-    fn a_response_is_told_from_its_parts_and_from_what_follows() {
+    fn a_response_is_parsed_only_when_complete_and_leaves_what_follows() {
         for (wire, is_head, body, is_last) in [
             (format!("{OK}Content-Length: 2\r\n\r\n{{}}"), false, "{}", false),
             (format!("{OK}content-length: 2\r\n\r\n"), true, "", false),

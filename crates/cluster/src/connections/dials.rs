@@ -64,7 +64,8 @@ impl Dials {
         dial.unreached = outcome.err().map(DialFailure::from);
         let backoff = match outcome {
             Ok(advertised) => {
-                (dial.failures, dial.advertised) = (0, Some(advertised));
+                dial.failures = 0;
+                dial.advertised = Some(advertised);
                 BACKOFF_DIALED
             }
             Err(Refusal::Myself) => BACKOFF_SELF,
@@ -74,7 +75,8 @@ impl Dials {
                 doubled.mul_f64(rand::random_range(0.5..1.0))
             }
         };
-        (dial.under_way, dial.not_before) = (false, Some(now + backoff));
+        dial.under_way = false;
+        dial.not_before = Some(now + backoff);
         self.ended.notify_waiters();
     }
 

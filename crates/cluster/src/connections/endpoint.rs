@@ -39,18 +39,19 @@ const INCOMING_MAX: usize = 256;
 /// # Errors
 /// The port is taken, or this machine doesn't have the address. The error names the address.
 pub(crate) fn bind(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
-    let open = || -> io::Result<UdpSocket> {
-        let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
-        if listen.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED) {
-            socket.set_only_v6(false)?;
-        }
-        // best effort: the system's limit may be lower, and quinn works with any size
-        let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
-        let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
-        socket.bind(&listen.into())?;
-        Ok(socket.into())
-    };
-    open().map_err(|source| ClusterError::Bind { address: listen, source })
+    open_socket(listen).map_err(|source| ClusterError::Bind { address: listen, source })
+}
+
+fn open_socket(listen: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
+    if listen.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED) {
+        socket.set_only_v6(false)?;
+    }
+    // best effort: the system's limit may be lower, and quinn works with any size
+    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    socket.bind(&listen.into())?;
+    Ok(socket.into())
 }
 
 /// Opens an endpoint that dials and listens on the socket. Must be called inside a tokio runtime.
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_configured_is_advertised_with_the_real_port() {
+    fn a_configured_address_is_advertised_with_the_bound_port() {
         assert_eq!(advertised(Some(at("10.0.0.3:1")), at("0.0.0.0:2"), None), at("10.0.0.3:1"));
         assert_eq!(advertised(Some(at("10.0.0.3:0")), at("0.0.0.0:2"), None), at("10.0.0.3:2"));
         assert_eq!(advertised(None, at("127.0.0.1:2"), None), at("127.0.0.1:2"));

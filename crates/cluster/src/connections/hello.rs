@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hello_survives_and_later_fields_are_ignored() {
+    fn a_hello_round_trips_and_later_fields_are_ignored() {
         let hello = Hello {
             cluster: "prod".into(),
             node: "a".into(),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn a_malformed_hello_is_rejected() {
         let long = format!(r#"{{"cluster":"c","node":"{}","incarnation":1,"address":"1.2.3.4:5"}}"#, "n".repeat(256));
         for bytes in [
             &b""[..],

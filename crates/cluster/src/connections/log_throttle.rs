@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn once_a_minute_an_address_and_never_without_bound() {
+    fn the_throttle_logs_an_address_once_a_minute_and_is_bounded() {
         let (throttle, start) = (LogThrottle::default(), Instant::now());
         let address = |n: u32| IpAddr::from(n.to_be_bytes());
         assert!(throttle.may(address(1), start));

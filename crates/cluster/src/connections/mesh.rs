@@ -110,12 +110,14 @@ impl Mesh {
                 let _ = incoming.retry();
                 continue;
             }
+
             let mesh = self.clone();
             tokio::spawn(async move {
                 let address = incoming.remote_address();
                 // clients prove their addresses only while this node is busy with handshakes
-                let patience = if incoming.remote_address_validated() { BUSY_TIMEOUT } else { HANDSHAKE_TIMEOUT };
-                let outcome = within(patience, mesh.welcome(incoming)).await;
+                let handshake_timeout =
+                    if incoming.remote_address_validated() { BUSY_TIMEOUT } else { HANDSHAKE_TIMEOUT };
+                let outcome = within(handshake_timeout, mesh.welcome(incoming)).await;
                 drop(permit);
                 match outcome {
                     Ok(session) => {
@@ -143,6 +145,7 @@ impl Mesh {
         if !self.dials.begin(address, Instant::now()) {
             return;
         }
+
         let mesh = self.clone();
         tokio::spawn(async move {
             match mesh.call(address).await {
@@ -191,16 +194,19 @@ impl Mesh {
             Some(reason) => reason.into(),
             None => Refusal::Stream(error.to_string()),
         };
+
         let mut out = connection.open_uni().await?;
         // a process that was replaced during a pause has yet to notice that its peers are gone
         let peers = if self.refused.load(Relaxed) { 0 } else { self.peers_up() };
         let own = Hello { peers, ..self.hello.clone() };
         out.write_all(&own.encode()).await.map_err(|error| broken(&error))?;
         out.finish().map_err(|error| broken(&error))?;
+
         let mut stream = connection.accept_uni().await?;
         let bytes = stream.read_to_end(HELLO_BYTES_MAX).await.map_err(|error| broken(&error))?;
         let checked =
             Hello::decode(&bytes).map_err(Refusal::Hello).and_then(|hello| self.check(&connection, hello, own.peers));
+
         match checked {
             Ok(hello) => Ok(Session::open(hello.replica(), hello.address, connection, dialed)),
             Err(refusal) => {
@@ -229,6 +235,7 @@ impl Mesh {
         if hello.cluster != self.hello.cluster {
             return Err(Refusal::Hello("it belongs to another cluster".into()));
         }
+
         let identity =
             connection.peer_identity().and_then(|identity| identity.downcast::<Vec<CertificateDer<'_>>>().ok());
         let Some(leaf) = identity.as_ref().and_then(|chain| chain.first()) else {
@@ -237,6 +244,7 @@ impl Mesh {
         if !self.tls.names.covers(leaf, &hello.node) {
             return Err(Refusal::Hello(format!("its certificate is for another node than {}", hello.node)));
         }
+
         let other = self.roster.lock().conflict(&hello.replica(), hello.address);
         if let Some((address, newer)) = other {
             // The peer is refused before any membership message. An occasional exchange would keep each process
@@ -248,6 +256,7 @@ impl Mesh {
         if let Some(reason) = self.roster.lock().refuse_again(&hello.replica(), Instant::now()) {
             return Err(Refusal::Outdated(reason));
         }
+
         if hello.node != self.hello.node {
             return Ok(hello);
         }
@@ -262,7 +271,8 @@ impl Mesh {
     /// other's peers rely on its counts. If both have the same number, the later one stops.
     fn handle_duplicate(&self, twin: &Hello, peers: usize) {
         self.report_duplicate(twin.address);
-        let (mine, theirs) = ((peers, twin.incarnation), (twin.peers, self.hello.incarnation));
+        let mine = (peers, twin.incarnation);
+        let theirs = (twin.peers, self.hello.incarnation);
         if mine < theirs {
             self.ended.send_replace(Some(StopReason::Duplicate(twin.address)));
         }
@@ -298,7 +308,8 @@ impl Mesh {
     /// Reads the connection until it ends.
     pub(crate) async fn serve(self: Arc<Self>, session: Session, gate: watch::Receiver<bool>) {
         let Some(inbox) = self.inbox.get().cloned() else { return };
-        let (membership, events) = (self.membership.clone(), self.events.clone());
+        let membership = self.membership.clone();
+        let events = self.events.clone();
         let receivers = Receivers { inbox, message_bytes_max: self.message_bytes_max, membership, events };
         let reason = session::read(&session, &gate, receivers).await;
         self.disconnect(&session, &reason).await;

@@ -38,7 +38,7 @@ impl Pacing {
         self.0.lock().updated = Some(now);
     }
 
-    /// Notes a new connection. While many nodes start, the processor is needed for their handshakes, so updates don't
+    /// Notes a new connection. While many nodes start, the CPU is needed for their handshakes, so updates don't
     /// speed the exchanges up.
     pub(crate) fn note_connection(&self, now: Instant) {
         self.0.lock().connected = Some(now);
@@ -64,10 +64,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_at_rest_begins_fewer_exchanges_in_a_larger_cluster() {
-        let begun_in_two_seconds = |peers, has_news, has_connected| {
+    fn an_idle_node_begins_fewer_exchanges_in_a_larger_cluster() {
+        let begun_in_two_seconds = |peers, has_updates, has_connected| {
             let (pacing, start) = (Pacing::default(), Instant::now());
-            if has_news {
+            if has_updates {
                 pacing.note_update(start);
             }
             if has_connected {

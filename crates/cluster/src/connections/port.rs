@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_without_room_are_counted() {
+    fn packets_dropped_by_a_full_receive_buffer_are_counted() {
         let (socket, sender) = (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
         SockRef::from(&socket).set_recv_buffer_size(4096).unwrap();
         let port = Port::of(&socket);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_the_socket_is_found() {
+    fn the_drop_count_is_found_by_the_inode_of_the_socket() {
         let line = |inode: u64, drops: u64| format!("1: 0:1 0:0 07 0:0 00:0 0 0 0 {inode} 2 0 {drops}\n");
         let table =
             format!("sl local rem st queue tr retr uid timeout inode ref pointer drops\n{}", line(7, 1) + &line(8, 2));

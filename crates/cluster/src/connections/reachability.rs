@@ -40,6 +40,7 @@ impl Reachability {
         let sessions = mesh.registry.sessions();
         let mut tries = self.0.lock();
         tries.retain(|peer, _| sessions.iter().any(|session| session.peer == *peer));
+
         for session in sessions {
             let is_due = tries
                 .get(&session.peer)
@@ -47,10 +48,12 @@ impl Reachability {
             if !is_due {
                 continue;
             }
+
             let is_proof = session.dialed && is_same(session.connection.remote_address(), session.address);
             tries.insert(session.peer.clone(), Attempt { since: Instant::now(), outcome: is_proof.then_some(Ok(())) });
             if !is_proof {
-                let (reach, mesh) = (self.clone(), mesh.clone());
+                let reach = self.clone();
+                let mesh = mesh.clone();
                 runtime.spawn(async move {
                     let outcome = connect(&mesh, session.address).await;
                     if let Some(last) = reach.0.lock().get_mut(&session.peer) {
@@ -59,6 +62,7 @@ impl Reachability {
                 });
             }
         }
+
         tries.iter().filter_map(|(peer, last)| Some((peer.clone(), last.outcome.clone()?))).collect()
     }
 }

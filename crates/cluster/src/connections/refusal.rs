@@ -47,9 +47,9 @@ pub(crate) enum Refusal {
 pub enum DialFailure {
     /// The address belongs to this node.
     Myself,
-    /// No node answers.
+    /// No node responds.
     Silent(String),
-    /// A node answers, but one of the two nodes doesn't accept the other as a member of its cluster.
+    /// A node responds, but one of the two nodes doesn't accept the other as a member of its cluster.
     Refused(String),
 }
 

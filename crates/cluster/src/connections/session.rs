@@ -79,13 +79,13 @@ pub(crate) enum SessionEvent {
     Outdated(Session, String),
 }
 
-/// A membership message, and the address for the answer.
+/// A membership message, and the address for the response.
 pub(crate) type MembershipMessage = (SocketAddr, Vec<u8>);
 
 /// Where received data goes.
 pub(crate) struct Receivers {
     pub(crate) inbox: Arc<dyn Inbox>,
-    /// Longer messages are refused.
+    /// Longer messages are rejected.
     pub(crate) message_bytes_max: usize,
     pub(crate) membership: mpsc::Sender<MembershipMessage>,
     pub(crate) events: mpsc::Sender<SessionEvent>,
@@ -178,7 +178,7 @@ impl Reader {
         }
     }
 
-    /// Reads messages, each preceded by its length. A message that is refused ends the connection. All messages share
+    /// Reads messages, each preceded by its length. A message that is rejected ends the connection. All messages share
     /// this stream, so the peer would otherwise stay connected without being heard.
     async fn messages(&mut self, stream: RecvStream) {
         let mut stream = BufReader::new(stream);
@@ -186,15 +186,17 @@ impl Reader {
         while let Ok(length) = stream.read_u32().await {
             let bytes_max = self.receivers.message_bytes_max;
             if length as usize > bytes_max {
-                self.refuse_length(bytes_max);
+                self.reject_length(bytes_max);
                 self.session.connection.close(close_code::REFUSED, b"a message is too long");
                 return;
             }
+
             // the buffer grows with the received bytes, not with the announced length
             let whole = (&mut stream).take(length.into()).read_to_end(&mut bytes).await;
             if whole.is_err() || bytes.len() != length as usize {
                 return;
             }
+
             let Some(outcome) = self.deliver(|inbox, peer| inbox.message(peer, &bytes)).await else {
                 tracing::debug!(peer = %self.session.peer, "messages of a peer that is not up refused");
                 self.session.connection.close(close_code::REFUSED, b"you are not up");
@@ -225,7 +227,7 @@ impl Reader {
         }
     }
 
-    fn refuse_length(&self, bytes_max: usize) {
+    fn reject_length(&self, bytes_max: usize) {
         tracing::warn!(peer = %self.session.peer, bytes_max, "a message over the limit was refused");
         self.receivers.inbox.too_long(&self.session.peer);
     }
@@ -234,7 +236,7 @@ impl Reader {
         match stream.read_to_end(bytes_max).await {
             Ok(bytes) => Some(bytes),
             Err(ReadToEndError::TooLong) => {
-                self.refuse_length(bytes_max);
+                self.reject_length(bytes_max);
                 let _ = stream.stop(close_code::REFUSED);
                 None
             }
@@ -274,7 +276,9 @@ async fn write_messages(connection: Connection, mut messages: mpsc::Receiver<Vec
     let mut bytes = vec![Tag::Message as u8];
     append(&mut bytes, &first);
     loop {
-        while let Some(message) = (bytes.len() < BATCH_BYTES).then(|| messages.try_recv().ok()).flatten() {
+        while bytes.len() < BATCH_BYTES
+            && let Ok(message) = messages.try_recv()
+        {
             append(&mut bytes, &message);
         }
         if stream.write_all(&bytes).await.is_err() {

@@ -41,17 +41,20 @@ impl Watch {
 impl Watchdog {
     /// Polls all connections, and closes those that are lost.
     pub(crate) fn poll(&mut self, registry: &Registry) {
-        let poll = |Session { connection, .. }: &Session| {
-            let (stats, last) = (connection.stats(), self.0.get(&connection.stable_id()).copied().unwrap_or_default());
-            let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
-            // this counts frames, because packets that can't be decrypted count as received too
-            let watch = last.next(stats.frame_rx.acks + stats.frame_rx.stream + stats.frame_rx.datagram, sent);
-            if watch.unanswered >= LOST_POLLS {
-                connection.close(close_code::UNANSWERED, b"no response");
-            }
-            (connection.stable_id(), watch)
-        };
-        self.0 = registry.map_all(poll);
+        self.0 = registry.map_all(|session| self.poll_session(session));
+    }
+
+    /// Returns the id and the next state of a connection. Closes it if it has been without a response for too long.
+    fn poll_session(&self, Session { connection, .. }: &Session) -> (usize, Watch) {
+        let stats = connection.stats();
+        let last = self.0.get(&connection.stable_id()).copied().unwrap_or_default();
+        let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
+        // this counts frames, because packets that can't be decrypted count as received too
+        let watch = last.next(stats.frame_rx.acks + stats.frame_rx.stream + stats.frame_rx.datagram, sent);
+        if watch.unanswered >= LOST_POLLS {
+            connection.close(close_code::UNANSWERED, b"no response");
+        }
+        (connection.stable_id(), watch)
     }
 
     /// Returns whether the peer has left something without a response for about a second.

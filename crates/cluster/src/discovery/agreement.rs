@@ -89,7 +89,8 @@ impl Digests {
     /// Returns `None` if `text` isn't the output of [`encode`](Self::encode).
     fn decode(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ').map(|number| u64::from_str_radix(number, 16).ok());
-        let (names, all) = (numbers.next()??, numbers.next()??);
+        let names = numbers.next()??;
+        let all = numbers.next()??;
         Some(Self { names, all, each: numbers.collect::<Option<_>>()? })
     }
 }
@@ -206,13 +207,13 @@ mod tests {
         let other = rules(&[("theirs", "1/h"), ("login", "5/m"), ("api", "2/s")]);
         assert_eq!(own.differing(&told(&other)), ["api"]);
         assert_eq!(other.differing(&told(&own)), ["api"]);
-        // a rule that only some nodes have is not a mistake
+        // a rule that only some nodes have is not an error
         assert!(own.differing(&told(&rules(&[("login", "5/m")]))).is_empty());
         assert!(own.differing(&told(&rules(&[]))).is_empty());
     }
 
     #[test]
-    fn of_very_many_it_is_noticed_that_one_differs() {
+    fn one_differing_rule_is_detected_among_very_many() {
         let many = |changed: usize| {
             let rule = |i: usize| (format!("limit-{i}"), if i == changed { "2/s" } else { "1/s" }.to_owned());
             Definitions::new((0..20 * EACH_MAX).map(rule))
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_is_understood_or_ignored() {
+    fn malformed_digests_are_ignored() {
         for text in ["", " ", "1", "1 2 x", "1 2 3 ", "1 2 3 11111111111111111", "1 2 3 -4"] {
             assert_eq!(Digests::decode(text), None, "{text:?}");
         }
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_follows_both_sides() {
+    fn differing_rules_are_updated_when_either_node_changes() {
         let agreement = Agreement::default();
         let peer = ReplicaId { node: "b".into(), incarnation: 1 };
         let hear = |text: &str| agreement.set_published([(peer.clone(), text)].into_iter());

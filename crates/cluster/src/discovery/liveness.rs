@@ -49,15 +49,20 @@ impl Liveness {
     /// Updates the nodes from chitchat's view and from the connection to each peer. Returns whether a node has come or
     /// gone, or has published something.
     pub(super) fn update(&mut self, live: &Live, sessions: &[Session], watchdog: &Watchdog, now: Instant) -> bool {
-        let (mut before, mut is_news) = (std::mem::take(&mut self.nodes), false);
+        let mut before = std::mem::take(&mut self.nodes);
+        let mut has_changed = false;
+
         for (id, state) in live {
-            let (replica, address) = (replica(id), id.gossip_advertise_addr);
+            let replica = replica(id);
+            let address = id.gossip_advertise_addr;
             let mut alive = before.remove(&replica).unwrap_or(Alive::new(address, now));
             if alive.state.as_ref().is_none_or(|known| known.max_version() != state.max_version()) {
-                (alive.state, is_news) = (Some(state.clone()), true);
+                alive.state = Some(state.clone());
+                has_changed = true;
             }
             self.nodes.insert(replica, alive);
         }
+
         self.has_suspects = false;
         for session in sessions {
             let is_suspect = !self.nodes.contains_key(&session.peer);
@@ -70,7 +75,8 @@ impl Liveness {
                 probe(session);
                 continue;
             }
-            is_news |= !before.contains_key(&session.peer);
+
+            has_changed |= !before.contains_key(&session.peer);
             let mut alive = before.remove(&session.peer).unwrap_or(Alive::new(session.address, now));
             if now - alive.probed >= PROBE_GAP {
                 probe(session);
@@ -78,11 +84,12 @@ impl Liveness {
             }
             self.nodes.insert(session.peer.clone(), alive);
         }
+
         for (replica, alive) in before.extract_if(|_, alive| now - alive.came_up < NEW_FOR) {
             self.has_suspects = true;
             self.nodes.insert(replica, alive);
         }
-        is_news || !before.is_empty()
+        has_changed || !before.is_empty()
     }
 
     /// Whether [`Self::update`] may find a change, although chitchat's view and the connections are the same.

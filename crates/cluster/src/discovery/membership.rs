@@ -35,7 +35,7 @@ const PHI: f64 = 7.0;
 /// round. With few samples, chitchat's prior, which counts as five intervals of half a round, keeps the mean from
 /// shrinking too much.
 const SAMPLES: usize = 10;
-/// Chitchat stops spreading news of a dead node after half of this time, and forgets the node after all of it.
+/// Chitchat stops spreading updates on a dead node after half of this time, and forgets the node after all of it.
 const DEAD_GRACE: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
@@ -71,14 +71,18 @@ impl Membership {
             Ok(chitchat) => chitchat,
             Err(error) => return ClusterError::MembershipStopped { reason: error.to_string() },
         };
+
         let mut live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let ended = chitchat.termination_watcher();
         tokio::pin!(ended);
-        let (mut alive, mut watchdog, mut dialed) = (Liveness::default(), Watchdog::default(), HashMap::new());
+        let mut alive = Liveness::default();
+        let mut watchdog = Watchdog::default();
+        let mut dialed = HashMap::new();
         // these stay in step with the rounds of chitchat, so that the thread wakes up once for both
         let mut polls = tokio::time::interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut forget = tokio::time::interval(FORGET_INTERVAL);
+
         loop {
             tokio::select! {
                 result = &mut ended => {
@@ -167,7 +171,8 @@ impl Membership {
 
     /// Updates which nodes are alive, and takes in what they publish.
     fn update_alive(&self, liveness: &mut Liveness, live: &Live, watchdog: &Watchdog) {
-        let (now, me) = (Instant::now(), &self.mesh.hello.node);
+        let now = Instant::now();
+        let me = &self.mesh.hello.node;
         if liveness.update(live, &self.mesh.registry.sessions(), watchdog, now) {
             self.mesh.pacing.note_update(now);
             self.agreement.set_published(liveness.published(RULES, me));
@@ -224,7 +229,8 @@ impl Membership {
     /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the
     /// members.
     fn carry_out(&self, changes: Vec<Change>) {
-        let (registry, inbox) = (&self.mesh.registry, &self.inbox);
+        let registry = &self.mesh.registry;
+        let inbox = &self.inbox;
         for change in changes {
             match change {
                 Change::Up(replica, address) => {

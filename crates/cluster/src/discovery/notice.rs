@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_is_heard_once() {
+    fn a_notice_is_delivered_once_and_an_overlong_one_never() {
         let (notices, [b, c]) = (Notices::default(), ["b", "c"].map(|n| ReplicaId { node: n.into(), incarnation: 1 }));
         let long = "x".repeat(NOTICE_BYTES_MAX + 1);
         let hear = |b_says: &str| notices.set_published([(b.clone(), b_says), (c.clone(), &long)].into_iter());

@@ -16,11 +16,11 @@ use crate::roster::Roster;
 
 /// The time between dials of seeds that aren't connected. Each address also has its own backoff.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time between name resolutions while no peer is up, or a seed's address doesn't answer. Otherwise
+/// The time between name resolutions while no peer is up, or a seed's address doesn't respond. Otherwise
 /// `RESOLVE_TOGETHER` applies, because the seeds then only heal a split that both sides have forgotten.
 const RESOLVE_SEARCHING: Duration = Duration::from_secs(2);
 const RESOLVE_TOGETHER: Duration = Duration::from_secs(30);
-/// For how long name servers may still answer with the addresses of nodes that were replaced.
+/// For how long name servers may still respond with the addresses of nodes that were replaced.
 const CACHED_MAX: Duration = Duration::from_secs(60);
 const LOOKUP: Duration = Duration::from_secs(5);
 /// The most addresses of one seed. A name may stand for every pod of a service, and some of them are enough.
@@ -42,9 +42,9 @@ pub enum SeedReach {
     None,
     /// All other nodes that the seeds name are connected.
     Connected,
-    /// All seeds have answered, but one of them is of another cluster, or refuses this node.
+    /// All seeds have responded, but one of them is of another cluster, or refuses this node.
     Refusing,
-    /// A seed names a node that hasn't answered, or its name has no address.
+    /// A seed names a node that hasn't responded, or its name has no address.
     Missing,
 }
 
@@ -78,7 +78,7 @@ impl SeedAddresses {
         };
         let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
         let is_cached = matches!(unreached, Some(DialFailure::Silent(_))) && is_recent && mesh.peers_up() > 0;
-        Seed { name: name.to_owned(), unreached: unreached.filter(|_| !is_cached) }
+        Seed { name: name.to_owned(), unreached: if is_cached { None } else { unreached } }
     }
 
     /// Returns what one seed says about other nodes.
@@ -121,7 +121,8 @@ pub(crate) async fn follow(
     let mut addresses = Vec::new();
     let mut tried = false;
     let mut resolved_at: Option<Instant> = None;
-    let mut told = None;
+    let mut logged = None;
+
     loop {
         let alone = roster.lock().is_alone();
         let is_searching = alone || resolved.others(&seed, &mesh) == SeedReach::Missing;
@@ -129,11 +130,12 @@ pub(crate) async fn follow(
         if resolved_at.is_none_or(|at| at.elapsed() >= pace) {
             let outcome = resolve(&seed).await;
             resolved_at = Some(Instant::now());
-            log_change(&seed, &outcome, &mut told);
+            log_change(&seed, &outcome, &mut logged);
             resolved.outcomes.lock().insert(seed.clone(), outcome.clone());
             // if the name server is unavailable for a moment, the old addresses stay in use
             addresses = outcome.unwrap_or(addresses);
         }
+
         // A seed that starts again may have no seed but itself. It must be dialed before it begins alone.
         for address in &addresses {
             if other_at(*address, &mesh) != SeedReach::Connected {
@@ -142,6 +144,7 @@ pub(crate) async fn follow(
                 resolved.reached.lock().insert(seed.clone(), Instant::now());
             }
         }
+
         if !tried {
             mesh.dials.ended(&addresses).await;
             untried.fetch_sub(1, Relaxed);
@@ -161,15 +164,15 @@ async fn resolve(seed: &str) -> Outcome {
 }
 
 /// Logs the outcome if it differs from the last one.
-fn log_change(seed: &str, outcome: &Outcome, told: &mut Option<Outcome>) {
-    if told.as_ref() == Some(outcome) {
+fn log_change(seed: &str, outcome: &Outcome, logged: &mut Option<Outcome>) {
+    if logged.as_ref() == Some(outcome) {
         return;
     }
     match outcome {
         Ok(addresses) => tracing::info!(seed, ?addresses, "seed resolved"),
         Err(error) => tracing::warn!(seed, error, "seed cannot be resolved; trying repeatedly"),
     }
-    *told = Some(outcome.clone());
+    *logged = Some(outcome.clone());
 }
 
 #[cfg(test)]
@@ -186,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_name_with_both_families_only_the_own_counts() {
+    fn seed_addresses_of_the_nodes_own_ip_family_are_preferred() {
         let (four, six): (SocketAddr, SocketAddr) = ("127.0.0.1:1".parse().unwrap(), "[::1]:1".parse().unwrap());
         assert_eq!(of_family(&[four, six], four).collect::<Vec<_>>(), [four]);
         assert_eq!(of_family(&[four, six], six).collect::<Vec<_>>(), [six]);
@@ -194,12 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_is_told_once() {
+    fn the_last_logged_dns_result_is_remembered() {
         let (good, bad) = (Ok(vec!["127.0.0.1:1".parse().unwrap()]), Err("no such name".to_owned()));
-        let mut told = None;
+        let mut logged = None;
         for outcome in [&good, &good, &bad, &bad, &good] {
-            log_change("seed:1", outcome, &mut told);
-            assert_eq!(told.as_ref(), Some(outcome));
+            log_change("seed:1", outcome, &mut logged);
+            assert_eq!(logged.as_ref(), Some(outcome));
         }
     }
 }

@@ -24,10 +24,10 @@ struct MeshSocket {
     inbound: mpsc::Receiver<MembershipMessage>,
 }
 
-type Answer<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + Send + 'a>>;
+type BoxedResult<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + Send + 'a>>;
 
 impl Transport for MeshTransport {
-    fn open<'s, 'a>(&'s self, _listen: SocketAddr) -> Answer<'a, Box<dyn Socket>>
+    fn open<'s, 'a>(&'s self, _listen: SocketAddr) -> BoxedResult<'a, Box<dyn Socket>>
     where
         's: 'a,
         Self: 'a,
@@ -42,7 +42,7 @@ impl Transport for MeshTransport {
 
 impl Socket for MeshSocket {
     /// Sending never waits, because chitchat does everything in one loop.
-    fn send<'s, 'a>(&'s mut self, to: SocketAddr, message: ChitchatMessage) -> Answer<'a, ()>
+    fn send<'s, 'a>(&'s mut self, to: SocketAddr, message: ChitchatMessage) -> BoxedResult<'a, ()>
     where
         's: 'a,
         Self: 'a,
@@ -63,7 +63,7 @@ impl Socket for MeshSocket {
     }
 
     /// Receiving loses no message when the future is dropped, because it only waits on a channel.
-    fn recv<'s, 'a>(&'s mut self) -> Answer<'a, (SocketAddr, ChitchatMessage)>
+    fn recv<'s, 'a>(&'s mut self) -> BoxedResult<'a, (SocketAddr, ChitchatMessage)>
     where
         's: 'a,
         Self: 'a,

@@ -210,11 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_no_peer_would_accept_is_refused_with_the_reason() {
+    fn a_certificate_that_no_peer_would_accept_is_rejected_with_the_reason() {
         let directory = Directory::new();
         let (ca, other) = (directory.authority("ca"), directory.authority("other"));
         let key = KeyPair::generate().unwrap();
         directory.write("key.pem", key.serialize_pem());
+
         let years = |from: i32, to: i32| {
             let mut params = good(["spillgate", "a"]);
             (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(to, 1, 1));
@@ -225,6 +226,7 @@ mod tests {
             params.extended_key_usages = vec![usage];
             params
         };
+
         for (params, issuer, reason) in [
             (good(["spillgate", "a"]), &ca, None),
             (good(["a", "b"]), &ca, Some("lacks the name DNS:spillgate")),
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_at_fault_is_named() {
+    fn a_certificate_error_names_the_file_at_fault() {
         let directory = Directory::new();
         let ca = directory.authority("ca");
         let [key, another] = [(); 2].map(|()| KeyPair::generate().unwrap());

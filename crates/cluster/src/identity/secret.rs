@@ -13,7 +13,7 @@ use crate::private_file::warn_if_public;
 
 /// The minimum length of a secret. A longer secret may still be bad, but a shorter one certainly is.
 const SECRET_BYTES_MIN: usize = 16;
-/// Larger files are refused, because they can't be a secret.
+/// Larger files are rejected, because they can't be a secret.
 const FILE_BYTES_MAX: usize = 4096;
 const PREFIX: &str = "spillgate-";
 /// The salt separates these keys from keys that are derived elsewhere from the same text.
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_generated_secret_is_accepted_and_each_is_another() {
+    fn generated_secrets_are_valid_and_distinct() {
         let (one, two) = (ClusterSecret::generate().unwrap(), ClusterSecret::generate().unwrap());
         assert_ne!(one, two);
         assert!(one.starts_with(PREFIX) && one.len() == PREFIX.len() + 64, "{one}");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_files_say_what_is_wrong_and_never_the_text() {
+    fn an_invalid_secret_file_gives_an_error_without_its_content() {
         let directory = tempfile::tempdir().unwrap();
         let missing = ClusterSecret::from_file(&directory.path().join("none")).unwrap_err().to_string();
         assert!(missing.contains("none") && missing.contains("cannot read"), "{missing}");
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_nothing() {
+    fn debug_output_hides_the_secret() {
         let secret = ClusterSecret::from_text("0123456789abcdef", "t").unwrap();
         assert_eq!(format!("{secret:?}"), "ClusterSecret(hidden)");
     }

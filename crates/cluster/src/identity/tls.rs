@@ -149,6 +149,7 @@ impl QuicCrypto {
         let TlsIdentity { chain, key, roots, validity } = identity;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifiers = Verifiers::new(&roots).map_err(|error| error.to_string())?;
+
         let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| error.to_string())?
@@ -159,6 +160,7 @@ impl QuicCrypto {
         // Each connection has a full handshake. Handshakes are rare, and a resumed session would outlive a retired
         // secret.
         server.send_tls13_tickets = 0;
+
         let mut client = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| error.to_string())?
@@ -168,6 +170,7 @@ impl QuicCrypto {
         client.alpn_protocols = vec![alpn().into_bytes()];
         client.resumption = rustls::client::Resumption::disabled();
         client.enable_sni = false;
+
         let server = QuicServerConfig::try_from(server).map_err(|error| error.to_string())?;
         let client = QuicClientConfig::try_from(client).map_err(|error| error.to_string())?;
         Ok(Self { server: Arc::new(server), client: Arc::new(client), chain, roots, validity })

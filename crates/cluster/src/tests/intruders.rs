@@ -115,7 +115,7 @@ fn a_client_without_a_certificate_is_closed_and_hears_nothing() {
 }
 
 #[test]
-fn a_version_that_has_none_in_common_is_refused_in_the_handshake_and_told_so() {
+fn a_peer_without_a_common_protocol_version_is_refused_with_the_reason() {
     let a = Setup::new("a").start();
     a.runtime().block_on(async {
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -132,7 +132,7 @@ fn a_version_that_has_none_in_common_is_refused_in_the_handshake_and_told_so() {
 
 /// An upgrade to an incompatible version needs a version in between that speaks both protocols.
 #[test]
-fn a_later_version_that_still_speaks_this_one_is_spoken_to_in_it() {
+fn a_newer_peer_negotiates_the_current_protocol_version() {
     let a = Setup::new("a").start();
     a.runtime().block_on(async {
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -176,7 +176,7 @@ fn a_member_that_lies_about_its_name_or_cluster_is_refused() {
 }
 
 #[test]
-fn a_member_that_talks_nonsense_does_no_harm() {
+fn malformed_messages_from_a_member_do_no_harm() {
     let a = Setup::new("a").start();
     let connection = a.runtime().block_on(async {
         let connection = pretend(&a, "odd", &hello("odd")).await;

@@ -25,7 +25,8 @@ const UNITS: [(&str, u64); 7] = [
 /// Adds the rules of `file` to `domains`.
 pub(super) fn add(domains: &mut Domains, file: &File) -> Result<(), FileError> {
     let level = domains.domains.entry(file.domain.clone()).or_default();
-    let (place, keys) = (vec![file.domain.clone()], vec![file.domain.clone()]);
+    let place = vec![file.domain.clone()];
+    let keys = vec![file.domain.clone()];
     Builder { limits: &mut domains.limits, calendar: domains.calendar.as_ref(), place, keys }
         .add(level, &file.descriptors)
 }
@@ -46,6 +47,7 @@ impl Builder<'_> {
             if descriptor.key.is_empty() {
                 return wrong("the key is empty".to_owned());
             }
+
             let both = descriptor.place();
             if level.nodes.contains_key(&both) {
                 return wrong(format!("{both:?} stands there already: each key, or key and value, may stand once"));
@@ -54,6 +56,7 @@ impl Builder<'_> {
             if descriptor.share_threshold && !is_pattern {
                 return wrong("share_threshold has no meaning without a * in the value".to_owned());
             }
+
             self.place.push(both.clone());
             self.keys.push(descriptor.key.clone());
             let mut node = Node {
@@ -64,6 +67,7 @@ impl Builder<'_> {
             self.add(&mut node.below, &descriptor.descriptors)?;
             self.place.pop();
             self.keys.pop();
+
             if is_pattern {
                 level.patterns.push(Pattern::new(&both));
             }
@@ -96,7 +100,8 @@ impl Builder<'_> {
 
 /// The rate of a rule; `None` if it is unlimited.
 pub(super) fn rate_of(limit: &RateLimit) -> Result<Option<Rate>, FileError> {
-    let (unit, known) = (&limit.unit, || UNITS.map(|(name, _)| name).join(", "));
+    let unit = &limit.unit;
+    let known = || UNITS.map(|(name, _)| name).join(", ");
     let seconds = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, seconds)| *seconds);
     let text = match (limit.unlimited, seconds) {
         (true, None) => return Ok(None),

@@ -1,6 +1,6 @@
 //! Reads the keys and values of a file of envoyproxy/ratelimit.
 //!
-//! That project refuses unknown keys, but ignores known ones in the wrong place. Here they get a warning.
+//! That project rejects unknown keys, but ignores known ones in the wrong place. Here they get a warning.
 
 use std::collections::BTreeSet;
 
@@ -113,27 +113,29 @@ struct Reader<'d> {
 
 impl<'d> Reader<'d> {
     fn descriptors(&mut self, parent: &Map<'d>, depth: usize) -> Result<Vec<Descriptor>, FileError> {
-        let descriptor = |item: &usize| {
-            let value = self.document.get(*item);
-            let line = value.line;
-            if depth > DEPTH_MAX {
-                return Err(FileError { line, text: format!("descriptors have more than {DEPTH_MAX} levels") });
-            }
-            let map = self.map(value, "a descriptor", OF_DESCRIPTOR)?;
-            Ok(Descriptor {
-                line,
-                key: self.text(&map, "key")?,
-                value: self.text(&map, "value")?,
-                rate_limit: map.get("rate_limit").map(|value| self.rate_limit(value)).transpose()?,
-                descriptors: self.descriptors(&map, depth + 1)?,
-                shadow_mode: map.flag("shadow_mode")?,
-                quota_mode: map.flag("quota_mode")?,
-                share_threshold: map.flag("share_threshold")?,
-                has_metric: map.flag("detailed_metric")? | map.flag("value_to_metric")?,
-                has_metadata: map.get("metadata").is_some(),
-            })
-        };
-        list(parent, "descriptors")?.iter().map(descriptor).collect()
+        list(parent, "descriptors")?.iter().map(|item| self.descriptor(*item, depth)).collect()
+    }
+
+    fn descriptor(&mut self, item: usize, depth: usize) -> Result<Descriptor, FileError> {
+        let value = self.document.get(item);
+        let line = value.line;
+        if depth > DEPTH_MAX {
+            return Err(FileError { line, text: format!("descriptors have more than {DEPTH_MAX} levels") });
+        }
+
+        let map = self.map(value, "a descriptor", OF_DESCRIPTOR)?;
+        Ok(Descriptor {
+            line,
+            key: self.text(&map, "key")?,
+            value: self.text(&map, "value")?,
+            rate_limit: map.get("rate_limit").map(|value| self.rate_limit(value)).transpose()?,
+            descriptors: self.descriptors(&map, depth + 1)?,
+            shadow_mode: map.flag("shadow_mode")?,
+            quota_mode: map.flag("quota_mode")?,
+            share_threshold: map.flag("share_threshold")?,
+            has_metric: map.flag("detailed_metric")? | map.flag("value_to_metric")?,
+            has_metadata: map.get("metadata").is_some(),
+        })
     }
 
     fn rate_limit(&mut self, value: &'d Value<'d>) -> Result<RateLimit, FileError> {
@@ -169,7 +171,8 @@ impl<'d> Reader<'d> {
         self.count(value, MAP_BYTES)?;
         let mut map = Vec::new();
         for (key, value) in entries.iter().map(|(key, value)| (self.document.get(*key), self.document.get(*value))) {
-            let (line, name) = (key.line, key.text().unwrap_or_default());
+            let line = key.line;
+            let name = key.text().unwrap_or_default();
             let is_null = matches!(value.kind, Kind::Null);
             if keys.contains(&name) {
                 map.extend((!is_null).then_some((name, value)));
@@ -236,7 +239,10 @@ fn parse_number(text: &str) -> Option<u32> {
     let with_radix = |(prefix, radix)| u32::from_str_radix(text.strip_prefix(prefix)?, radix).ok();
     [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8), ("", 10)].into_iter().find_map(with_radix).or_else(|| {
         // the point in `1.000` may separate thousands
-        let number: f64 = text.parse().ok().filter(|_| text.contains('e') || text.ends_with(".0"))?;
+        if !text.contains('e') && !text.ends_with(".0") {
+            return None;
+        }
+        let number: f64 = text.parse().ok()?;
         (f64::from(number as u32) == number).then_some(number as u32)
     })
 }

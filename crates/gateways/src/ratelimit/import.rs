@@ -105,6 +105,7 @@ impl Way {
         let key = descriptor.key.trim_start_matches(':');
         let value = Some(descriptor.value.as_str()).filter(|value| !value.is_empty());
         let is_pattern = value.is_some_and(|value| value.contains('*'));
+
         // the file's author chooses the keys, and Istio's examples have `PATH`
         let known = key.to_ascii_lowercase().replace('-', "_");
         match (known.as_str(), value) {
@@ -129,6 +130,7 @@ impl Way {
             }
             (_, Some(value)) => self.only.push(format!("{} is {}", quote(key), quote(value))),
         }
+
         for (is_set, what) in
             [(descriptor.has_metric, "a metric for each value"), (descriptor.has_metadata, "metadata")]
         {
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_an_equivalent_is_a_limit_and_a_rule() {
+    fn supported_descriptors_are_imported_as_limits_and_rules() {
         let text = imported(&["domain: edge
 descriptors:
   - key: remote_address
@@ -228,7 +230,7 @@ limits = [
     }
 
     #[test]
-    fn what_has_no_equivalent_gets_a_comment() {
+    fn unsupported_settings_are_imported_as_comments() {
         let one = |key: &str, more: &str| {
             format!(
                 "domain: edge\ndescriptors:\n  - key: {key}\n    {more}\n    rate_limit: {{ unit: day, requests_per_unit: 1, replaces: [{{ name: x }}] }}\n"
@@ -239,6 +241,7 @@ limits = [
             &one("plan", "value: \"a\\nb\""),
             &one("x", "metadata: {}"),
         ]);
+
         for part in [
             "  # header:api-key is a guess: name the header that \"api_key\" is made of\n",
             "  # quota_mode has no equivalent",
@@ -265,7 +268,7 @@ limits = [
     }
 
     #[test]
-    fn a_bad_file_is_refused() {
+    fn the_import_rejects_an_invalid_file() {
         assert_eq!(Import::default().add("domain: a\ndescriptors: [{}]").unwrap_err().line, 2);
     }
 }

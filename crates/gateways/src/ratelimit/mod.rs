@@ -71,7 +71,7 @@ impl Domains {
     /// Adds the rules of one file. Returns warnings about what has no effect.
     ///
     /// # Errors
-    /// [`FileError`], for the first mistake. The rules before it stay added.
+    /// [`FileError`], for the first error. The rules before it stay added.
     pub fn add(&mut self, text: &str) -> Result<Vec<FileError>, FileError> {
         let file = file::read(text)?;
         build::add(self, &file)?;
@@ -114,11 +114,13 @@ impl Domains {
     #[must_use]
     pub fn find(&self, domain: &str, entries: &[(&str, &str)]) -> Option<(&Grant, String)> {
         let mut level = self.domains.get(domain)?;
-        let (mut values, mut grant) = (Vec::with_capacity(entries.len()), None);
+        let mut values = Vec::with_capacity(entries.len());
+        let mut grant = None;
         for (key, value) in entries {
             let node = level.find(key, value)?;
             values.push(node.shared.as_deref().unwrap_or(value));
-            (grant, level) = (node.grant.as_ref(), &node.below);
+            grant = node.grant.as_ref();
+            level = &node.below;
         }
         Some((grant?, key_of(values)))
     }

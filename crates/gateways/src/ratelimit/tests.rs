@@ -22,7 +22,7 @@ fn assert_found(domains: &Domains, all: &[(&str, &str)]) {
 }
 
 #[test]
-fn the_first_hit_is_final_and_only_the_last_entry_counts() {
+fn descriptor_matching_never_backtracks_and_only_the_last_entry_counts() {
     let domains = domains(
         "domain: edge
 descriptors:
@@ -45,6 +45,7 @@ descriptors:
     rate_limit: { unlimited: true }
 ",
     );
+
     assert_found(
         &domains,
         &[
@@ -65,6 +66,7 @@ descriptors:
             ("free=x", "Unlimited"),
         ],
     );
+
     assert_eq!(domains.find("other", &[("tenant", "t")]), None);
     assert_eq!(domains.iter().collect::<Vec<_>>(), [("edge", 6)]);
     let rates: Vec<_> = domains.limits().map(|limit| limit.rule().rate().to_string()).collect();
@@ -129,7 +131,7 @@ descriptors:
 }
 
 #[test]
-fn mistakes_name_their_line() {
+fn errors_in_a_file_name_their_line() {
     let under = |text: &str| format!("domain: edge\ndescriptors:\n  - key: a\n    {text}\n");
     for (text, line, part) in [
         ("", 0, "the domain is missing"),
@@ -169,7 +171,7 @@ fn rates(domains: &Domains) -> Vec<String> {
 }
 
 #[test]
-fn what_templates_and_gateways_write_is_read() {
+fn yaml_generated_by_templates_and_gateways_is_accepted() {
     let text = "name: edge
 domain: edge
 descriptors:
@@ -193,7 +195,7 @@ descriptors:
 }
 
 #[test]
-fn what_has_no_effect_gets_a_warning() {
+fn settings_without_effect_get_a_warning() {
     let text = "domain: edge
 descriptors:
   - key: a
@@ -220,7 +222,7 @@ domain: other
 }
 
 #[test]
-fn aliases_can_be_many_but_not_without_bound() {
+fn the_expansion_of_yaml_aliases_is_bounded() {
     let start = "domain: edge\ndescriptors:\n  - { key: a, rate_limit: &plan { unit: day, requests_per_unit: 5 } }\n";
     let tenants: String = (0..2000).map(|i| format!("  - {{ key: a, value: {i}, rate_limit: *plan }}\n")).collect();
     assert_eq!(domains(&format!("{start}{tenants}")).limits().count(), 2001);

@@ -11,7 +11,7 @@ use granit_parser::{Event, Parser, ScalarStyle, ScanError};
 /// The most entries that all merge keys (`<<`) of a file may copy.
 const MERGED_MAX: usize = 4_000_000;
 
-/// A mistake in a file.
+/// An error in a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("{text}")]
 pub struct FileError {
@@ -55,8 +55,11 @@ struct Open {
 impl<'t> Document<'t> {
     /// Reads the first document of `text`. Like envoyproxy/ratelimit, it ignores further ones.
     pub fn parse(text: &'t str) -> Result<Self, FileError> {
-        let (mut document, mut anchors, mut open) = (Self::default(), HashMap::new(), Vec::<Open>::new());
+        let mut document = Self::default();
+        let mut anchors = HashMap::new();
+        let mut open = Vec::<Open>::new();
         let mut events = Parser::new_from_str(text);
+
         for event in events.by_ref() {
             let (event, span) = event.map_err(|error| not_yaml(text, &error))?;
             let line = span.start.line() as u64;
@@ -82,11 +85,13 @@ impl<'t> Document<'t> {
                 }
                 _ => continue,
             };
+
             anchors.insert(anchor, value);
             if let Some(parent) = open.last_mut() {
                 parent.items.push(value);
             }
         }
+
         let has_text = |event: &Event<'_>| event.scalar().is_some_and(|(text, style)| !is_null(text, style));
         if let Some((_, span)) = events.map_while(Result::ok).find(|(event, _)| has_text(event)) {
             let text = "only the first document of a file is read: move what follows --- to a file of its own";
@@ -111,8 +116,11 @@ impl<'t> Document<'t> {
 
     /// Makes a map of keys and values. Of repeated keys the last one counts, and merged entries come after all others.
     fn map(&mut self, items: &[usize]) -> Result<Kind<'t>, FileError> {
-        let (values, mut seen) = (&self.values, HashSet::new());
-        let (mut entries, mut merged) = (Vec::new(), Vec::new());
+        let values = &self.values;
+        let mut seen = HashSet::new();
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
+
         for &[key, value] in items.as_chunks().0.iter().rev() {
             match (values[key].text(), &values[value].kind) {
                 (Some("<<"), Kind::List(maps)) => merged.extend(maps),
@@ -125,6 +133,7 @@ impl<'t> Document<'t> {
             }
         }
         entries.reverse();
+
         for Value { line, kind } in merged.into_iter().map(|map| &values[map]) {
             let wrong = |text: &str| FileError { line: *line, text: text.to_owned() };
             let Kind::Map(more) = kind else { return Err(wrong("<< needs an alias of keys and values")) };

@@ -31,7 +31,7 @@ pub enum Network {
     Split,
     Isolated,
     OneWay,
-    /// One peer answers later than `stale_after`, and messages to it are lost.
+    /// One peer responds later than `stale_after`, and messages to it are lost.
     SlowPeer,
     /// All nodes lose a third of their messages, and the others are late.
     Lossy,

@@ -52,11 +52,11 @@ impl Limit {
         match self {
             Self::Roomy | Self::Quota => 0.0,
             Self::Strict | Self::Bounded => {
-                let answer = |g: &Grant| Answer { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
-                certain_overshoot(&of_it.map(answer).collect::<Vec<_>>(), RATE, BURST)
+                let response = |g: &Grant| Answer { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
+                certain_overshoot(&of_it.map(response).collect::<Vec<_>>(), RATE, BURST)
             }
             Self::Window => {
-                // a grant certainly belongs to a window if both its request and its answer are within it
+                // a grant certainly belongs to a window if both its request and its response are within it
                 let number = |g: &Grant| g.wall.map(|at| (at.as_secs_f64() / WINDOW_SECS) as u64);
                 let mut windows = std::collections::BTreeMap::<u64, u64>::new();
                 of_it.map(number).filter(|[sent, answered]| sent == answered).for_each(|[window, _]| {
@@ -67,8 +67,8 @@ impl Limit {
         }
     }
 
-    /// The grants of each node, as the wall-clock milliseconds of request and answer, modulo a minute. A seed does not
-    /// repeat the timing of a failure, so its message must show this.
+    /// The grants of each node, as the wall-clock milliseconds of request and response, modulo a minute. A seed does
+    /// not repeat the timing of a failure, so its message must show this.
     pub fn timeline(self, grants: &[Grant]) -> String {
         let mut nodes = std::collections::BTreeMap::<usize, String>::new();
         for grant in grants.iter().filter(|grant| grant.limit == self) {

@@ -1,4 +1,4 @@
-//! Sends requests to the daemons during the faults, and records what was granted and how long the answers took.
+//! Sends requests to the daemons during the faults, and records what was granted and how long the responses took.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -21,7 +21,7 @@ const CALLERS: usize = 4;
 const PAUSES_MS: [u64; 5] = [5, 20, 20, 30, 30];
 /// How often to measure how late the machine runs a task.
 const WITNESS_EVERY: Duration = Duration::from_millis(5);
-/// An answer that takes longer is late. From then on, the time is measured for which the machine did not run the node.
+/// A response that takes longer is late. From then on, the time is measured for which the machine did not run the node.
 const LATE: Duration = Duration::from_millis(100);
 
 /// A token that a caller was granted.
@@ -29,7 +29,7 @@ const LATE: Duration = Duration::from_millis(100);
 pub struct Grant {
     pub limit: Limit,
     pub node: usize,
-    /// The times of the request and of its answer, since the start of the run.
+    /// The times of the request and of its response, since the start of the run.
     pub sent: Duration,
     pub answered: Duration,
     /// The same two times by the wall clock, since the epoch.
@@ -41,12 +41,12 @@ pub struct Grant {
 pub struct Seen {
     pub grants: Vec<Grant>,
     pub answers: u64,
-    /// The limits of requests without an answer because the node's process ended. The node may have granted them.
+    /// The limits of requests without a response because the node's process ended. The node may have granted them.
     pub unanswered: Vec<Limit>,
-    /// The longest wait for an answer, without the time for which the test paused the node or the machine did not run
+    /// The longest wait for a response, without the time for which the test paused the node or the machine did not run
     /// it.
     pub slowest: Duration,
-    /// The node that gave that answer, and the answer.
+    /// The node that gave that response, and the response.
     pub slowest_answer: String,
 }
 
@@ -173,15 +173,17 @@ impl Shared {
             *connection = Http1::try_tcp(address).await;
         }
         let Some(http) = connection else { return };
+
         let body = format!(r#"{{"limit":"{}","key":"k"}}"#, limit.name());
         let bytes = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
         let (sent, wall_sent) = (self.begun.elapsed(), wall());
         http.send_or_fail(bytes).await;
-        let waiting = timeout(DEADLINE, answer_of(pid, http)).await;
-        let (answer, kept) = waiting.unwrap_or_else(|_| panic!("node {node} is dumb"));
+        let waiting = timeout(DEADLINE, response_of(pid, http)).await;
+        let (response, kept) = waiting.unwrap_or_else(|_| panic!("node {node} is dumb"));
         let (answered, wall_answered) = (self.begun.elapsed(), wall());
+
         let mut seen = self.seen.lock().unwrap();
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             seen.unanswered.push(limit);
             *connection = None;
             return;
@@ -189,16 +191,17 @@ impl Shared {
         seen.answers += 1;
         let took = (answered - sent).saturating_sub(self.halted(node, sent, answered) + kept);
         if took > seen.slowest {
-            (seen.slowest, seen.slowest_answer) = (took, format!("node {node}: {}", answer.text()));
+            (seen.slowest, seen.slowest_answer) = (took, format!("node {node}: {}", response.text()));
         }
-        match answer.status {
-            200 if answer.json()["allowed"] == Value::Bool(true) => {
+
+        match response.status {
+            200 if response.json()["allowed"] == Value::Bool(true) => {
                 seen.grants.push(Grant { limit, node, sent, answered, wall: [wall_sent, wall_answered] });
             }
             200 => {}
             // the node is shutting down
             503 => *connection = None,
-            other => panic!("node {node} answers {other}: {}", answer.text()),
+            other => panic!("node {node} answers {other}: {}", response.text()),
         }
     }
 
@@ -212,16 +215,16 @@ impl Shared {
     }
 }
 
-/// Returns the answer, or `None` if the process ended without one. Also returns for how long the machine did not run
-/// the process after the answer was late.
-async fn answer_of(pid: i32, http: &mut Http1<TcpStream>) -> (Option<Answer>, Duration) {
-    let mut answer = pin!(http.answer_or_end());
-    if let Ok(answer) = timeout(LATE, &mut answer).await {
-        return (answer, Duration::ZERO);
+/// Returns the response, or `None` if the process ended without one. Also returns for how long the machine did not run
+/// the process after the response was late.
+async fn response_of(pid: i32, http: &mut Http1<TcpStream>) -> (Option<Answer>, Duration) {
+    let mut response = pin!(http.answer_or_end());
+    if let Ok(response) = timeout(LATE, &mut response).await {
+        return (response, Duration::ZERO);
     }
     let before = kept_from_running(pid);
-    let answer = answer.await;
-    (answer, kept_from_running(pid).saturating_sub(before))
+    let response = response.await;
+    (response, kept_from_running(pid).saturating_sub(before))
 }
 
 /// How long the threads of a process were ready to run while others ran. This is the sum over all threads, because one

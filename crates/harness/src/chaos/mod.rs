@@ -1,7 +1,7 @@
 //! Runs five daemons under load and breaks everything: kill -9, paused processes, restarts, partitions of all kinds,
 //! slow and lossy links, a full disk, reloads, random datagrams from strangers, and a Redis that is killed, stopped and
 //! paused. After each round, it checks that no limit was exceeded by more than it promises, every process runs, no
-//! answer was late, all nodes have counted what callers were granted, and memory has not grown. At the end, the
+//! response was late, all nodes have counted what callers were granted, and memory has not grown. At the end, the
 //! nodes must grant exactly what is left of each quota.
 //!
 //! Each run of the tests has two short runs of this one. Long runs take about two minutes each:
@@ -64,6 +64,7 @@ impl Run {
         relay.set_all(WELL);
         let redis = if with_redis { Some(Redis::start().await) } else { None };
         let section = redis.as_ref().map(|redis| redis.section("")).unwrap_or_default();
+
         let directory = Arc::new(TempDir::new().unwrap());
         let setups = behind(&mut relay, &directory, &NAMES, &(configured(ROOMY) + &section)).await;
         let keep = |setup: Setup| {
@@ -72,6 +73,7 @@ impl Run {
         };
         let daemons = start_behind(&relay, &directory, setups.into_iter().map(keep).collect()).await;
         meet(&daemons).await;
+
         let load = Load::start(&daemons);
         let story = format!("SPILLGATE_SEEDS={seed} SPILLGATE_CHAOS_ROUNDS=");
         Self {
@@ -95,10 +97,12 @@ impl Run {
             let strict = |g: &&Grant| g.limit == Limit::Strict;
             until("buckets are empty", async || self.load.count(strict) as f64 >= BURST + RATE / 4.0).await;
         }
+
         plan.carry_out(&self.daemons, &self.relay, self.redis.as_mut(), &self.load).await;
         let crashed_at = self.load.now();
         let gone = matches!(plan.process, Process::Killed | Process::Restarted).then_some(plan.victim);
         self.none_died(gone);
+
         start_again(plan, &mut self.daemons, &self.relay, &self.load).await;
         configured_as_before(&self.daemons).await;
         meet(&self.daemons).await;
@@ -107,17 +111,20 @@ impl Run {
                 until("the nodes decide", async || mode(daemon).await == "local").await;
             }
         }
+
         let by_redis =
             self.switched().await.iter().any(|(pid, times)| *times > switched.get(pid).copied().unwrap_or(0));
         self.all_grant().await;
         self.load.rest().await;
         let (seen, late) = self.load.take();
+
         let forgotten = forgotten(plan, &seen, begun, crashed_at);
-        self.judge(&forgotten, &seen, late, by_redis);
+        self.check_invariants(&forgotten, &seen, late, by_redis);
         for quota in &mut self.quotas {
             quota.reckon(&seen, &forgotten);
             quota.all_have_counted(&self.daemons, &self.story).await;
         }
+
         self.none_died(None);
         self.memory_is_flat();
         self.all_are_full().await;
@@ -148,7 +155,7 @@ impl Run {
             .await;
     }
 
-    fn judge(&mut self, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
+    fn check_invariants(&mut self, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
         let mut told = Vec::new();
         for limit in LIMITS {
             let over = limit.over(&seen.grants);
@@ -167,7 +174,8 @@ impl Run {
                 limit.timeline(&seen.grants)
             );
         }
-        let patience = HELD_MAX + MACHINE + 4 * late;
+
+        let latency_max = HELD_MAX + MACHINE + 4 * late;
         println!(
             "  {}; {} answers, {} none, slowest {:?}, machine {late:?}, Redis {by_redis}",
             told.join(", "),
@@ -175,8 +183,12 @@ impl Run {
             seen.unanswered.len(),
             seen.slowest
         );
-        let (slowest, answer) = (seen.slowest, &seen.slowest_answer);
-        assert!(slowest <= patience, "an answer took {slowest:?}, at most {patience:?} ({answer}); {}", self.story);
+        let (slowest, response) = (seen.slowest, &seen.slowest_answer);
+        assert!(
+            slowest <= latency_max,
+            "an answer took {slowest:?}, at most {latency_max:?} ({response}); {}",
+            self.story
+        );
         self.slowest = self.slowest.max(seen.slowest);
     }
 

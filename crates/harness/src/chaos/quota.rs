@@ -28,7 +28,7 @@ pub struct Quota {
     limit: Limit,
     /// What the nodes had left after the last round, less what callers were granted since.
     left: u64,
-    /// Requests of this round that may have been granted without an answer.
+    /// Requests of this round that may have been granted without a response.
     unanswered: u64,
     /// Grants of this round that may have died with their node.
     unheard: u64,
@@ -82,11 +82,11 @@ pub async fn take_the_rest(daemons: &[Daemon], limit: &str, left: u64, story: &s
     };
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let answer = check(&daemons[0], left).await;
-        if answer["allowed"] == true {
+        let response = check(&daemons[0], left).await;
+        if response["allowed"] == true {
             break;
         }
-        assert!(Instant::now() < deadline, "the last {left} tokens of {limit} are refused: {answer}; {story}");
+        assert!(Instant::now() < deadline, "the last {left} tokens of {limit} are refused: {response}; {story}");
         sleep(Duration::from_millis(20)).await;
     }
     for daemon in daemons {

@@ -31,7 +31,7 @@ pub struct Planned {
 pub struct Answered {
     pub node: usize,
     pub cost: u64,
-    /// The times of the request and of its answer, since the start.
+    /// The times of the request and of its response, since the start.
     pub sent: Duration,
     pub answered: Duration,
     pub reason: Reason,
@@ -68,30 +68,32 @@ pub async fn offer(daemons: &[Daemon], planned: &[Planned], start: Instant) -> V
             let mut connection = daemon.connect().await;
             let mine = mine.clone();
             asking.spawn(async move {
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 loop {
                     let next = mine.lock().unwrap().pop_front();
-                    let Some(Planned { at, cost, .. }) = next else { return answers };
+                    let Some(Planned { at, cost, .. }) = next else { return responses };
                     let body = format!(r#"{{"limit":"api","key":"k","cost":{cost}}}"#);
                     let bytes = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
+
                     sleep_until(start + at).await;
                     let sent = start.elapsed();
                     connection.send(bytes).await;
-                    let answer = connection.answer().await;
+                    let response = connection.answer().await;
                     let answered = start.elapsed();
-                    let reason = reason(&answer.json());
-                    answers.push(Answered { node, cost, sent, answered, reason });
+                    let reason = reason(&response.json());
+                    responses.push(Answered { node, cost, sent, answered, reason });
                 }
             });
         }
     }
+
     asking.join_all().await.concat()
 }
 
-fn reason(answer: &serde_json::Value) -> Reason {
-    let name = answer["reason"].as_str().unwrap_or(Reason::Granted.as_str());
+fn reason(response: &serde_json::Value) -> Reason {
+    let name = response["reason"].as_str().unwrap_or(Reason::Granted.as_str());
     let reason = Reason::ALL.into_iter().find(|reason| reason.as_str() == name);
-    let reason = reason.unwrap_or_else(|| panic!("{answer}"));
-    assert_eq!(answer["allowed"] == true, reason == Reason::Granted, "{answer}");
+    let reason = reason.unwrap_or_else(|| panic!("{response}"));
+    assert_eq!(response["allowed"] == true, reason == Reason::Granted, "{response}");
     reason
 }

@@ -2,11 +2,11 @@
 //! the simulator's own code measures both.
 //!
 //! A real run records on one clock when each request was sent and answered, and the simulator uses these times. The
-//! only difference left is that a busy machine answers late. Overshoot depends on the times of the answers. If an
-//! answer is up to `late` seconds late, the bucket may have gained `rate * late` tokens meanwhile, which look like
-//! overshoot. So each run tolerates as much overshoot as its own latest answer explains. Late messages between nodes
-//! also change utilisation and refusals; the tests state by how much. A run with larger differences may be repeated,
-//! but the promises of each accuracy must hold in every run.
+//! only difference left is that a busy machine responds late. Overshoot depends on the times of the responses. If a
+//! response is up to `late` seconds late, the bucket may have gained `rate * late` tokens meanwhile, which look like
+//! overshoot. So each run tolerates as much overshoot as its own latest response explains. Late messages between nodes
+//! also change utilisation and denials; the tests state by how much. A run with larger differences may be repeated,
+//! but the invariants of each accuracy must hold in every run.
 
 pub mod arrivals;
 pub mod twin;

@@ -61,11 +61,13 @@ impl Twin {
             at: nanos(a.sent),
         });
         let requests: Vec<Request> = requests.collect();
+
         let mut happened: Vec<(Nanos, usize, bool)> = Vec::new();
         for (place, answer) in self.answers.iter().enumerate() {
             happened.extend([(nanos(answer.sent), place, false), (nanos(answer.answered), place, true)]);
         }
         happened.sort_by_key(|(at, place, answered)| (*at, *answered, *place));
+
         let mut measure = Measure::new(&self.scenario);
         for (at, place, answered) in happened {
             let request = requests[place];
@@ -108,9 +110,9 @@ pub struct Tolerance {
     /// In percentage points of what one central bucket would have admitted in the whole run. It also applies to each
     /// phase.
     pub utilisation: f64,
-    /// In percentage points of the requests that were refused for any reason.
+    /// In percentage points of the requests that were denied for any reason.
     pub refused: f64,
-    /// The same for each reason for which limits refuse requests.
+    /// The same for each reason for which limits deny requests.
     pub reasons: f64,
 }
 
@@ -141,8 +143,10 @@ impl Comparison {
                 tolerance,
             ));
         };
+
         row("overshoot, tokens".into(), tolerance.overshoot, &|m| figure(m, "overshoot"));
         row("utilisation, %".into(), tolerance.utilisation, &|m| figure(m, "utilisation_percent"));
+
         let part = |m: &Measures, reason: Reason| 100.0 * figure(m, reason.as_str()) / m.offered.count as f64;
         let reasons = [Reason::OverLimit, Reason::Unconfirmed, Reason::Partition, Reason::Unreachable];
         row("refused, % of requests".into(), tolerance.refused, &|m| reasons.iter().map(|r| part(m, *r)).sum());
@@ -150,6 +154,7 @@ impl Comparison {
             let by = if reason == Reason::Unreachable { tolerance.refused } else { tolerance.reasons };
             row(format!("{}, % of requests", reason.as_str()), by, &|m| part(m, reason));
         }
+
         for (n, until) in self.phases.iter().enumerate() {
             let span = n.checked_sub(1).map_or(0.0, |before| self.phases[before])..*until;
             let name = format!("of which from {} to {} s", span.start, span.end);
