@@ -1,4 +1,4 @@
-//! Runs checks for all protocols: refuses them while the node drains, asks the driver, and reports mistakes.
+//! Runs checks for all protocols: rejects them while the node drains, asks the driver, and reports errors.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -24,7 +24,7 @@ use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
 pub(super) enum FirstResult {
     /// The final decision.
     Decided(Decision),
-    /// Redis decides, or this node's refusal may become a grant while the response is held. A permit must be kept for
+    /// Redis decides, or this node's denial may become a grant while the response is held. A permit must be kept for
     /// that time. The decision is this node's own, if it has made one.
     Open(Option<OwnedSemaphorePermit>, Option<Decision>),
 }
@@ -64,7 +64,8 @@ impl Api {
         first: FirstResult,
         eof: Option<&Eof>,
     ) -> Result<Decision, Problem> {
-        let (check, wait) = (wanted.check(), wanted.wait);
+        let check = wanted.check();
+        let wait = wanted.wait;
         let outcome = match first {
             FirstResult::Decided(decision) => return Ok(decision),
             FirstResult::Open(_permit, decided) if wait == Nanos::ZERO => {
@@ -99,7 +100,7 @@ impl Api {
         }
     }
 
-    /// Like [`Self::check`], but counts no refusal toward a ban. `decided` is this node's decision, if it has made one.
+    /// Like [`Self::check`], but counts no denial toward a ban. `decided` is this node's decision, if it has made one.
     pub(super) async fn check_open(
         &self,
         check: Check<'_>,
@@ -175,7 +176,7 @@ impl Api {
             decisions = self.driver.check_all(checks, wait, waited) => decisions?,
             () = reached(eof), if wait > Nanos::ZERO => self.driver.check_all(checks, Nanos::ZERO, waited).await?,
         };
-        // checks that did not cause the refusal can be repeated when the others can
+        // checks that did not cause the denial can be repeated when the others can
         let refusals = decisions.iter().filter(|d| !d.allowed);
         if let Some(retry_after) = refusals.map(|d| d.retry_after).max() {
             let spared = decisions.iter_mut().filter(|d| !d.allowed && d.reason.is_none());
@@ -256,7 +257,10 @@ impl Api {
         if decision.allowed || decision.reason != Some(Reason::TooLarge) {
             return Ok(());
         }
-        let (name, cost, capacity) = (limit.name(), decision.cost, decision.capacity);
+
+        let name = limit.name();
+        let cost = decision.cost;
+        let capacity = decision.capacity;
         // a cost within the capacity is too large only for a priority that must leave a reserve
         let less = if cost <= capacity { " less what it reserves from that priority" } else { "" };
         let setting = match decision.window {
@@ -264,6 +268,7 @@ impl Api {
             _ if self.kind_of(limit) == LimitKind::Window => "rate",
             _ => "burst",
         };
+
         Err(Problem::new(
             Kind::NeverGranted,
             format!(
@@ -298,7 +303,7 @@ impl Api {
 
     /// Converts an error of the driver. An unknown limit is also noted for `spillgate doctor`.
     ///
-    /// A starting node can't tell a mistake, because the cluster may have other limits and plans than its file.
+    /// A starting node can't tell a wrong name, because the cluster may have other limits and plans than its file.
     pub(super) fn problem(&self, error: &CheckError) -> Problem {
         if let Err(unavailable) = self.admit(Operation::Check) {
             return unavailable;
@@ -309,7 +314,7 @@ impl Api {
         Problem::of_check(error, &self.driver.limits())
     }
 
-    /// Converts an error of a request that operators type, such as a ban. Their typing mistakes are not noted.
+    /// Converts an error of a request that operators type, such as a ban. Their typos are not noted.
     pub(super) fn operator_problem(&self, error: &CheckError) -> Problem {
         Problem::of_check(error, &self.driver.limits())
     }
@@ -331,7 +336,7 @@ pub(super) fn draining() -> Problem {
     Problem::new(Kind::Draining, "this node is draining and decides no more; ask another node")
 }
 
-/// How long to wait before asking again: after a refusal, for the same request; after a peek that found nothing, for a
+/// How long to wait before asking again: after a denial, for the same request; after a peek that found nothing, for a
 /// token. Zero means at once, and `None` never.
 pub(super) fn retry_after(decision: &Decision) -> Option<Nanos> {
     match decision.retry_after {

@@ -1,6 +1,6 @@
 //! What a starting node must have learned of its cluster before it answers each kind of request.
 //!
-//! Until then, it responds with status 503 and changes nothing. It does not report a mistake or an empty list either,
+//! Until then, it responds with status 503 and changes nothing. It does not report an error or an empty list either,
 //! because the cluster may have the limit or the key.
 
 use axum::http::Method;
@@ -42,7 +42,7 @@ impl Operation {
             "/v1/limits/{name}/off" => Self::Usage,
             // the records say which keys are secret
             "/v1/denials" | "/v1/changes" | "/v1/inline-limits" | "/v1/rules" => Self::Records,
-            // this also resets the count of the key's refusals
+            // this also resets the count of the key's denials
             "/v1/bans/{limit}/{*key}" if method == Method::DELETE => Self::Change,
             "/v1/ban" | "/v1/bans" | "/v1/bans/{limit}/{*key}" => Self::Records,
             "/v1/keys/{limit}/{*key}" | "/v1/top" | "/v1/usage/{name}" | "/v1/usage/{name}/{*key}" => Self::Usage,

@@ -51,7 +51,7 @@ pub enum Readiness {
     /// The node is loading its state, joining its cluster, or waiting for Redis. It answers the requests for which
     /// it knows enough.
     Joining,
-    /// The node refuses checks with status 503, because it was drained or is being stopped.
+    /// The node rejects checks with status 503, because it was drained or is being stopped.
     Draining,
 }
 
@@ -78,7 +78,7 @@ pub struct NodeView {
     pub incarnation: u64,
     /// The address that peers connect to; `None` for a single node.
     pub address: Option<String>,
-    /// The program's version.
+    /// The binary's version.
     pub version: &'static str,
     /// The time since the node started.
     pub uptime: Nanos,
@@ -110,28 +110,28 @@ impl DeciderView {
 }
 
 /// What the API needs from the daemon besides checks.
-pub trait Control: Send + Sync + 'static {
+pub trait Control: Lifecycle + Inspection + Configuration + RequestObserver + Send + Sync + 'static {}
+
+impl<T: Lifecycle + Inspection + Configuration + RequestObserver + Send + Sync + 'static> Control for T {}
+
+/// Whether the node takes traffic, and how it is drained.
+pub trait Lifecycle {
     /// Whether this node should get traffic. The API calls this for every check, so it must be cheap.
     fn readiness(&self) -> Readiness;
 
     /// Whether the node will stop soon. It still decides, and asks clients to connect again, which leads them to
     /// another node. The API calls this for every request, so it must be cheap.
-    fn is_leaving(&self) -> bool {
-        false
-    }
+    fn is_leaving(&self) -> bool;
 
-    /// Reads the configuration again and keeps all counts. Returns what has changed. May block on files.
-    ///
-    /// # Errors
-    /// All mistakes in the new configuration; the limits then stay as they are.
-    fn reload(&self) -> Result<String, String>;
-
-    /// Refuses checks with status 503 from now on. The process keeps running.
+    /// Rejects checks with status 503 from now on. The process keeps running.
     fn drain(&self);
 
-    /// Ends a drain. A node that is being stopped goes on refusing checks.
-    fn end_drain(&self) {}
+    /// Ends a drain. A node that is being stopped goes on rejecting checks.
+    fn end_drain(&self);
+}
 
+/// What the node reports about itself and its cluster.
+pub trait Inspection {
     /// All metrics in the Prometheus text format. May take some milliseconds.
     fn metrics(&self) -> String;
 
@@ -150,72 +150,68 @@ pub trait Control: Send + Sync + 'static {
     /// The ids of the peers that have vanished, and are neither back nor replaced.
     fn members_away(&self) -> Vec<String>;
 
-    /// Applies the records that switch limits off and on. May take as long as a change of a limit.
-    fn follow_switches(&self);
-
     /// Findings that may need an operator's attention. May wait for the disk for a moment.
-    fn health(&self) -> Health {
-        Health::default()
-    }
+    fn health(&self) -> Health;
 
     /// What the limits granted and denied in the last minutes.
-    fn history(&self) -> Arc<History> {
-        Arc::default()
-    }
+    fn history(&self) -> Arc<History>;
+}
+
+/// Reads and changes the node's configuration and limits.
+pub trait Configuration {
+    /// Reads the configuration again and keeps all counts. Returns what has changed. May block on files.
+    ///
+    /// # Errors
+    /// All errors in the new configuration; the limits then stay as they are.
+    fn reload(&self) -> Result<String, String>;
 
     /// The rules that gateways can name. The API calls this for each request from a gateway, so it must be cheap.
-    fn gateways(&self) -> Arc<Gateways> {
-        Arc::default()
-    }
-
-    /// Records that `rule` has counted a request without the client's address. Returns whether it is time to log it.
-    fn note_unknown_address(&self, _rule: &str) -> bool {
-        false
-    }
-
-    /// Gets each request for a rule, to notice a proxy that is taken for a client.
-    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
-
-    /// Records that a request has named a limit that the node does not have.
-    fn note_unknown_limit(&self, _name: &str) {}
-
-    /// Records that a request has sent an `Idempotency-Key` to a route on which it has no effect.
-    fn note_ignored_idempotency_key(&self, _route: &str) {}
-
-    /// Records that a gateway has named a rule that the node does not have.
-    fn note_unknown_rule(&self, _name: &str) {}
-
-    /// Counts a request that the lists of `rule` have decided.
-    fn count_listed(&self, _rule: &str, _listed: Listed) {}
+    fn gateways(&self) -> Arc<Gateways>;
 
     /// When and by whom limits were set through the API, by the limit's name.
-    fn changes(&self) -> BTreeMap<String, ChangeView> {
-        BTreeMap::new()
-    }
+    fn changes(&self) -> BTreeMap<String, ChangeView>;
 
-    /// Sets a limit on all nodes. `_limit` has the keys of a `[[limit]]` in the configuration file. Returns whether the
+    /// Sets a limit on all nodes. `limit` has the keys of a `[[limit]]` in the configuration file. Returns whether the
     /// change is saved on this node's disk. May block on files.
     ///
     /// # Errors
-    /// All mistakes in the limit; nothing has changed then.
-    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
-        Err("this node's limits are fixed".to_owned())
-    }
-
-    /// Waits until all changes to limits, settings and bans are on this node's disk, unless the disk hangs. Returns whether
-    /// they are.
-    fn save_records(&self) -> bool {
-        false
-    }
+    /// All errors in the limit; nothing has changed then.
+    fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String>;
 
     /// Deletes a limit that was set through the API, on all nodes. If the configuration file has a limit of that name,
     /// it is in force again. Returns whether there was a limit to delete. May block on files.
     ///
     /// # Errors
     /// The node has no room for another record.
-    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
-        Ok(false)
-    }
+    fn delete_limit(&self, name: &str, by: Option<&str>) -> Result<bool, String>;
+
+    /// Applies the records that switch limits off and on. May take as long as a change of a limit.
+    fn follow_switches(&self);
+
+    /// Waits until all changes to limits, settings and bans are on this node's disk, unless the disk hangs. Returns
+    /// whether they are.
+    fn save_records(&self) -> bool;
+}
+
+/// Records what requests reveal, for metrics and diagnosis.
+pub trait RequestObserver {
+    /// Records that `rule` has counted a request without the client's address. Returns whether it is time to log it.
+    fn note_unknown_address(&self, rule: &str) -> bool;
+
+    /// Gets each request for a rule, to notice a proxy that is taken for a client.
+    fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>);
+
+    /// Records that a request has named a limit that the node does not have.
+    fn note_unknown_limit(&self, name: &str);
+
+    /// Records that a request has sent an `Idempotency-Key` to a route on which it has no effect.
+    fn note_ignored_idempotency_key(&self, route: &str);
+
+    /// Records that a gateway has named a rule that the node does not have.
+    fn note_unknown_rule(&self, name: &str);
+
+    /// Counts a request that the lists of `rule` have decided.
+    fn count_listed(&self, rule: &str, listed: Listed);
 }
 
 /// What all request handlers share.

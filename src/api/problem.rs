@@ -61,11 +61,11 @@ pub enum Kind {
     TooManyLeases,
     /// The key holds its part of the leases that the node keeps.
     TooManyLeasesOfKey,
-    /// The new configuration has a mistake; the old one stays in force.
+    /// The new configuration has an error; the old one stays in force.
     ReloadRefused,
     /// The node is still joining its cluster, or waiting for Redis.
     Joining,
-    /// The node refuses checks, because it was drained or is being stopped.
+    /// The node rejects checks, because it was drained or is being stopped.
     Draining,
     /// The node can't do this now: it is shutting down, or lacks what a peer knows.
     Unavailable,
@@ -149,7 +149,7 @@ impl Problem {
         self.of_item("checks", index)
     }
 
-    /// Adds the index of an item in the member `list` of the request.
+    /// Adds the index of an item in the field `list` of the request.
     #[must_use]
     pub fn of_item(self, list: &str, index: usize) -> Self {
         Self { detail: format!("{list}[{index}]: {}", self.detail), index: Some(index), ..self }
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_document_has_the_members_of_rfc_9457() {
+    async fn a_problem_has_the_fields_of_rfc_9457() {
         let response = Problem::new(Kind::Draining, "this node is draining").into_response();
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()[CONTENT_TYPE], "application/problem+json");

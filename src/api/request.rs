@@ -1,7 +1,7 @@
 //! Parses and validates the JSON bodies of requests.
 //!
 //! A body that can't be parsed is `malformed` (400). A value out of range is `invalid-value` (422). `null` means the
-//! same as an absent member. An unknown member is an error, so that a typo is never silently ignored.
+//! same as an absent field. An unknown field is an error, so that a typo is never silently ignored.
 
 mod limit;
 mod rule;
@@ -130,7 +130,7 @@ pub struct Target<'a> {
 /// Reads the body of `POST /v1/check`.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn check(body: &[u8]) -> Result<CheckRequest<'_>, Problem> {
     read::<CheckBody<'_>>(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?.wanted()
 }
@@ -138,7 +138,7 @@ pub fn check(body: &[u8]) -> Result<CheckRequest<'_>, Problem> {
 /// Reads the body of `POST /v1/checks`.
 ///
 /// # Errors
-/// A [`Problem`] that names the item, the member and the value.
+/// A [`Problem`] that names the item, the field and the value.
 pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     let example = r#"{"checks":[{"limit":"api","key":"user:42","cost":1}],"mode":"each"}"#;
     let body: BatchBody<'_> = read(body, example)?;
@@ -159,7 +159,7 @@ pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
 /// Reads the body of `POST /v1/charge`, `/v1/count` or `/v1/refund`. Its cost may be up to `most`.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn tokens(body: &[u8], most: u64) -> Result<Target<'_>, Problem> {
     let body: RefundBody<'_> = read(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?;
     let limit = body.limit.limit()?.with_plan(body.plan.map(Cow::Owned))?;
@@ -169,7 +169,7 @@ pub fn tokens(body: &[u8], most: u64) -> Result<Target<'_>, Problem> {
 /// Reads the body of `POST /v1/reset`.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn reset(body: &[u8]) -> Result<Target<'_>, Problem> {
     let body: ResetBody<'_> = read(body, r#"{"limit":"api","key":"user:42"}"#)?;
     Ok(Target { limit: body.limit.limit()?, key: checked_key(body.key)?, cost: 0 })
@@ -178,7 +178,7 @@ pub fn reset(body: &[u8]) -> Result<Target<'_>, Problem> {
 /// Reads the body of `POST /v1/leases`. The lease is to get that `id`.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Problem> {
     let LeaseBody { limit, key, cost, wait_ms, priority, plan, ttl_ms, holder, on_expiry } =
         read(body, r#"{"limit":"jobs","key":"acme","holder":"worker 7"}"#)?;
@@ -199,7 +199,7 @@ pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Prob
 /// Reads the body of `POST /v1/leases/{lease}/settle`, and returns the cost.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn settlement(body: &[u8]) -> Result<u64, Problem> {
     read::<SettlementBody>(body, r#"{"cost":1234}"#)?.cost.whole("cost", COST_MAX)
 }
@@ -207,7 +207,7 @@ pub fn settlement(body: &[u8]) -> Result<u64, Problem> {
 /// Reads the body of `POST /v1/ban`: the key, and for how long to ban it.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 pub fn ban(body: &[u8]) -> Result<(Target<'_>, Nanos), Problem> {
     let body: BanBody<'_> = read(body, r#"{"limit":{"name":"login","rate":"5/m"},"key":"user:42","for":"1h"}"#)?;
     Ok((Target { limit: body.limit.limit()?, key: checked_key(body.key)?, cost: 0 }, ban_time(&body.r#for)?))
@@ -314,7 +314,7 @@ impl<'a> CheckBody<'a> {
 }
 
 /// A check, and the terms of its lease.
-// This repeats `CheckBody`, because serde can't refuse unknown members beside a flattened struct.
+// This repeats `CheckBody`, because serde can't reject unknown fields beside a flattened struct.
 #[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = LeaseRequest)]

@@ -17,8 +17,9 @@ use crate::text::{hex, unhex};
 const SECRET_BYTES_MIN: usize = 16;
 
 impl Api {
-    /// Whether the keys of `limit` are secret, because the limit or the configuration says so. Settings, bans and leases
-    /// outlive a limit that is removed or renamed. Nothing tells then whether its keys were secret, so they count as such.
+    /// Whether the keys of `limit` are secret, because the limit or the configuration says so. Settings, bans and
+    /// leases outlive a limit that is removed or renamed. Nothing tells then whether its keys were secret, so they
+    /// count as such.
     pub(super) fn has_secret_keys(&self, limit: &str, origin: Origin) -> bool {
         self.control.gateways().secret_limits.contains(limit)
             || self.driver.limits().find(limit).map_or(origin == Origin::Configured, Limit::has_secret_keys)

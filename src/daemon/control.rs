@@ -1,48 +1,37 @@
-//! Answers what the API asks of the daemon besides checks: state, metrics, and changes of the configuration and the
-//! limits.
+//! The daemon's state behind the API. Each submodule implements one of the traits of [`crate::api::Control`].
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+mod configuration;
+mod inspection;
+mod lifecycle;
+mod request_observer;
+
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::time::Instant;
 
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
-use spillgate_cluster::{Cluster, MemberState, Validity};
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, ListedCounts};
+use spillgate_cluster::{Cluster, Validity};
+use spillgate_core::time::Nanos;
+use spillgate_core::view::PeerState;
+use spillgate_gateways::ListedCounts;
 
+use self::lifecycle::JOINING;
 use super::LoadConfig;
 use super::absences::{Absences, Sighting};
-use super::disk::Disk;
 use super::file_reader::FileReader;
-use super::health;
-use super::live_config::{LiveConfig, Unused};
+use super::live_config::LiveConfig;
 use super::proxy_watch::ProxyWatch;
 use super::records::LiveRecords;
 use super::store::Store;
 use super::traffic::Traffic;
-use crate::api::{
-    Access, ChangeView, Control, DeciderView, Health, Member, NodeView, Readiness, RespCounts, shown_names,
-};
+use crate::api::{Access, RespCounts};
 use crate::config::{Config, CredentialFiles};
-use crate::config::{NEEDS_CLUSTER, limit_of_json};
 use crate::driver::Driver;
 use crate::journal::Journal;
-use crate::responses;
 use crate::telemetry::history::History;
-use crate::telemetry::metrics::{Metrics, Sample};
+use crate::telemetry::metrics::Metrics;
 use crate::telemetry::recent::RecentMistakes;
-use spillgate_core::time::Nanos;
-use spillgate_core::view::{PeerState, ReplicaId};
-use spillgate_core::wire::Revision;
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-const JOINING: u8 = 0;
-const READY: u8 = 1;
-const DRAINING: u8 = 2;
 
 /// The daemon's state, and the parts of the daemon that the API needs.
 pub(super) struct DaemonControl {
@@ -94,20 +83,13 @@ pub(super) struct Parts {
 }
 
 impl DaemonControl {
-    fn forgotten_tokens(&self) -> BTreeMap<String, u64> {
-        self.driver.node().table().forgotten(self.driver.now()).into_iter().map(|of| (of.limit, of.tokens)).collect()
-    }
-
-    fn disk(&self) -> Option<&Disk> {
-        self.records.disk.as_deref()
-    }
-
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
         let Parts { driver, metrics, cluster, store, records, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
             Some(CredentialFiles::Tls { ca, cert, key }) => vec![ca.clone(), cert.clone(), key.clone()],
             _ => Vec::new(),
         };
+
         Self {
             traffic: records.traffic.clone(),
             resp: Arc::default(),
@@ -145,7 +127,8 @@ impl DaemonControl {
         self.config.files().into_iter().chain(self.certificate_files.iter().cloned()).chain(access).collect()
     }
 
-    /// Reads the token files and the API's certificate again. Returns what came of it, or `None` if they have not changed.
+    /// Reads the token files and the API's certificate again. Returns what came of it, or `None` if they have not
+    /// changed.
     pub(super) fn renew_access(&self) -> Option<String> {
         self.access.paths().next()?;
         let access = self.access.clone();
@@ -196,278 +179,4 @@ impl DaemonControl {
             }
         }
     }
-
-    /// Notes that the node has joined, or has waited long enough. A node that is draining stays so.
-    pub(super) fn become_ready(&self) {
-        let _ = self.readiness.compare_exchange(JOINING, READY, Relaxed, Relaxed);
-    }
-
-    /// Sets whether peers refuse this node. While they do, it counts as joining.
-    pub(super) fn set_refused(&self, refused: bool) {
-        let (from, to) = if refused { (READY, JOINING) } else { (JOINING, READY) };
-        let _ = self.readiness.compare_exchange(from, to, Relaxed, Relaxed);
-    }
-
-    /// Whether the node can get tokens now, from its cluster or from a central store.
-    fn can_grant(&self) -> bool {
-        self.driver.node().summary().is_ready() || !self.driver.decides_alone()
-    }
-
-    pub(super) fn begin_draining(&self) {
-        self.readiness.store(DRAINING, Relaxed);
-    }
-}
-
-impl Control for DaemonControl {
-    fn readiness(&self) -> Readiness {
-        match self.readiness.load(Relaxed) {
-            _ if self.is_drained.load(Relaxed) => Readiness::Draining,
-            JOINING => Readiness::Joining,
-            READY if !self.can_grant() || self.driver.store_status().is_awaited => Readiness::Joining,
-            READY => Readiness::Ready,
-            _ => Readiness::Draining,
-        }
-    }
-
-    fn is_leaving(&self) -> bool {
-        self.is_leaving.load(Relaxed)
-    }
-
-    fn reload(&self) -> Result<String, String> {
-        // even if the configuration has a mistake, because a certificate or a token can't wait
-        let renewed = self.renew_certificate().into_iter().chain(self.renew_access());
-        let renewed: String = renewed.map(|text| format!("; {text}")).collect();
-        let reloaded = self.config.reload(&self.files, |row| {
-            self.journal.changes.add(row, self.driver.now());
-            self.journal.clients.forget_outcomes();
-        });
-        match reloaded {
-            Ok(changes) => Ok(changes + &renewed),
-            Err(error) => Err(error + &renewed),
-        }
-    }
-
-    fn drain(&self) {
-        tracing::info!("draining: checks are refused from now on");
-        self.is_drained.store(true, Relaxed);
-    }
-
-    fn end_drain(&self) {
-        if self.is_drained.swap(false, Relaxed) {
-            tracing::info!("the drain has ended");
-        }
-    }
-
-    fn metrics(&self) -> String {
-        self.metrics.render(&Sample {
-            durations: self.driver.durations(),
-            tallies: self.driver.node().tallies(),
-            leases: self.driver.node().lease_tallies(self.driver.now()),
-            crowds: self.driver.crowds(),
-            listed: self.listed.of(&self.gateways()),
-            peers: self.driver.peers(),
-            inline_limits: self.journal.inline_limits.list(),
-            limits_off: self.driver.node().table().switched_off().len(),
-            rejected_checks: self.access.rejected_checks(),
-            rules_differing: self.differing_rules().len(),
-            forgotten_idempotency_keys: self.driver.node().forgotten_idempotency_keys(),
-            evictions: self.driver.node().table().evictions(),
-            forgotten: self.forgotten_tokens(),
-            records: self.driver.node().records().counts(),
-            bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
-            frames_refused: self.traffic.refused.load(Relaxed),
-            mode: self.decider().mode,
-            redis: self.store.redis(&self.driver),
-            memcached: self.decider().memcached,
-            disk: self.disk().map(Disk::sample),
-            resp: (self.resp.open(), self.resp.commands().collect(), self.resp.errors()),
-            limits_differing: self.cluster.as_ref().map(|c| {
-                let differing = c.differing_limits();
-                differing.values().flatten().collect::<BTreeSet<_>>().len()
-            }),
-            began_alone: self.began_alone.load(Relaxed),
-            certificate: self.certificate_validity(),
-            api_certificate: self.access.tls().and_then(|tls| tls.validity()),
-            is_draining: self.readiness() == Readiness::Draining,
-            is_configuration_refused: self.config.unused().error.is_some() || self.access_error.lock().is_some(),
-            members_away: self.absences.lock().away().len(),
-            seeds_refusing: self.cluster.as_ref().map_or(0, |c| c.seeds_refusing().len()),
-            version: VERSION,
-        })
-    }
-
-    fn decider(&self) -> DeciderView {
-        self.store.decider(&self.driver)
-    }
-
-    fn identity(&self) -> NodeView {
-        let replica = self.driver.node().replica();
-        NodeView {
-            cluster: self.cluster_name.clone(),
-            node: replica.node.to_string(),
-            incarnation: replica.incarnation,
-            address: self.cluster.as_ref().map(|c| c.advertised_addr().to_string()),
-            version: VERSION,
-            uptime: self.driver.now().at.since_start(),
-        }
-    }
-
-    fn health(&self) -> Health {
-        let Unused { error, restart_needed } = self.config.unused();
-        let (members_away, changed_at) = {
-            let absences = self.absences.lock();
-            (absences.away(), absences.changed_at())
-        };
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let validity = self.access.tls().and_then(|tls| tls.validity());
-        // a name that was added meanwhile is no mistake any more
-        let (limits, gateways) = (self.driver.limits(), self.gateways());
-        let [mut unknown_limits, mut unknown_rules] =
-            [&self.unknown_limits, &self.unknown_rules].map(|unknown| unknown.names(Instant::now()));
-        unknown_limits.retain(|name| limits.find(name).is_none());
-        unknown_rules.retain(|name| !gateways.rules.contains_key(name));
-        let mut missing_rule_limits: Vec<_> =
-            gateways.missing_limits(&limits).map(|(_, name)| name.to_owned()).collect();
-        missing_rule_limits.sort_unstable();
-        missing_rule_limits.dedup();
-        let unprotected = limits.iter().filter(|(name, limit)| {
-            if limit.protects_usage() {
-                !self.access.has_administrators()
-            } else {
-                self.records.limits.is_protected_in_file(name)
-            }
-        });
-        Health {
-            missing_rule_limits,
-            unprotected_limits: unprotected.map(|(name, _)| name.to_owned()).collect(),
-            idempotency_keys_forgotten: self.driver.node().forgotten_idempotency_keys(),
-            idempotency_key_ignored_by: self.ignored_idempotency_keys.names(Instant::now()),
-            began_alone: self.began_alone.load(Relaxed),
-            api_certificate: validity.map(|validity| health::certificate(validity, SystemTime::now())),
-            members_away,
-            broken_links: self.driver.node().broken_links(self.driver.now().at).into_iter().map(Into::into).collect(),
-            members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
-            keys_evicted: self.driver.node().table().evictions(),
-            forgotten_tokens: self.forgotten_tokens(),
-            files_set_aside: self.disk().map(Disk::files_set_aside).unwrap_or_default(),
-            snapshots_fail: self.disk().is_some_and(Disk::are_counts_unsaved),
-            disk_error: self.disk().and_then(|disk| disk.directory.trouble()),
-            configuration_error: error.or_else(|| self.access_error.lock().clone()),
-            restart_needed,
-            rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
-            shared_addresses: self.proxies.findings(),
-            rules_denying_with_5xx: gateways.rules_denying_with_5xx(),
-            unsupported_commands: Some(self.resp.data_commands()),
-            unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),
-            unknown_rules: Some(shown_names(unknown_rules, &limits, &gateways)),
-            orphans: Some(self.records.limits.orphans.all()),
-            enforcement: self.enforcement(),
-            ..health::of(self.cluster.as_ref())
-        }
-    }
-
-    fn cluster(&self) -> Option<&Cluster> {
-        self.cluster.as_ref()
-    }
-
-    fn members_away(&self) -> Vec<String> {
-        self.absences.lock().away()
-    }
-
-    fn follow_switches(&self) {
-        self.records.limits.follow_switches();
-    }
-
-    fn history(&self) -> Arc<History> {
-        self.history.clone()
-    }
-
-    fn gateways(&self) -> Arc<Gateways> {
-        self.config.gateways()
-    }
-
-    fn note_ignored_idempotency_key(&self, route: &str) {
-        self.ignored_idempotency_keys.note(route, Instant::now());
-    }
-
-    fn note_unknown_address(&self, rule: &str) -> bool {
-        self.unknown_addresses.note(rule, Instant::now())
-    }
-
-    fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
-        self.proxies.observe(name, rule, client);
-    }
-
-    fn note_unknown_limit(&self, name: &str) {
-        self.unknown_limits.note(name, Instant::now());
-    }
-
-    fn note_unknown_rule(&self, name: &str) {
-        self.unknown_rules.note(name, Instant::now());
-    }
-
-    fn count_listed(&self, rule: &str, listed: Listed) {
-        self.listed.add(rule, listed);
-    }
-
-    fn changes(&self) -> BTreeMap<String, ChangeView> {
-        self.records.limits.changes()
-    }
-
-    fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
-        let is_concurrency = || limit_of_json(name, limit).is_ok_and(|limit| limit.rule().is_concurrency());
-        if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && is_concurrency() {
-            return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
-        }
-        Ok(self.records.change_limit(name, Some(limit), by)? == Some(true))
-    }
-
-    fn delete_limit(&self, name: &str, by: Option<&str>) -> Result<bool, String> {
-        Ok(self.records.change_limit(name, None, by)?.is_some())
-    }
-
-    fn save_records(&self) -> bool {
-        self.records.save()
-    }
-
-    fn members(&self) -> Vec<Member> {
-        let members = self.cluster.as_ref().map(Cluster::members).unwrap_or_default();
-        let mut differing = self.cluster.as_ref().map(Cluster::differing_limits).unwrap_or_default();
-        let address = |peer: &ReplicaId| members.iter().find(|m| m.replica == *peer).map(|m| m.address);
-        let mut views: Vec<Member> = self
-            .driver
-            .peers()
-            .into_iter()
-            .map(|p| Member {
-                differing_limits: differing.remove(&p.replica).unwrap_or_default(),
-                older: p.revision.is_some_and(|revision| revision < Revision::CURRENT),
-                round_trip_ms: p.round_trip.map(responses::millis),
-                news_age_ms: p.news_age.map(responses::millis),
-                clock_offset_ms: p.clock_offset.map(|seconds| seconds * 1e3),
-                frames_sent: p.frames_sent,
-                frames_received: p.frames_received,
-                frames_lost: p.frames_lost,
-                ..member(&p.replica, address(&p.replica), p.state)
-            })
-            .collect();
-        // these nodes run, but are not connected yet, or stay out because of a broken link
-        let broken = self.driver.node().broken_links(self.driver.now().at);
-        let stays_out = |node: &str| broken.iter().any(|link| link.is_out && *link.node == *node);
-        for known in members.into_iter().filter(|m| m.state == MemberState::Connecting || stays_out(&m.replica.node)) {
-            if !views.iter().any(|v| *v.node == *known.replica.node) {
-                views.push(member(&known.replica, Some(known.address), PeerState::Joining));
-            }
-        }
-        if let Some(cluster) = &self.cluster {
-            health::add_reach(cluster, &mut views);
-            health::add_outdated(cluster, &mut views);
-        }
-        views.sort_by(|a, b| a.node.cmp(&b.node));
-        views
-    }
-}
-
-/// A member whose connection is unknown.
-fn member(replica: &ReplicaId, address: Option<SocketAddr>, state: PeerState) -> Member {
-    Member::new(replica.node.to_string(), replica.incarnation, address.map(|a| a.to_string()), state)
 }

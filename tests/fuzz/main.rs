@@ -42,15 +42,18 @@ fn fuzz(name: &str, target: Target, rounds: usize) -> BTreeSet<String> {
     let rounds = std::env::var("SPILLGATE_FUZZ").ok().and_then(|n| n.parse().ok()).unwrap_or(rounds);
     let mut pool = load(name);
     assert!(!pool.is_empty(), "no corpus of {name}");
+
     let (watched, watch) = mpsc::channel();
     let of = name.to_owned();
     let watching = thread::spawn(move || end_at_hang(&of, &watch));
     let begin = |input: &[u8]| watched.send(input.to_vec()).unwrap();
+
     let mut seen = BTreeSet::new();
     for input in &pool {
         begin(input);
         seen.insert(target(input));
     }
+
     let mut mutator = Mutator::new(SEED);
     for round in 0..rounds {
         let input = mutator.mutate(&pool);
@@ -65,6 +68,7 @@ fn fuzz(name: &str, target: Target, rounds: usize) -> BTreeSet<String> {
             pool.push(input);
         }
     }
+
     drop(watched);
     watching.join().unwrap();
     eprintln!("{name}: {rounds} rounds, {} outcomes, {} inputs kept", seen.len(), pool.len());
@@ -177,7 +181,7 @@ fn one_input() {
     eprintln!("{}", target(&fs::read(path).unwrap()));
 }
 
-/// Writes the inputs that the program itself encodes. Run this when a format changes.
+/// Writes the inputs that the binary itself encodes. Run this when a format changes.
 #[test]
 #[ignore = "writes into tests/fuzz/libfuzzer/corpus"]
 fn write_seeds() {
@@ -189,8 +193,8 @@ fn write_seeds() {
     }
 }
 
-/// Checks that the corpora contain what the program encodes at present. If they had an older format, every input would
-/// be refused at once.
+/// Checks that the corpora contain what the binary encodes at present. If they had an older format, every input would
+/// be rejected at once.
 #[test]
 fn the_corpora_are_of_the_present_format() {
     for (name, inputs) in seeds::all() {

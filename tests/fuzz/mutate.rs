@@ -57,6 +57,7 @@ impl Mutator {
         let rng = &mut self.0;
         let at = rng.random_range(0..=bytes.len());
         let to = rng.random_range(at..=bytes.len().min(at + 40));
+
         match rng.random_range(0..9) {
             0 if at < bytes.len() => bytes[at] ^= 1 << rng.random_range(0..8),
             1 if at < bytes.len() => bytes[at] = rng.random(),

@@ -1,4 +1,4 @@
-//! Inputs that the program itself encodes. The mutations of binary formats start from them.
+//! Inputs that the binary itself encodes. The mutations of binary formats start from them.
 
 use spillgate_core::algorithm::Span;
 use spillgate_core::amount::Amount;
@@ -127,11 +127,13 @@ fn messages() -> Vec<Vec<u8>> {
         abouts(algorithm).into_iter().map(move |about| Item::Key { key: key(limit), rule, about })
     });
     let keys: Vec<Item> = keys.collect();
+
     let recount = [Stage::Prepared, Stage::Synced, Stage::Ready, Stage::Divided].map(member);
     let rest = [Item::Reported { run: RunIndex(1), after: 0, until: 1 }, Item::AskCopy(1)];
     let lineage = Lineage { cluster: 9, ancestors: vec![(5, 6)] };
     let head = CopyHead { attempt: 1, hash_key: [7; 16], lineage, digest: digest() };
     let copy = [status(9, Stage::Divided, RunState::Member), Item::BeginCopy(Box::new(head))];
+
     // the ends of the ranges, because mutations seldom set eight bytes at once
     let last = |number| Item::Run(RunIndex(1), RunId { number, ..run("b") });
     let mut messages = vec![
@@ -142,6 +144,7 @@ fn messages() -> Vec<Vec<u8>> {
         message(&[status(u64::MAX, Stage::Ready, RunState::Ended), last(u64::MAX >> 2), last(u64::MAX)]),
     ];
     messages.extend(keys.into_iter().map(|item| message(&[&names[..], &[member(Stage::Prepared), item]].concat())));
+
     for (limit, algorithm) in [("fixed", 2), ("sliding", 3), ("jobs", 6)] {
         let want = KeyItem::Want(Want { since: 1, cost: 2, need: Amount::tokens(2) });
         let abouts = leases().map(|(record, kept)| KeyItem::Lease(Box::new(record), kept)).into_iter().chain([want]);

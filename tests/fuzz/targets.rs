@@ -6,17 +6,21 @@
 mod gateway;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
+use serde_json::{Map, Value};
 use spillgate::api::{
-    Api, Control, DeciderView, Http, Member, NodeView, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts,
+    Api, ChangeView, Configuration, DeciderView, Health, Http, Inspection, Lifecycle, Member, NodeView, Protocol as _,
+    Reader, Readiness, Remote, RequestObserver, Resp, Timeouts,
 };
 use spillgate::config::{Config, ConfigError, LegacyChange, Overrides, limit_of_change};
 use spillgate::driver::Driver;
+use spillgate::telemetry::history::History;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
@@ -27,7 +31,7 @@ use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{decode_part, encode_part};
 use spillgate_core::wire::{self, Item};
-use spillgate_gateways::Gateways;
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
@@ -131,11 +135,13 @@ pub fn message(bytes: &[u8]) -> String {
         Err(error) => return label(&error),
     };
     let words: Vec<_> = words.collect();
+
     let mut encoded = Vec::new();
     words.iter().flatten().for_each(|word| wire::append_item(word, &mut encoded));
     let again = wire::encode(&header, &encoded);
     let (_, read) = wire::decode(&again).expect("it survives");
     assert!(read.flatten().eq(words.iter().flatten().cloned()), "it does not survive");
+
     let node = node();
     let key = node.key_id(LimitRef::Named("api"), "quiet").to_bytes();
     // a copy may replace the node's table
@@ -146,11 +152,13 @@ pub fn message(bytes: &[u8]) -> String {
     });
     let heard = node.receive(&replica("b"), bytes, present(2), &mut Nowhere);
     still_well(&node, speaks_of_quiet);
+
     // only a node without a table takes a copy
     let joiner = Node::new(node_config(true), limits());
     assert_eq!(joiner.receive(&replica("b"), bytes, present(2), &mut Nowhere), heard);
     joiner.tick(present(3), &mut Nowhere);
     ask(&joiner, "api", "k", 1);
+
     match heard {
         Ok(()) => format!("heard {} of {}", words.len().min(3), header.number.min(2)),
         Err(error) => label(&error),
@@ -230,6 +238,7 @@ pub fn http(bytes: &[u8]) -> String {
         let (runtime, http) = server.get_or_insert_with(server_of_its_own);
         let request = Request::post(path).header(header::HOST, "x").header(header::CONTENT_TYPE, "application/json");
         let request = request.body(Body::from(body.to_vec())).expect("a request");
+
         let answered = async {
             let response = http.clone().answer(request, Remote::default()).await;
             let status = response.status();
@@ -238,6 +247,7 @@ pub fn http(bytes: &[u8]) -> String {
         };
         let answered = async { tokio::time::timeout(Duration::from_secs(20), answered).await };
         let (status, answer) = runtime.block_on(answered).expect("in time");
+
         let expected = [
             StatusCode::OK,
             StatusCode::BAD_REQUEST,
@@ -275,7 +285,7 @@ pub fn envoy(message: &[u8]) -> String {
     })
 }
 
-/// Everything that a client of HTTP/1.1 sends. If the reader accepts a request as plain and complete, hyper must read
+/// Everything that a client of HTTP/1.1 sends. If the fast path accepts a request as complete, hyper must read
 /// the same.
 pub fn plain(bytes: &[u8]) -> String {
     let (mut read, mut left) = (Vec::new(), bytes);
@@ -351,11 +361,11 @@ fn server_of_its_own() -> (Runtime, Arc<Http>) {
 pub fn resp(bytes: &[u8]) -> String {
     REDIS.with_borrow_mut(|server| {
         let (runtime, resp) = server.get_or_insert_with(|| (runtime(), Resp::new(api(), Arc::default())));
-        let answers = runtime.block_on(async {
+        let replies = runtime.block_on(async {
             let (client, stream) = tokio::io::duplex(64 << 10);
             let (mut from, mut to) = tokio::io::split(client);
             let (_running, shutdown) = watch::channel(false);
-            let mut answers = Vec::new();
+            let mut replies = Vec::new();
             let talk = async {
                 let send = async {
                     // the daemon may close the connection before it has read everything
@@ -363,52 +373,63 @@ pub fn resp(bytes: &[u8]) -> String {
                     let _ = to.shutdown().await;
                 };
                 let served = resp.clone().serve(stream, Remote::default(), shutdown, Timeouts::default());
-                let ((), (), read) = tokio::join!(served, send, from.read_to_end(&mut answers));
+                let ((), (), read) = tokio::join!(served, send, from.read_to_end(&mut replies));
                 read.expect("memory does not fail");
             };
             tokio::time::timeout(Duration::from_secs(20), talk).await.expect("in time");
-            answers
+            replies
         });
-        only_replies(&answers);
-        let answers = String::from_utf8_lossy(&answers);
-        let lines = answers.split("\r\n").filter(|line| line.starts_with(['-', '+', '*', '%']));
+
+        only_replies(&replies);
+        let replies = String::from_utf8_lossy(&replies);
+        let lines = replies.split("\r\n").filter(|line| line.starts_with(['-', '+', '*', '%']));
         lines.take(3).map(|line| label(&line.chars().take(24).collect::<String>())).collect::<Vec<_>>().join(" ")
     })
 }
 
-/// Checks that a client can read all answers: they contain only complete replies.
-fn only_replies(answers: &[u8]) {
-    let all = [answers, b"+THE END\r\n"].concat();
+/// Checks that a client can read all output: it contains only complete replies.
+fn only_replies(replies: &[u8]) {
+    let all = [replies, b"+THE END\r\n"].concat();
     let (mut parser, mut left) = (redis::Parser::new(), all.as_slice());
     let last = std::iter::from_fn(|| parser.parse_value(&mut left).ok()).last();
-    assert_eq!(last, Some(redis::Value::SimpleString("THE END".to_owned())), "{}", answers.escape_ascii());
+    assert_eq!(last, Some(redis::Value::SimpleString("THE END".to_owned())), "{}", replies.escape_ascii());
 }
 
-/// A node without a cluster.
+/// A node without a cluster. Its limits are fixed, it has no disk, and it records nothing.
 struct Alone;
 
-impl Control for Alone {
+impl Lifecycle for Alone {
     fn readiness(&self) -> Readiness {
         Readiness::Ready
     }
 
-    fn reload(&self) -> Result<String, String> {
-        Ok("no limit changed".to_owned())
+    fn is_leaving(&self) -> bool {
+        false
     }
 
     fn drain(&self) {}
 
-    fn gateways(&self) -> Arc<Gateways> {
-        gateway::RULES.clone()
-    }
+    fn end_drain(&self) {}
+}
 
+impl Inspection for Alone {
     fn metrics(&self) -> String {
         String::new()
     }
 
     fn identity(&self) -> NodeView {
-        let (cluster, address) = (None, None);
-        NodeView { cluster, node: "a".to_owned(), incarnation: 7, address, version: "0", uptime: Nanos::SECOND }
+        NodeView {
+            cluster: None,
+            node: "a".to_owned(),
+            incarnation: 7,
+            address: None,
+            version: "0",
+            uptime: Nanos::SECOND,
+        }
+    }
+
+    fn decider(&self) -> DeciderView {
+        DeciderView::LOCAL
     }
 
     fn members(&self) -> Vec<Member> {
@@ -418,11 +439,60 @@ impl Control for Alone {
     fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
         None
     }
+
     fn members_away(&self) -> Vec<String> {
         Vec::new()
     }
-    fn follow_switches(&self) {}
-    fn decider(&self) -> DeciderView {
-        DeciderView::LOCAL
+
+    fn health(&self) -> Health {
+        Health::default()
     }
+
+    fn history(&self) -> Arc<History> {
+        Arc::default()
+    }
+}
+
+impl Configuration for Alone {
+    fn reload(&self) -> Result<String, String> {
+        Ok("no limit changed".to_owned())
+    }
+
+    fn gateways(&self) -> Arc<Gateways> {
+        gateway::RULES.clone()
+    }
+
+    fn changes(&self) -> BTreeMap<String, ChangeView> {
+        BTreeMap::new()
+    }
+
+    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
+        Err("this node's limits are fixed".to_owned())
+    }
+
+    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    fn follow_switches(&self) {}
+
+    fn save_records(&self) -> bool {
+        false
+    }
+}
+
+impl RequestObserver for Alone {
+    fn note_unknown_address(&self, _rule: &str) -> bool {
+        false
+    }
+
+    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
+
+    fn note_unknown_limit(&self, _name: &str) {}
+
+    fn note_ignored_idempotency_key(&self, _route: &str) {}
+
+    fn note_unknown_rule(&self, _name: &str) {}
+
+    fn count_listed(&self, _rule: &str, _listed: Listed) {}
 }

@@ -33,6 +33,7 @@ impl Answer<'_> {
         json_string(self.limit.name(), text);
         text.extend_from_slice(br#","key":"#);
         json_string(self.key, text);
+
         numbered(br#","cost":"#, d.cost, text);
         numbered(br#","capacity":"#, d.capacity, text);
         numbered(br#","remaining":"#, remaining, text);
@@ -42,6 +43,7 @@ impl Answer<'_> {
         }
         numbered(br#","reset_after_ms":"#, d.reset_after.as_millis_ceil(), text);
         numbered(br#","delay_ms":"#, d.delay.as_millis_ceil(), text);
+
         text.extend_from_slice(br#","reason":"#);
         match d.reason {
             None => text.extend_from_slice(b"null}"),

@@ -48,7 +48,8 @@ pub(super) fn describe(
     retry_after: Option<u64>,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) {
-    let (mut policies, mut left_of_them) = (Vec::with_capacity(128), Vec::with_capacity(128));
+    let mut policies = Vec::with_capacity(128);
+    let mut left_of_them = Vec::with_capacity(128);
     for (i, answer) in shown.iter().enumerate() {
         for text in [&mut policies, &mut left_of_them] {
             if i > 0 {
@@ -59,6 +60,7 @@ pub(super) fn describe(
         policy(answer.decision, &mut policies);
         left(*answer, kind_of(answer.limit), &mut left_of_them);
     }
+
     for (field, text) in [(POLICY, policies), (LIMIT, left_of_them)] {
         if let Ok(value) = HeaderValue::from_bytes(&text) {
             headers.insert(field, value);
@@ -169,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_effective_window_ends_when_there_may_be_more_than_is_left() {
+    fn the_effective_window_ends_when_remaining_can_next_grow() {
         let of = |windowed, capacity, window, remaining, reset_after| {
             let [window, reset_after] = [window, reset_after].map(Nanos::from_secs);
             effective_window(

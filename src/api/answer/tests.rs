@@ -46,7 +46,7 @@ fn many(answers: &[Answer<'_>], mode: Mode) -> axum::http::Response<Bytes> {
 }
 
 #[test]
-fn an_answer_has_the_documented_members_in_order() {
+fn a_response_has_the_documented_fields_in_order() {
     let response = one(Answer { key: "user:42", ..answer("api", &decision()) });
     assert_eq!(response.headers()[CONTENT_TYPE], "application/json");
     assert_eq!(response.headers()["RateLimit-Policy"], "\"api\";q=200;w=2");
@@ -57,7 +57,7 @@ fn an_answer_has_the_documented_members_in_order() {
 }
 
 #[test]
-fn a_denial_never_says_to_come_back_at_once() {
+fn a_denial_never_has_a_retry_after_of_zero() {
     for (wait, ms, secs) in [(Nanos::ZERO, 1, "1"), (Nanos(1), 1, "1"), (Nanos(1_000_000_001), 1001, "2")] {
         let response = one(answer("api", &denied(wait, Reason::OverLimit)));
         assert_eq!(response.headers()[RETRY_AFTER], secs);
@@ -70,7 +70,7 @@ fn a_denial_never_says_to_come_back_at_once() {
 
 /// If a number stood for a time that never comes, clients would repeat the request at once, or wait for years.
 #[test]
-fn what_can_never_be_granted_has_no_time() {
+fn a_cost_that_can_never_be_granted_has_no_retry_after() {
     for reason in [Reason::TooLarge, Reason::OverLimit] {
         let response = one(answer("api", &denied(Nanos::MAX, reason)));
         assert!(!response.headers().contains_key(RETRY_AFTER));
@@ -80,7 +80,7 @@ fn what_can_never_be_granted_has_no_time() {
 }
 
 #[test]
-fn a_peek_that_finds_nothing_says_when_there_will_be_something() {
+fn a_peek_without_tokens_reports_when_the_next_token_comes() {
     let empty = Decision { cost: 0, remaining: 0, retry_after: Nanos::from_millis(1500), ..decision() };
     let response = one(answer("api", &empty));
     assert_eq!(response.headers()["RateLimit"], "\"api\";a=0;w=2;r=0;t=2");
@@ -106,7 +106,7 @@ fn a_batch_describes_each_limit_once_by_its_tightest_key() {
 }
 
 #[test]
-fn a_batch_of_all_or_none_is_described_by_what_refuses_it() {
+fn a_denied_all_or_none_batch_describes_the_check_that_denies_it() {
     let spared = |retry_after| Decision { allowed: false, remaining: 0, retry_after, ..decision() };
     let tight = Decision { remaining: 9, ..denied(Nanos::from_millis(2500), Reason::OverLimit) };
     let (spared, never) = (spared(tight.retry_after), denied(Nanos::MAX, Reason::TooLarge));

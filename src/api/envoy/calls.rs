@@ -28,7 +28,7 @@ struct HealthCheckResponse {
     status: i32,
 }
 
-/// Answers a gRPC call.
+/// Handles a gRPC call.
 pub async fn answer<B>(api: &Api, remote: Remote, request: Request<B>) -> Response<Body>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
@@ -39,7 +39,8 @@ where
         Ok(bytes) => bytes,
         Err(problem) => return failed(of_problem(problem)),
     };
-    let answered = match parts.uri.path() {
+
+    let response = match parts.uri.path() {
         "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => {
             let need = if api.control.gateways().is_envoy_public { Need::Nothing } else { Need::Application };
             match api.access.require(need, remote, &parts.headers) {
@@ -56,7 +57,8 @@ where
             Err((Code::Unimplemented, format!("there is no {other} here")))
         }
     };
-    answered.unwrap_or_else(failed)
+
+    response.unwrap_or_else(failed)
 }
 
 fn health(api: &Api, asked: &HealthCheckRequest) -> Result<HealthCheckResponse, Failure> {

@@ -29,7 +29,7 @@ pub(super) struct MatchedDescriptor {
     pub name: String,
     /// For a rule of a file, the limit's name in headers.
     pub policy: Option<String>,
-    /// The group of a quota. Quotas refuse a request only if every group has one over its limit.
+    /// The group of a quota. Quotas deny a request only if every group has one over its limit.
     pub quota: Option<String>,
     /// For a descriptor with its own limit, its count under the configured rule.
     pub rule_count: Option<RuleCount>,
@@ -55,7 +55,9 @@ pub(super) fn find(
     request: &RateLimitRequest,
 ) -> Result<Vec<MatchedDescriptor>, Failure> {
     let default = u64::from(request.hits_addend.max(1));
-    let (mut asked, mut names, mut replaced) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut asked = Vec::new();
+    let mut names = Vec::new();
+    let mut replaced = HashSet::new();
     for descriptor in &request.descriptors {
         let values: Vec<_> = descriptor.entries.iter().map(|entry| text_of(&entry.value)).collect();
         let entries: Vec<_> = descriptor.entries.iter().zip(&values).map(|(e, value)| (&*e.key, &**value)).collect();
@@ -65,6 +67,7 @@ pub(super) fn find(
         };
         names.push(grant.as_ref().map_or("", |(grant, _)| &grant.name));
         replaced.extend(grant.iter().flat_map(|(grant, _)| &grant.replaces).map(String::as_str));
+
         let hits = descriptor.hits_addend.unwrap_or(default).min(CAPACITY_MAX);
         let mut one = MatchedDescriptor {
             hits,
@@ -78,14 +81,16 @@ pub(super) fn find(
         }
         asked.push(one);
     }
+
     for (one, _) in asked.iter_mut().zip(names).filter(|(_, name)| replaced.contains(name)) {
-        (one.met, one.quota) = (MatchedRule::Nothing, None);
+        one.met = MatchedRule::Nothing;
+        one.quota = None;
     }
     Ok(asked)
 }
 
-/// The limit and the key under which a descriptor is counted if it comes without a limit of its own. `None` if it shares
-/// that count with other descriptors, as under `share_threshold`.
+/// The limit and the key under which a descriptor is counted if it comes without a limit of its own. `None` if it
+/// shares that count with other descriptors, as under `share_threshold`.
 fn configured_count<'a>(
     domains: &'a Domains,
     domain: &'a str,
@@ -113,7 +118,34 @@ fn meet(
     descriptor: &Descriptor,
     grant: Option<(&Grant, String)>,
 ) -> Result<MatchedDescriptor, Failure> {
-    let of = |met, key, name: &str| MatchedDescriptor {
+    if let Some((grant, key)) = grant {
+        let named = |name: &String| MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone())));
+        let met = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
+        let quota = (grant.quota && !matches!(met, MatchedRule::Unlimited)).then(|| group(descriptor));
+        return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..matched(met, key, &grant.name) });
+    }
+
+    let has_rules = domains.has(domain);
+    Ok(match &descriptor.limit {
+        // if there are rule files, they determine which domains exist
+        Some(own) if has_rules || domains.is_empty() => {
+            matched(bring(own, domain, domains.calendar.as_ref())?, whole(descriptor), "")
+        }
+        None if !has_rules && api.driver.limits().find(domain).is_some() => {
+            matched(MatchedRule::Limit(Limit::Named(Cow::Owned(domain.to_owned()))), whole(descriptor), domain)
+        }
+        _ => {
+            if !has_rules {
+                warn_of_domain(domain);
+            }
+            matched(MatchedRule::Nothing, String::new(), "")
+        }
+    })
+}
+
+/// A descriptor that has met a rule, without hits so far.
+fn matched(met: MatchedRule, key: String, name: &str) -> MatchedDescriptor {
+    MatchedDescriptor {
         met,
         key,
         hits: 0,
@@ -123,29 +155,7 @@ fn meet(
         policy: None,
         quota: None,
         rule_count: None,
-    };
-    if let Some((grant, key)) = grant {
-        let named = |name: &String| MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone())));
-        let met = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
-        let quota = (grant.quota && !matches!(met, MatchedRule::Unlimited)).then(|| group(descriptor));
-        return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..of(met, key, &grant.name) });
     }
-    let has_rules = domains.has(domain);
-    Ok(match &descriptor.limit {
-        // if there are rule files, they determine which domains exist
-        Some(own) if has_rules || domains.is_empty() => {
-            of(bring(own, domain, domains.calendar.as_ref())?, whole(descriptor), "")
-        }
-        None if !has_rules && api.driver.limits().find(domain).is_some() => {
-            of(MatchedRule::Limit(Limit::Named(Cow::Owned(domain.to_owned()))), whole(descriptor), domain)
-        }
-        _ => {
-            if !has_rules {
-                warn_of_domain(domain);
-            }
-            of(MatchedRule::Nothing, String::new(), "")
-        }
-    })
 }
 
 /// Logs that requests pass uncounted because their domain has no limit. Once for each of the first domains.

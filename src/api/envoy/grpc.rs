@@ -25,7 +25,7 @@ pub enum Code {
     PermissionDenied = 7,
     /// The method or the compression is not supported.
     Unimplemented = 12,
-    /// This node can't answer at present.
+    /// This node can't respond at present.
     Unavailable = 14,
     /// The token is missing or wrong.
     Unauthenticated = 16,
@@ -52,7 +52,7 @@ pub fn of_problem(problem: Problem) -> Failure {
     (code, problem.detail)
 }
 
-/// Answers a call: decodes the message in `bytes`, and encodes the one that `answer` returns.
+/// Handles a call: decodes the message in `bytes`, and encodes the one that `answer` returns.
 pub async fn call<Q: Message + Default, A: Message>(
     bytes: &[u8],
     answer: impl AsyncFnOnce(Q) -> Result<A, Failure>,

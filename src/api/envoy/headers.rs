@@ -18,7 +18,8 @@ pub(super) fn policy(
     decisions: &[Option<Decision>],
     is_over: bool,
 ) -> Vec<Header> {
-    let (mut answers, mut windowed) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut windowed = Vec::new();
     for (asked, decision) in asked.iter().zip(decisions) {
         let (MatchedRule::Limit(limit), Some(decision)) = (&asked.met, decision) else { continue };
         let limit = limit.as_ref();
@@ -30,6 +31,7 @@ pub(super) fn policy(
         windowed.extend((kind == LimitKind::Window).then(|| shown.name()));
         answers.push(Answer { limit: shown, key: &asked.key, decision });
     }
+
     let mut headers = HeaderMap::new();
     if !answers.is_empty() {
         let mode = if is_over { Mode::All } else { Mode::Each };
@@ -40,6 +42,7 @@ pub(super) fn policy(
     if !is_over {
         headers.remove(RETRY_AFTER);
     }
+
     let text = |value: &HeaderValue| value.to_str().map(str::to_owned).ok();
     headers.iter().filter_map(|(key, value)| Some(Header { key: key.to_string(), value: text(value)? })).collect()
 }
@@ -47,7 +50,8 @@ pub(super) fn policy(
 /// The headers of envoyproxy/ratelimit, which describe the descriptor that is closest to its limit, and `Retry-After`.
 pub(super) fn numbers(statuses: &[DescriptorStatus], is_over: bool) -> Vec<Header> {
     let described = statuses.iter().filter_map(|status| {
-        let (limit, reset) = (status.current_limit.as_ref()?, status.duration_until_reset.as_ref()?);
+        let limit = status.current_limit.as_ref()?;
+        let reset = status.duration_until_reset.as_ref()?;
         Some((status.code != OVER_LIMIT, status.limit_remaining, reset.seconds, limit.requests_per_unit))
     });
     let closest = described.min_by_key(|(is_within, remaining, reset, _)| (*is_within, *remaining, -reset));

@@ -19,7 +19,7 @@ use crate::api::{Api, answer};
 /// The names of the units, by their numbers.
 const UNITS: [&str; 8] = ["UNKNOWN", "SECOND", "MINUTE", "HOUR", "DAY", "MONTH", "YEAR", "WEEK"];
 
-// As in protobuf's JSON, a member has two spellings and may be `null`, and a number may be in quotes.
+// As in protobuf's JSON, a field has two spellings and may be `null`, and a number may be in quotes.
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,7 +58,7 @@ struct OverrideJson {
     unit_multiplier: Value,
 }
 
-/// Answers `POST /json`, with status 429 if the request is over its limit.
+/// Handles `POST /json`, with status 429 if the request is over its limit.
 ///
 /// # Errors
 /// The body is not a valid request, or the node is unavailable.
@@ -82,20 +82,21 @@ pub async fn answer(api: &Api, rights: Rights, body: &[u8]) -> Result<Response<B
 }
 
 fn request(json: RequestJson) -> Result<RateLimitRequest, String> {
-    let entry =
-        |EntryJson { key, value }| Entry { key: key.unwrap_or_default(), value: value.unwrap_or_default().into() };
-    let descriptor = |json: DescriptorJson| {
-        Ok(Descriptor {
-            entries: json.entries.into_iter().flatten().map(entry).collect(),
-            limit: json.limit.as_ref().map(own_limit).transpose()?,
-            hits_addend: number("hitsAddend", &json.hits_addend)?,
-            is_negative_hits: json.is_negative_hits.unwrap_or_default(),
-        })
-    };
     Ok(RateLimitRequest {
         domain: json.domain.unwrap_or_default(),
         descriptors: json.descriptors.into_iter().flatten().map(descriptor).collect::<Result<_, String>>()?,
         hits_addend: number("hitsAddend", &json.hits_addend)?.unwrap_or_default(),
+    })
+}
+
+fn descriptor(json: DescriptorJson) -> Result<Descriptor, String> {
+    let entry =
+        |EntryJson { key, value }| Entry { key: key.unwrap_or_default(), value: value.unwrap_or_default().into() };
+    Ok(Descriptor {
+        entries: json.entries.into_iter().flatten().map(entry).collect(),
+        limit: json.limit.as_ref().map(own_limit).transpose()?,
+        hits_addend: number("hitsAddend", &json.hits_addend)?,
+        is_negative_hits: json.is_negative_hits.unwrap_or_default(),
     })
 }
 
@@ -150,7 +151,7 @@ fn unit_name(unit: i32) -> &'static str {
     usize::try_from(unit).ok().and_then(|unit| UNITS.get(unit)).unwrap_or(&UNITS[0])
 }
 
-/// Removes the members that protobuf's JSON leaves out.
+/// Removes the fields that protobuf's JSON leaves out.
 fn without_defaults(mut object: Value) -> Value {
     if let Some(members) = object.as_object_mut() {
         members.retain(|_, value| !(value.is_null() || *value == 0 || *value == "" || *value == json!([])));
@@ -160,13 +161,16 @@ fn without_defaults(mut object: Value) -> Value {
 
 /// The text of `GET /rlconfig`: a line for each rule of the files, with the rate in force.
 pub fn rules(api: &Api) -> String {
-    let (gateways, limits, mut text) = (api.control.gateways(), api.driver.limits(), String::new());
+    let gateways = api.control.gateways();
+    let limits = api.driver.limits();
+    let mut text = String::new();
     for (place, grant) in gateways.domains.grants() {
         let spec = grant.limit.as_ref().and_then(|name| limits.find(name)).map(|limit| limit.rule().spec());
         let is_shadow = gateways.shadow_mode || spec.is_some_and(|spec| !spec.enforce);
         let rate = spec.map(|spec| spec.rate).filter(|rate| !rate.is_unlimited());
         let (unit, multiplier) = rate.map_or((0, None), |rate| unit_of(rate.period().as_secs_ceil()));
-        let (unit, requests) = (unit_name(unit), rate.map_or(0, |rate| rate.tokens()));
+        let unit = unit_name(unit);
+        let requests = rate.map_or(0, |rate| rate.tokens());
         let multiplier = multiplier.map(|n| format!(" unit_multiplier={n}")).unwrap_or_default();
         writeln!(text, "{place}: unit={unit}{multiplier} requests_per_unit={requests}, shadow_mode: {is_shadow}")
             .expect("writing to a String cannot fail");

@@ -27,7 +27,7 @@ use super::server::rights::Rights;
 use super::unavailable::unavailable;
 use crate::api::gate::Operation;
 
-/// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.
+/// Decides a request with all its descriptors. If one of them denies it, the others are not charged.
 pub async fn should_rate_limit(
     api: &Api,
     rights: Rights,
@@ -39,11 +39,13 @@ pub async fn should_rate_limit(
             format!("the domain is {:?} and there are {n} descriptors, it must have 1 to {CHECKS_MAX}", request.domain);
         return Err((Code::InvalidArgument, text));
     }
+
     // Envoy has its own setting for requests that get no decision
     api.refuse_if_draining().map_err(of_problem)?;
     let gateways = api.control.gateways();
     let admitted = api.admit(Operation::Check);
     let asked = find(api, &gateways.domains, &request)?;
+
     let is_plain_check = |one: &MatchedDescriptor| {
         check(one, 0).is_some() && !one.gives_back && !one.has_cost && one.rule_count.is_none()
     };
@@ -54,6 +56,7 @@ pub async fn should_rate_limit(
         }
         admitted.map_err(of_problem)?;
     }
+
     for one in asked.iter().filter(|one| one.gives_back) {
         for limit in
             check(one, 0).map(|check| check.limit).into_iter().chain(one.rule_count.as_ref().map(RuleCount::limit))
@@ -61,12 +64,14 @@ pub async fn should_rate_limit(
             api.refuse_if_protected(limit, rights).map_err(of_problem)?;
         }
     }
+
     let mut decisions = decide(api, &asked).await?;
     let is_undecided = allow_undecided(&mut decisions);
     let finish = |(asked, decision): (_, &mut Option<Decision>)| {
         let period = decision.as_mut().map(|decision| end_with_window(api, asked, decision));
         status(asked, decision.as_ref().zip(period))
     };
+
     let statuses: Vec<_> = asked.iter().zip(&mut decisions).map(finish).collect();
     let is_over = is_over(&asked, &statuses) && !gateways.shadow_mode;
     if is_undecided && !is_over && !gateways.shadow_mode {
@@ -102,7 +107,9 @@ fn record(api: &Api, asked: &[MatchedDescriptor], decisions: &[Option<Decision>]
 fn allow_undecided(decisions: &mut [Option<Decision>]) -> bool {
     let mut has_any = false;
     for decision in decisions.iter_mut().flatten().filter(|decision| decision.is_unavailable()) {
-        (decision.allowed, decision.reason, has_any) = (true, None, true);
+        decision.allowed = true;
+        decision.reason = None;
+        has_any = true;
     }
     has_any
 }
@@ -112,14 +119,16 @@ fn allow_undecided(decisions: &mut [Option<Decision>]) -> bool {
 fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision) -> Nanos {
     /// The shortest day. The periods of a calendar vary only if they are days or longer.
     const DAY_MIN: Nanos = Nanos::from_secs(22 * 3600);
-    let (now, window) = (api.driver.now(), decision.window.0.max(1));
-    let check = check(asked, 0).filter(|_| decision.window >= DAY_MIN);
+    let now = api.driver.now();
+    let window = decision.window.0.max(1);
+    let check = if decision.window >= DAY_MIN { check(asked, 0) } else { None };
     let rule =
         check.and_then(|check| api.driver.node().usage(check.limit, check.key, now).ok()).map(|usage| usage.rule);
     let (left, period) = match rule.filter(|rule| rule.anchor().is_some()) {
         Some(rule) => (Nanos(rule.part_start(rule.part_at(now.wall) + 1) - now.wall), rule.window()),
         None => (Nanos(window - now.wall % window), decision.window),
     };
+
     if decision.retry_after == Nanos::MAX {
         decision.retry_after = left;
     }
@@ -133,6 +142,7 @@ fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision
 async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Decision>>, Failure> {
     let mut decisions = vec![None; asked.len()];
     let readings = refund_and_read_rule_counts(api, asked).await?;
+
     let is_firm = |one: &MatchedDescriptor| one.quota.is_none() && !one.gives_back;
     let firm = asked.iter().zip(&readings).map(|(one, reading)| match reading {
         _ if !is_firm(one) => None,
@@ -140,14 +150,16 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
         _ => check(one, one.hits.min(COST_MAX)),
     });
     ask(api, firm.collect(), Mode::All, &mut decisions).await?;
-    let is_refused = decisions.iter().flatten().any(|decision| !decision.allowed);
-    let hits = |one: &MatchedDescriptor| if is_refused || one.gives_back { 0 } else { one.hits.min(COST_MAX) };
-    let others = asked.iter().map(|one| check(one, hits(one)).filter(|_| !is_firm(one)));
+    let is_denied = decisions.iter().flatten().any(|decision| !decision.allowed);
+
+    let hits = |one: &MatchedDescriptor| if is_denied || one.gives_back { 0 } else { one.hits.min(COST_MAX) };
+    let others = asked.iter().map(|one| if is_firm(one) { None } else { check(one, hits(one)) });
     ask(api, others.collect(), Mode::Each, &mut decisions).await?;
     charge(api, asked, &mut decisions).await?;
+
     for ((one, reading), own) in asked.iter().zip(&readings).zip(&mut decisions) {
         if let (Some(rule_count), Some(reading), Some(own)) = (&one.rule_count, reading, own) {
-            let is_taken = !one.gives_back && (one.has_cost || !is_refused);
+            let is_taken = !one.gives_back && (one.has_cost || !is_denied);
             rule_count.settle(api, if is_taken { one.hits } else { 0 }, reading, own).await?;
         }
     }
@@ -177,18 +189,21 @@ async fn refund_and_read_rule_counts(api: &Api, asked: &[MatchedDescriptor]) -> 
 }
 
 /// Charges the costs that the request states and that are not charged yet. Envoy reports the cost of a response like
-/// this, when it is too late to refuse it.
+/// this, when it is too late to deny it.
 async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<Decision>]) -> Result<(), Failure> {
     for (one, decision) in asked.iter().zip(decisions) {
-        let check = check(one, 0).filter(|_| one.has_cost && !one.gives_back);
-        let (Some(check), Some(decision)) = (check, decision) else { continue };
+        if !one.has_cost || one.gives_back {
+            continue;
+        }
+        let (Some(check), Some(decision)) = (check(one, 0), decision) else { continue };
         // a dry run allows what it has not charged
         let is_charged = decision.allowed && decision.reason.is_none();
         let cost = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
         if cost > 0 {
             let (charged, _) =
                 api.driver.charge(check.limit, check.key, cost).await.map_err(|e| of_problem(api.problem(&e)))?;
-            (decision.remaining, decision.reset_after) = (charged.remaining, charged.reset_after);
+            decision.remaining = charged.remaining;
+            decision.reset_after = charged.reset_after;
         }
     }
     Ok(())
@@ -220,11 +235,6 @@ fn check(asked: &MatchedDescriptor, cost: u64) -> Option<Check<'_>> {
 
 /// The status of one descriptor.
 fn status(asked: &MatchedDescriptor, decision: Option<(&Decision, Nanos)>) -> DescriptorStatus {
-    let current = |amount: u64, seconds: u64| {
-        let (unit, unit_multiplier) = unit_of(seconds);
-        let requests_per_unit = u32::try_from(amount).unwrap_or(u32::MAX);
-        Some(CurrentLimit { requests_per_unit, unit, name: asked.name.clone(), unit_multiplier })
-    };
     let after = |seconds: u64| Some(Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX) });
     match (&asked.met, decision) {
         (MatchedRule::Limit(_), Some((d, period))) => {
@@ -232,7 +242,7 @@ fn status(asked: &MatchedDescriptor, decision: Option<(&Decision, Nanos)>) -> De
             let reset = if is_over { d.retry_after.max(Nanos(1)) } else { d.reset_after };
             DescriptorStatus {
                 code: if is_over { OVER_LIMIT } else { OK },
-                current_limit: current(d.capacity, period.as_secs_ceil()),
+                current_limit: Some(current_limit(asked, d.capacity, period.as_secs_ceil())),
                 limit_remaining: u32::try_from(d.remaining).unwrap_or(u32::MAX),
                 duration_until_reset: after(reset.as_secs_ceil()),
             }
@@ -244,7 +254,13 @@ fn status(asked: &MatchedDescriptor, decision: Option<(&Decision, Nanos)>) -> De
     }
 }
 
-/// Whether the request is refused. One ordinary rule over its limit is enough. Quotas refuse it only together: each of
+fn current_limit(asked: &MatchedDescriptor, amount: u64, seconds: u64) -> CurrentLimit {
+    let (unit, unit_multiplier) = unit_of(seconds);
+    let requests_per_unit = u32::try_from(amount).unwrap_or(u32::MAX);
+    CurrentLimit { requests_per_unit, unit, name: asked.name.clone(), unit_multiplier }
+}
+
+/// Whether the request is denied. One ordinary rule over its limit is enough. Quotas deny it only together: each of
 /// their groups needs one over its limit.
 fn is_over(asked: &[MatchedDescriptor], statuses: &[DescriptorStatus]) -> bool {
     let mut groups: BTreeMap<&str, bool> = BTreeMap::new();

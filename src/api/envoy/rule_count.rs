@@ -1,8 +1,8 @@
 //! Gives a descriptor one count, whether or not it comes with a limit of its own.
 //!
-//! A descriptor with its own limit is decided under a rule that the request defines. That rule has a separate count, and
-//! its accuracy holds among such requests. If a configured rule with the same windows matches the descriptor too, the
-//! hits are also charged to that rule, and the descriptor's own limit applies to that rule's count.
+//! A descriptor with its own limit is decided under a rule that the request defines. That rule has a separate count,
+//! and its accuracy holds among such requests. If a configured rule with the same windows matches the descriptor too,
+//! the hits are also charged to that rule, and the descriptor's own limit applies to that rule's count.
 
 use std::sync::{Arc, LazyLock};
 
@@ -32,11 +32,11 @@ pub(super) struct Reading {
     remaining: u64,
     /// The time until the window ends, or until the key's ban does.
     reset_after: Nanos,
-    /// Why the count refuses the hits, if it does.
+    /// Why the count denies the hits, if it does.
     pub refusal: Option<Reason>,
 }
 
-/// A check that is always denied. It stands in for a descriptor that its [`RuleCount`] refuses. So the request's other
+/// A check that is always denied. It stands in for a descriptor that its [`RuleCount`] denies. So the request's other
 /// descriptors are decided without taking tokens, and the metrics count a denial.
 pub(super) fn denied_check() -> Check<'static> {
     static BLOCKED: LazyLock<Arc<Rule>> = LazyLock::new(|| {
@@ -55,7 +55,8 @@ impl RuleCount {
         let has_windows = matches!(rule.algorithm(), Algorithm::FixedWindow | Algorithm::CalendarWindow);
         let window = |rule: &Rule| [0, 1].map(|later| rule.part_start(rule.part_at(now.wall) + later));
         let is_shared = has_windows && rule.has_counts() && own.has_counts() && window(&rule) == window(own);
-        let (own_capacity, window) = (own.capacity(), own.window_at(now.wall));
+        let own_capacity = own.capacity();
+        let window = own.window_at(now.wall);
         let is_off = api.driver.node().table().is_off(own.limit(), Origin::Inline);
         is_shared.then(|| Self { is_off, limit: limit.to_owned(), key, own_capacity, window })
     }
@@ -70,7 +71,10 @@ impl RuleCount {
         if let Some(stored) = stored {
             usage.set_used(stored.used, stored.decision.reset_after, stored.wall);
         }
-        if let Some(until) = usage.rule.banned_until().filter(|_| usage.rule.spec().enforce) {
+
+        if let Some(until) = usage.rule.banned_until()
+            && usage.rule.spec().enforce
+        {
             let reset_after = Nanos::from_millis(until).since(Nanos(now.wall));
             return Ok(Reading { remaining: 0, reset_after, refusal: Some(Reason::Banned) });
         }
@@ -81,17 +85,22 @@ impl RuleCount {
         })
     }
 
-    /// Charges the hits that the descriptor has `taken` under its own limit. Updates the decision under that limit, `own`,
-    /// with the `reading` from before.
+    /// Charges the hits that the descriptor has `taken` under its own limit. Updates the decision under that limit,
+    /// `own`, with the `reading` from before.
     pub async fn settle(&self, api: &Api, taken: u64, reading: &Reading, own: &mut Decision) -> Result<(), Failure> {
         if taken > 0 {
             let charged = api.driver.charge(self.limit(), &self.key, taken).await;
             charged.map_err(|e| of_problem(api.problem(&e)))?;
         }
+
         let remaining = reading.remaining.saturating_sub(taken);
         if reading.refusal.is_some() {
-            (own.allowed, own.reason, own.retry_after) = (false, reading.refusal, reading.reset_after);
-            (own.capacity, own.window, own.remaining) = (self.own_capacity, self.window, remaining);
+            own.allowed = false;
+            own.reason = reading.refusal;
+            own.retry_after = reading.reset_after;
+            own.capacity = self.own_capacity;
+            own.window = self.window;
+            own.remaining = remaining;
         }
         own.remaining = own.remaining.min(remaining);
         own.reset_after = own.reset_after.max(reading.reset_after);

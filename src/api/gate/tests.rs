@@ -23,7 +23,7 @@ const TOKEN: &str = r#"{"limit":"{limit}","key":"k","cost":1}"#;
 const TOO_LARGE: &str = r#"{"limit":"{limit}","key":"k","cost":5000}"#;
 const SETTINGS: &str = r#"{"rate":"900/month"}"#;
 
-/// The request line and any headers, the body, and what the node must know to answer.
+/// The request line and any headers, the body, and what the node must know to respond.
 const ROUTES: &[(&str, &str, Knowledge)] = &[
     ("GET /", "", Nothing),
     ("GET /dashboard/{file}", "", Nothing),
@@ -129,11 +129,12 @@ async fn a_request_is_unavailable_and_changes_nothing_until_the_node_has_what_it
         let api = api_of(stage.node().await, Readiness::Ready, None, HELD_MAX);
         let http = Http::new(api.clone());
         let resp = Resp::new(api.clone(), Arc::default());
-        let judge = |request: &str, response: String, before, needs| {
+        let assert_gated = |request: &str, response: String, before, needs| {
             let is_unavailable = response.starts_with("HTTP/1.1 503") || response.starts_with("-UNAVAILABLE");
             assert_eq!(is_unavailable, stage.knowledge < needs, "{stage:?}: {request}: {response}");
             assert!(!is_unavailable || state(&api) == before, "{stage:?}: {request}");
         };
+
         for (head, body, needs) in ROUTES {
             for variant in variants(&format!("{head}\nhost: localhost\n\n{body}")) {
                 let (head, body) = variant.split_once("\n\n").unwrap();
@@ -145,14 +146,15 @@ async fn a_request_is_unavailable_and_changes_nothing_until_the_node_has_what_it
                         body.len()
                     );
                     let before = state(&api);
-                    judge(&request, send(http.clone(), &request).await, before, *needs);
+                    assert_gated(&request, send(http.clone(), &request).await, before, *needs);
                 }
             }
         }
+
         for (commands, needs) in [(&COUNTING_COMMANDS[..], Counts), (&OTHER_COMMANDS[..], Nothing)] {
             for command in commands.iter().flat_map(|command| variants(&format!("{command}\r\n"))) {
                 let before = state(&api);
-                judge(&command, send(resp.clone(), &command).await, before, needs);
+                assert_gated(&command, send(resp.clone(), &command).await, before, needs);
             }
         }
     }

@@ -40,7 +40,8 @@ struct BanBody {
 
 impl Ban {
     fn of(record: &Record, now: Now) -> Option<Self> {
-        let (Subject { kind, limit, key }, ends) = (record.subject()?, record.value().ok()?.ends?);
+        let Subject { kind, limit, key } = record.subject()?;
+        let ends = record.value().ok()?.ends?;
         Some(Self {
             limit: limit.to_owned(),
             inline: kind == RecordKind::InlineBan,
@@ -156,7 +157,8 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
     if !matches!(target.limit, Limit::Inline(_)) {
         return Err(invalid("limit must be an object; for a configured limit, use PUT /v1/bans/{limit}/{key}"));
     }
-    let (limit, key) = (target.limit.as_ref(), &target.key);
+    let limit = target.limit.as_ref();
+    let key = &target.key;
 
     // an application must not shorten an administrator's ban, or make it one that a switch suspends
     let record = match api.administrators_inline_ban(limit.name(), key) {

@@ -39,16 +39,21 @@ async fn take_turn<'a>(
 #[utoipa::path(post, path = "/v1/charge", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = responses::Decision), (status = 404), (status = 503)))]
 pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
-    let (id, body) = (idempotency_key(request.headers()), body::read(request).await?);
-    let (id, target) = (id?, request::tokens(&body, CAPACITY_MAX)?);
+    let id = idempotency_key(request.headers());
+    let body = body::read(request).await?;
+    let id = id?;
+    let target = request::tokens(&body, CAPACITY_MAX)?;
     let _admitted = api.admit_change()?;
+
     let turn = take_turn(&api, id.as_deref(), &target, false).await?;
-    let (Target { limit, key, cost }, done) = (&target, turn.as_ref().and_then(|turn| turn.done));
+    let Target { limit, key, cost } = &target;
+    let done = turn.as_ref().and_then(|turn| turn.done);
     let charged = api.driver.charge(limit.as_ref(), key, if done.is_some() { 0 } else { *cost }).await;
     if let Some(turn) = turn {
         turn.end(charged.is_ok().then_some(*cost));
     }
     let (decision, left) = charged.map_err(|error| api.problem(&error))?;
+
     let answer = Answer { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
     Ok(replayed_if(done.is_some(), answer::charged(answer, left, |limit| api.kind_of(limit)).map(Body::from)))
 }
@@ -59,17 +64,22 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
 #[utoipa::path(post, path = "/v1/refund", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
 pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
-    let (id, body) = (idempotency_key(request.headers()), body::read(request).await?);
-    let (id, target) = (id?, request::tokens(&body, CAPACITY_MAX)?);
-    let (limit, response) = (target.limit.as_ref(), give_back(&api, rights, id.as_deref(), &target).await);
+    let id = idempotency_key(request.headers());
+    let body = body::read(request).await?;
+    let id = id?;
+    let target = request::tokens(&body, CAPACITY_MAX)?;
+    let limit = target.limit.as_ref();
+    let response = give_back(&api, rights, id.as_deref(), &target).await;
     let is_metered = api.configured(limit, |limit| limit.rule().is_metered());
     if is_metered { Ok(Subject::note(limit, &target.key, response.into_response())) } else { response }
 }
 
 async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> Answered {
-    let (limit, key) = (target.limit.as_ref(), &target.key);
+    let limit = target.limit.as_ref();
+    let key = &target.key;
     api.refuse_if_protected(limit, rights)?;
     let _admitted = api.admit_change()?;
+
     let turn = take_turn(api, idempotency_key, target, true).await?;
     let done = turn.as_ref().and_then(|turn| turn.done);
     let refunded = match turn {
@@ -79,6 +89,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
     if let Some(turn) = turn {
         turn.end(refunded.as_ref().ok().map(|refunded| refunded.refunded));
     }
+
     let mut refunded = refunded.map_err(|error| api.problem(&error))?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
     Ok(replayed_if(done.is_some(), respond(limit, key, refunded, api.key_warnings(limit, key))))

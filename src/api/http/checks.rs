@@ -55,7 +55,7 @@ struct Headers {
     hold: Option<String>,
 }
 
-/// Answers the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
+/// Handles the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
 pub async fn one(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let (wanted, decision) = decide(api, body, hold, None, eof).await?;
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
@@ -92,7 +92,7 @@ pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
     wanted.cost == 0 && limit.origin() == Origin::Configured && !api.configured(limit, |_| true)
 }
 
-/// Answers the batch of checks in `body`; `eof` works as in [`one`].
+/// Handles the batch of checks in `body`; `eof` works as in [`one`].
 pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
     api.refuse_if_draining()?;
@@ -135,7 +135,7 @@ pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered
 #[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = DecisionAndCount), (status = 404), (status = 409), (status = 503)))]
 pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
-    // the reader of plain requests has parsed the header already
+    // the fast path's reader has parsed the header already
     let hold = request.extensions().get().copied().unwrap_or_else(|| Hold::of(request.headers()));
     let body = body::read(request).await?;
     let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;

@@ -59,6 +59,7 @@ mod tests {
             differing_limits: vec!["api".into()],
             ..Member::new("b".into(), 4, None, PeerState::Silent)
         };
+
         let decider = DeciderView::LOCAL;
         let json =
             serde_json::to_value(cluster(identity, Readiness::Ready, decider, Health::default(), vec![b])).unwrap();

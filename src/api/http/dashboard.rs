@@ -1,4 +1,4 @@
-//! Serves the dashboard: a page with its style and scripts, from files that are embedded in the program.
+//! Serves the dashboard: a page with its style and scripts, from files that are embedded in the binary.
 
 use axum::body::Body;
 use axum::extract::Path;
@@ -65,7 +65,7 @@ fn answer(kind: &'static str, text: &'static str) -> Response {
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
-        // another version of the program may have other files
+        // another version of the binary may have other files
         (CACHE_CONTROL, "no-cache"),
     ] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

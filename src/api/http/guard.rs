@@ -31,6 +31,7 @@ pub async fn guard(State(api): State<Arc<Api>>, request: Request, next: Next) ->
         "/json" if api.control.gateways().is_envoy_public => Need::Nothing,
         path => need(&parts.method, path),
     };
+
     // not for unknown callers, who could fill the log
     let is_logged = rights.is_known() && (need == Need::Admin || LOGGED.contains(&parts.uri.path()));
     let mut change = if is_logged { Some(Change::of(&api, &mut parts, remote, rights).await) } else { None };
@@ -86,7 +87,7 @@ mod tests {
 
     /// Otherwise an HTTP/2 client may see a broken stream instead of the reason.
     #[tokio::test]
-    async fn a_request_without_the_token_is_refused_after_its_whole_body() {
+    async fn a_request_without_the_token_is_rejected_after_its_whole_body() {
         let sent = Arc::new(AtomicBool::new(false));
         let last = sent.clone();
         let body = Body::from_stream(futures_util::stream::iter(["{", "}"].into_iter().map(move |part| {

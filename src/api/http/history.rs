@@ -17,18 +17,21 @@ pub fn history(intervals: &[Arc<Interval>], keys: &BTreeMap<String, u64>) -> res
         cluster: series(intervals, |interval| &interval.cluster, name),
         node: series(intervals, |interval| &interval.node, name),
     };
-    let node = |(node, rates): (&Arc<str>, &Rates)| responses::NodeRates {
+    responses::History {
+        interval_ms: INTERVAL.as_millis() as u64,
+        reporting: intervals.iter().map(|interval| interval.nodes.len()).collect(),
+        nodes: intervals.last().map(|interval| interval.nodes.iter().map(node_rates).collect()).unwrap_or_default(),
+        limits: names.into_iter().map(limit).collect(),
+    }
+}
+
+fn node_rates((node, rates): (&Arc<str>, &Rates)) -> responses::NodeRates {
+    responses::NodeRates {
         node: node.to_string(),
         granted: rates.granted(),
         allowed: rates.allowed(),
         denied: Reason::ALL.iter().map(|reason| rates.denied(*reason)).sum(),
         unavailable: rates.unavailable(),
-    };
-    responses::History {
-        interval_ms: INTERVAL.as_millis() as u64,
-        reporting: intervals.iter().map(|interval| interval.nodes.len()).collect(),
-        nodes: intervals.last().map(|interval| interval.nodes.iter().map(node).collect()).unwrap_or_default(),
-        limits: names.into_iter().map(limit).collect(),
     }
 }
 

@@ -102,7 +102,7 @@ impl responses::KeySettings {
             KeySettings::decode(&value.content).unwrap_or_default();
         let expires_at = value.ends.map(format_instant);
         let concurrency = rate.as_deref().and_then(|rate| rate.parse::<Rate>().ok()?.concurrency());
-        let rate = rate.filter(|_| concurrency.is_none());
+        let rate = if concurrency.is_none() { rate } else { None };
         Self { key: key.to_owned(), plan, rate, burst, concurrency, timezone, starts, expires_at, ..Self::default() }
     }
 
@@ -138,7 +138,7 @@ pub async fn update(State(api): Shared, path: PathResult<(String, String)>, requ
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
-    // also refuses an unknown member that is `null`
+    // also rejects an unknown field that is `null`
     change_of(&key, &body)?;
     let patch: Map<String, Value> = request::read(&body, EXAMPLE)?;
     run_blocking(move || {
@@ -155,8 +155,13 @@ pub async fn update(State(api): Shared, path: PathResult<(String, String)>, requ
 
 /// The settings that a patch sets or removes, see [`responses::KeySettings::patched`].
 fn named_settings(patch: &Map<String, Value>) -> Vec<Setting> {
-    let of_member = |(member, value): (&String, &Value)| match member.as_str() {
-        "plan" | "rate" | "concurrency" if !value.is_null() => &[Setting::Plan, Setting::Rate, Setting::Burst][..],
+    patch.iter().flat_map(|(field, value)| settings_of_field(field, value)).copied().collect()
+}
+
+/// The settings that one field of a patch changes.
+fn settings_of_field(field: &str, value: &Value) -> &'static [Setting] {
+    match field {
+        "plan" | "rate" | "concurrency" if !value.is_null() => &[Setting::Plan, Setting::Rate, Setting::Burst],
         "plan" => &[Setting::Plan],
         "rate" | "concurrency" => &[Setting::Rate],
         "burst" => &[Setting::Burst],
@@ -164,8 +169,7 @@ fn named_settings(patch: &Map<String, Value>) -> Vec<Setting> {
         "starts" => &[Setting::Starts],
         "expires_at" => &[Setting::Expiry],
         _ => &[],
-    };
-    patch.iter().flat_map(of_member).copied().collect()
+    }
 }
 
 /// Reads the settings of `key`.
@@ -185,15 +189,18 @@ fn set_one(
     named: Option<&[Setting]>,
     mut warnings: Vec<Warning>,
 ) -> Answered {
-    let (key, mut changes) = (change.key.clone(), [change]);
+    let key = change.key.clone();
+    let mut changes = [change];
     warnings.extend(review(api, limit, &mut changes).into_iter().map(|one| Warning {
         index: None,
         items: None,
         ..one
     }));
+
     let Prepared { mut records, removed, .. } =
         prepare(api, limit, &changes, named.is_some()).map_err(|(problem, _)| problem)?;
-    let shown = records.first().filter(|_| removed == 0).and_then(responses::KeySettings::of).unwrap_or_default();
+    let record = if removed == 0 { records.first() } else { None };
+    let shown = record.and_then(responses::KeySettings::of).unwrap_or_default();
     if let Some(named) = named {
         let all = api.driver.node().records();
         let now = api.driver.now();
@@ -201,6 +208,7 @@ fn set_one(
         let whole = records.pop().unwrap_or_else(|| settings::removal(all, limit, &key, now));
         records.push(all.narrow(&whole, named));
     }
+
     let persistent = Some(apply(api, records)?);
     log(limit, &warnings);
     Ok(answer::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
@@ -216,7 +224,9 @@ fn dropped_calendar(api: &Api, limit: &str, KeyChange { key, settings, .. }: &Ke
         (false, true) => "timezone",
         (false, false) => return None,
     };
-    let (limits, new) = (api.driver.limits(), settings.clone());
+
+    let limits = api.driver.limits();
+    let new = settings.clone();
     let kept = KeySettings { starts: new.starts.or(known.starts), timezone: new.timezone.or(known.timezone), ..new };
     let [with, without] = limits.find(limit).map(|limit| [&kept, settings].map(|one| one.rule_for(limit, key)))?;
     (!with.has_same_parts(&without)).then(|| Warning::calendar_changed(dropped))
@@ -240,6 +250,7 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     if keys.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", keys.len())));
     }
+
     let changes = keys.into_iter().enumerate().map(|(i, item)| item.0.change().map_err(|p| p.of_item("keys", i)));
     let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
     let mut warnings = review(api, limit, &mut changes);
@@ -248,6 +259,7 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
             Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
         }
     }
+
     let prepared = prepare(api, limit, &changes, remove_empty == Some(true));
     let Prepared { records, new, removed, room } = prepared.map_err(|(problem, index)| match index {
         Some(index) => problem.of_item("keys", index),
@@ -257,7 +269,9 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     if dry_run == Some(true) {
         return Ok(checked);
     }
-    let (set, persistent) = (records.len() - removed, Some(apply(api, records)?));
+
+    let set = records.len() - removed;
+    let persistent = Some(apply(api, records)?);
     log(limit, &checked.warnings);
     Ok(KeysSet { set, room: room - new, persistent, ..checked })
 }
@@ -266,8 +280,10 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
 /// that are not their own keys.
 fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
     let algorithm = api.driver.limits().find(limit).map(|limit| limit.rule().algorithm());
-    let (is_calendar, now) = (algorithm == Some(Algorithm::CalendarWindow), api.driver.now().wall_millis());
+    let is_calendar = algorithm == Some(Algorithm::CalendarWindow);
+    let now = api.driver.now().wall_millis();
     let mut warnings = Vec::new();
+
     for (index, KeyChange { key, settings, expires_at }) in changes.iter_mut().enumerate() {
         let mut warn = |warning| Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
         if let Some(read) = settings.rate.as_deref().and_then(|rate| CapitalM::read(rate, is_calendar)) {
@@ -362,7 +378,8 @@ pub async fn list(
     limit: PathResult<String>,
     uri: Uri,
 ) -> Answered {
-    let (limit, page) = (parameters::limit(limit)?, parameters::page(&uri, KEYS_MAX)?);
+    let limit = parameters::limit(limit)?;
+    let page = parameters::page(&uri, KEYS_MAX)?;
     run_blocking(move || -> Result<Response<Body>, Problem> {
         let after = Subject { kind: RecordKind::Settings, limit: &limit, key: &page.after };
         let within = |subject: Subject<'_>| (subject.kind, subject.limit) == (after.kind, after.limit);
@@ -373,7 +390,7 @@ pub async fn list(
         }
         rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
         let keys: Vec<_> = records.iter().take(page.n).filter_map(responses::KeySettings::of).collect();
-        let next = keys.last().filter(|_| records.len() > page.n).map(|last| last.key.clone());
+        let next = if records.len() > page.n { keys.last().map(|last| last.key.clone()) } else { None };
         Ok(answer::json(&KeysPage { keys, next }))
     })
     .await?

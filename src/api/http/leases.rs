@@ -29,9 +29,9 @@ use crate::schemas;
 const LISTED_DEFAULT: usize = 1000;
 const LISTED_MAX: usize = 10_000;
 
-/// The refusal of a request for a lease that is willing to wait this long does not count toward a ban. Such a caller
+/// The denial of a request for a lease that is willing to wait this long does not count toward a ban. Such a caller
 /// waits for its turn, as `spillgate run` does, and asks again when its wait ends.
-const PATIENT_WAIT: Nanos = Nanos::SECOND;
+const LONG_WAIT: Nanos = Nanos::SECOND;
 
 /// How often a waiting request looks whether a peer has granted its retry.
 const LOOK_EVERY: Nanos = Nanos::from_millis(100);
@@ -70,10 +70,11 @@ const fn millis(time: Nanos) -> u64 {
     time.0 / 1_000_000
 }
 
-/// Answers the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
+/// Handles the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
 pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Option<&Eof>) -> Answered {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
     api.refuse_if_draining()?;
+
     let mut request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
     let _guard;
     if let Some(idempotency_key) = idempotency_key {
@@ -84,6 +85,7 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
             return replay(api, &request).await;
         }
     }
+
     // a client that gives up still reads the response, so that it can end a lease that comes late
     let eof = if wanted.wait > Nanos::ZERO { eof } else { None };
     let gone = async {
@@ -92,6 +94,7 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
             () = granted_elsewhere(api, &request), if idempotency_key.is_some() => {}
         }
     };
+
     let mut decision = match api.driver.acquire(&request, gone).await.map_err(|e| problem(api, &e))? {
         Some(decision) => decision,
         None => {
@@ -107,7 +110,8 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
     if idempotency_key.is_some() && is_repeated(api, &request) {
         return replay(api, &request).await;
     }
-    if wanted.wait >= PATIENT_WAIT {
+
+    if wanted.wait >= LONG_WAIT {
         api.driver.count_if_banned(&request.check, &decision);
     } else {
         decision = api.driver.conclude(&request.check, decision);
@@ -115,7 +119,9 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
     let decision = require_decision(decision)?;
     api.record(&request.check, &decision);
     api.refuse_too_large(request.check.limit, &decision)?;
-    let lease = api.driver.node().lease(request.terms.id, api.driver.now()).filter(|_| decision.allowed);
+
+    let lease = api.driver.node().lease(request.terms.id, api.driver.now());
+    let lease = if decision.allowed { lease } else { None };
     let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };
     Ok(answer::leased(answer, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.kind_of(limit)))
 }
@@ -147,7 +153,7 @@ async fn granted_elsewhere(api: &Api, request: &LeaseRequest<'_>) {
     }
 }
 
-/// Answers a request whose lease has been granted before. The lease is renewed, so that its holder has the whole time.
+/// Handles a request whose lease has been granted before. The lease is renewed, so that its holder has the whole time.
 async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>) -> Answered {
     let lease = api.driver.change_lease(terms.id, Change::Renew, false).await.map_err(|e| problem(api, &e))?;
     let peek = Check { cost: 0, ..*check };

@@ -21,7 +21,7 @@ use crate::api::server::rights::{Need, Rights};
 use crate::capital_m::CapitalM;
 use crate::responses::{self, DeletedLimit, SetLimit, Warning};
 
-/// Members that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
+/// Fields that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
 /// back what it got.
 const READ_ONLY: [&str; 5] = ["capacity", "window_ms", "source", "changed_at", "changed_by"];
 
@@ -45,7 +45,8 @@ pub async fn list_limits(State(api): Shared, Extension(rights): Extension<Rights
 pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
     let uri = request.uri().clone();
     let body = body::read(request).await?;
-    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    let name = parameters::limit(name)?;
+    let by = parameters::author(&uri)?;
 
     let mut result = run_blocking({
         let api = api.clone();
@@ -66,17 +67,19 @@ pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Re
 #[utoipa::path(delete, path = "/v1/limits/{name}", params(ByQuery),
     responses((status = 200, body = DeletedLimit), (status = 404), (status = 503)))]
 pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answered {
-    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    let name = parameters::limit(name)?;
+    let by = parameters::author(&uri)?;
     run_blocking(move || delete(&api, &name, by.as_deref())).await?
 }
 
 /// Sets a limit on all nodes.
 ///
 /// # Errors
-/// A [`Problem`] that names the member and the value.
+/// A [`Problem`] that names the field and the value.
 fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit, Problem> {
     api.refuse_if_draining()?;
     let mut limit = read(name, body)?;
+
     // the limit may outlive the part of the configuration that marks its keys
     if api.control.gateways().secret_limits.contains(name)
         && limit.get("secret").is_none_or(|given| given.is_boolean() || given.is_null())
@@ -87,10 +90,13 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit,
     if is_protected() && limit.get("protect_usage").is_none_or(Value::is_null) {
         limit.insert("protect_usage".to_owned(), true.into());
     }
+
     let mut warnings = spell_out_rates(&mut limit);
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
-    let (limits, changes) = (api.driver.limits(), api.control.changes());
+    let limits = api.driver.limits();
+    let changes = api.control.changes();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
+
     warnings.extend(orphans_of(api, name));
     if is_protected() && !api.access.has_administrators() {
         warnings.push(Warning::unprotected(name));
@@ -100,20 +106,21 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit,
 
 /// Spells out the unit of rates like `50000/M`, so that nodes of all versions read the same. Returns a warning for each.
 fn spell_out_rates(limit: &mut Map<String, Value>) -> Vec<Warning> {
-    let text = |member: &str| limit.get(member).and_then(Value::as_str);
+    let text = |field: &str| limit.get(field).and_then(Value::as_str);
     let implied = text("rate").and_then(|rate| rate.parse().ok()).map(|rate| Algorithm::default_for(rate).as_str());
     let is_calendar = text("algorithm").or(implied) == Some(Algorithm::CalendarWindow.as_str());
-    let rates = limit.iter_mut().flat_map(|(member, value)| match (member.as_str(), value) {
+    let rates = limit.iter_mut().flat_map(|(field, value)| match (field.as_str(), value) {
         ("rate", rate) => vec![rate],
         ("override" | "plan", Value::Array(all)) => all.iter_mut().filter_map(|one| one.get_mut("rate")).collect(),
         _ => Vec::new(),
     });
-    let spell_out = |rate: &mut Value| {
-        let read = CapitalM::read(rate.as_str()?, is_calendar)?;
-        *rate = read.spelled.into();
-        Some(Warning::ambiguous_rate(read.warning))
-    };
-    rates.filter_map(spell_out).collect()
+    rates.filter_map(|rate| spell_out_rate(rate, is_calendar)).collect()
+}
+
+fn spell_out_rate(rate: &mut Value, is_calendar: bool) -> Option<Warning> {
+    let read = CapitalM::read(rate.as_str()?, is_calendar)?;
+    *rate = read.spelled.into();
+    Some(Warning::ambiguous_rate(read.warning))
 }
 
 /// Warns of the keys that have lost the limit `name`, or one of its plans.
@@ -151,55 +158,57 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
 
 /// Reads a limit, and returns it with the keys of the configuration file.
 fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
-    let Members(mut members) = serde_json::from_slice(body).map_err(|e| {
+    let Fields(mut fields) = serde_json::from_slice(body).map_err(|e| {
         let example = r#"{"rate":"100/s","burst":200}"#;
         Problem::new(Kind::Malformed, format!("the body can't be read: {e}; send for example {example}"))
     })?;
     let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
-    drop_default_wait(&mut members);
+    drop_default_wait(&mut fields);
+
     let mut limit = Map::new();
-    for (member, value) in members {
-        match (member.as_str(), value) {
+    for (field, value) in fields {
+        match (field.as_str(), value) {
             ("name", given) if given == name => {}
             ("name", given) => return Err(invalid(format!("name {given} must be {name:?}, as in the path"))),
-            (member, _) if READ_ONLY.contains(&member) => {}
+            (field, _) if READ_ONLY.contains(&field) => {}
             ("confirm_wait_ms" | "max_delay_ms" | "lease_ttl_ms", Value::Number(ms)) => {
-                limit.insert(member.trim_end_matches("_ms").to_owned(), format!("{ms}ms").into());
+                limit.insert(field.trim_end_matches("_ms").to_owned(), format!("{ms}ms").into());
             }
             ("confirm_wait_ms" | "max_delay_ms" | "lease_ttl_ms", Value::Null) => {}
             ("override" | "overrides" | "plan" | "plans", Value::Array(all)) if all.iter().all(Value::is_object) => {
-                limit.insert(member.trim_end_matches('s').to_owned(), all.into_iter().map(without_read_only).collect());
+                limit.insert(field.trim_end_matches('s').to_owned(), all.into_iter().map(without_read_only).collect());
             }
             ("override" | "overrides", given) if !given.is_null() => {
                 let example = r#"[{"key":"premium:*","rate":"1000/s"}]"#;
-                return Err(invalid(format!("{member} must be a list like {example}")));
+                return Err(invalid(format!("{field} must be a list like {example}")));
             }
             ("plan" | "plans", given) if !given.is_null() => {
-                return Err(invalid(format!(r#"{member} must be a list like [{{"name":"gold","rate":"1000/s"}}]"#)));
+                return Err(invalid(format!(r#"{field} must be a list like [{{"name":"gold","rate":"1000/s"}}]"#)));
             }
-            (_, value) => _ = limit.insert(member, value),
+            (_, value) => _ = limit.insert(field, value),
         }
     }
+
     drop_implied(&mut limit);
     Ok(limit)
 }
 
 /// Removes the wait that `GET /v1/limits` shows for a limit without a `confirm_wait`, unless the client has changed it.
 /// Otherwise a limit that is sent back would get a fixed wait.
-fn drop_default_wait(members: &mut Map<String, Value>) {
-    let adapts = members.remove("confirm_wait_adapts").is_some_and(|adapts| adapts == true);
-    let has_concurrency = members.get("concurrency").is_some_and(|concurrency| !concurrency.is_null())
-        || members.get("rate").and_then(Value::as_str).is_some_and(|rate| rate.ends_with("at once"));
+fn drop_default_wait(fields: &mut Map<String, Value>) {
+    let adapts = fields.remove("confirm_wait_adapts").is_some_and(|adapts| adapts == true);
+    let has_concurrency = fields.get("concurrency").is_some_and(|concurrency| !concurrency.is_null())
+        || fields.get("rate").and_then(Value::as_str).is_some_and(|rate| rate.ends_with("at once"));
     let default = if has_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT };
-    if adapts && members.get("confirm_wait_ms").and_then(Value::as_f64) == Some(responses::millis(default)) {
-        members.remove("confirm_wait_ms");
+    if adapts && fields.get("confirm_wait_ms").and_then(Value::as_f64) == Some(responses::millis(default)) {
+        fields.remove("confirm_wait_ms");
     }
 }
 
 /// Removes what `GET /v1/limits` derives from a concurrency.
-fn drop_implied(members: &mut Map<String, Value>) {
-    let has_concurrency = members.get("concurrency").is_some_and(|concurrency| !concurrency.is_null());
-    members.retain(|member, value| match member.as_str() {
+fn drop_implied(fields: &mut Map<String, Value>) {
+    let has_concurrency = fields.get("concurrency").is_some_and(|concurrency| !concurrency.is_null());
+    fields.retain(|field, value| match field.as_str() {
         "algorithm" => !has_concurrency || *value != "concurrency",
         "rate" => !has_concurrency || !value.as_str().is_some_and(|rate| rate.ends_with("at once")),
         "concurrency" => has_concurrency,
@@ -208,33 +217,33 @@ fn drop_implied(members: &mut Map<String, Value>) {
 }
 
 fn without_read_only(mut one: Value) -> Value {
-    if let Some(members) = one.as_object_mut() {
-        members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
-        drop_implied(members);
+    if let Some(fields) = one.as_object_mut() {
+        fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+        drop_implied(fields);
     }
     one
 }
 
-/// The members of a JSON object, which must not have a name twice.
-struct Members(Map<String, Value>);
+/// The fields of a JSON object, which must not have a name twice.
+struct Fields(Map<String, Value>);
 
-impl<'de> Deserialize<'de> for Members {
+impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Each;
         impl<'de> Visitor<'de> for Each {
-            type Value = Members;
+            type Value = Fields;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
             }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members, A::Error> {
-                let mut members = Map::new();
-                while let Some((member, value)) = map.next_entry::<String, Value>()? {
-                    if members.contains_key(&member) {
-                        return Err(de::Error::custom(format!("{member:?} is given twice")));
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+                let mut fields = Map::new();
+                while let Some((field, value)) = map.next_entry::<String, Value>()? {
+                    if fields.contains_key(&field) {
+                        return Err(de::Error::custom(format!("{field:?} is given twice")));
                     }
-                    members.insert(member, value);
+                    fields.insert(field, value);
                 }
-                Ok(Members(members))
+                Ok(Fields(fields))
             }
         }
         deserializer.deserialize_map(Each)
@@ -256,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_tells_of_a_limit_can_be_sent_back() {
+    fn a_limit_round_trips_from_get_to_put() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("a.toml");
         let text = r#"
@@ -306,9 +315,11 @@ mod tests {
             rate = "unlimited"
             accuracy = "strict"
         "#;
+
         std::fs::write(&file, text).unwrap();
         let limits = Config::load(Some(&file), &Overrides::default()).unwrap().limits;
         let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new())).unwrap();
+
         let sent_back = told["limits"].as_array().unwrap().iter().map(|limit| {
             let name = limit["name"].as_str().unwrap();
             limit_of_json(name, &super::read(name, limit.to_string().as_bytes()).unwrap()).unwrap()
@@ -327,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_no_limit_is_refused_with_the_member() {
+    fn an_invalid_limit_is_rejected_with_the_name_of_the_field() {
         for (body, kind, part) in [
             ("", Kind::Malformed, "send for example"),
             ("[]", Kind::Malformed, "an object"),

@@ -67,9 +67,9 @@ impl Http {
         Arc::new(Self { router: router::router(api.clone()), api })
     }
 
-    /// Answers one request that is not plain (see `plain.rs`). Routing and middleware cost as much as a whole check, so
-    /// this method recognizes the two check requests by their path. The router gets them only if the method or the
-    /// token is wrong. Responses to checks are not streamed.
+    /// Handles one request that leaves the fast path (see `connection/plain`). Routing and middleware cost as much as a
+    /// whole check, so this method recognizes the two check requests by their path. The router gets them only if the
+    /// method or the token is wrong. Responses to checks are not streamed.
     pub async fn answer<B>(
         self: Arc<Self>,
         mut request: Request<B>,
@@ -84,15 +84,16 @@ impl Http {
         {
             let authority = request.uri().authority().map(|authority| authority.as_str());
             let eof = request.extensions().get::<Eof>();
-            let answer =
+            let response =
                 allow::answer(&self.api, remote, request.method(), request.headers(), authority, asked.as_bytes(), eof)
                     .await;
-            let mut answer = answer.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
+            let mut response = response.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {
-                discard_beside(request, &mut answer);
+                discard_beside(request, &mut response);
             }
-            return answer;
+            return response;
         }
+
         if let Err(problem) = self.check_host(&request) {
             let (parts, body) = request.into_parts();
             body::discard_body(&parts.headers, body).await;
@@ -101,24 +102,26 @@ impl Http {
         if grpc::is_spoken(&request) {
             return calls::answer(&self.api, remote, request).await.map(Either::Right);
         }
+
         let known = self.api.access.of_request(remote, request.headers()).allow(Need::Application);
         let many = match request.uri().path() {
             "/v1/check" if known && request.method() == Method::POST => false,
             "/v1/checks" if known && request.method() == Method::POST => true,
             _ => {
                 request.extensions_mut().insert(remote);
-                let answer = self.router.clone().oneshot(request.map(Body::new)).await;
-                return answer.unwrap_or_else(|never| match never {}).map(Either::Right);
+                let response = self.router.clone().oneshot(request.map(Body::new)).await;
+                return response.unwrap_or_else(|never| match never {}).map(Either::Right);
             }
         };
+
         let eof = request.extensions().get::<Eof>().cloned();
         let hold = Hold::of(request.headers());
-        let answered = match body::read(request).await {
+        let response = match body::read(request).await {
             Ok(body) if many => checks::many(&self.api, &body, hold, eof.as_ref()).await,
             Ok(body) => checks::one(&self.api, &body, hold, eof.as_ref()).await,
             Err(problem) => Err(problem),
         };
-        answered.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))
+        response.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))
     }
 
     /// Serves a connection that the node has no room to keep. Over HTTP/1, it ends with the first response.
@@ -133,9 +136,9 @@ impl Http {
     {
         let answer = move |request: Request<_>| {
             let closes = request.version() < Version::HTTP_2;
-            let answer = self.clone().answer(request, remote);
+            let response = self.clone().answer(request, remote);
             async move {
-                let mut response = answer.await;
+                let mut response = response.await;
                 if closes {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }

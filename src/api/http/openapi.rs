@@ -12,9 +12,9 @@ use crate::api::server::rights::{Need, need};
 use crate::config::json_schema;
 use crate::responses::Problem;
 
-/// The responses that leave out all members without a value.
+/// The responses that leave out all fields without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
-/// The only members that any other response may leave out, each with the name of its response.
+/// The only fields that any other response may leave out, each with the name of its response.
 const OPTIONAL: [(&str, &str); 18] = [
     ("Ban", "network"),
     ("Health", "enforcement"),
@@ -47,7 +47,7 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
     document["security"] = json!([{}, { "token": [] }]);
     document["components"]["securitySchemes"] =
         json!({ "token": { "type": "http", "scheme": "bearer", "description": "An access token." } });
-    let paths = members(&mut document["paths"]).map(|(path, item)| {
+    let paths = fields(&mut document["paths"]).map(|(path, item)| {
         // the router marks a parameter that may contain slashes
         let path = path.replace("{*", "{");
         complete_path(&path, item);
@@ -55,8 +55,8 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
     });
     document["paths"] = paths.collect();
     let schemas = &mut document["components"]["schemas"];
-    for (name, schema) in members(schemas) {
-        // only requests refuse unknown members
+    for (name, schema) in fields(schemas) {
+        // only requests reject unknown fields
         if schema["additionalProperties"] != false {
             remove_defaults(schema, !SPARSE.contains(&name.as_str()));
         }
@@ -68,23 +68,15 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
     document
 }
 
-fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+fn fields(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
     object.as_object_mut().into_iter().flatten()
 }
 
 /// Adds the parameters that `path` contains, and completes its operations.
 fn complete_path(path: &str, item: &mut Value) {
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let parameter = |name| {
-        let schema = if name == "lease" {
-            json!(crate::schemas::lease_id().build())
-        } else {
-            json!({ "type": "string", "minLength": 1 })
-        };
-        json!({ "name": name, "in": "path", "required": true, "schema": schema })
-    };
-    let parameters: Vec<Value> = names.map(parameter).collect();
-    for (method, operation) in members(item) {
+    let parameters: Vec<Value> = names.map(path_parameter).collect();
+    for (method, operation) in fields(item) {
         add_common_errors(method, path, operation);
         // one handler serves all methods for gateways
         let is_for_gateways = path.starts_with(allow::PATH);
@@ -92,14 +84,23 @@ fn complete_path(path: &str, item: &mut Value) {
             operation["operationId"] = json!(format!("allow_{method}"));
         }
         operation.as_object_mut().map(|operation| operation.shift_remove("tags"));
-        members(&mut operation["responses"]).for_each(|(status, it)| complete_response(status, it, is_for_gateways));
+        fields(&mut operation["responses"]).for_each(|(status, it)| complete_response(status, it, is_for_gateways));
     }
     if !parameters.is_empty() {
         item["parameters"] = json!(parameters);
     }
 }
 
-/// Adds the statuses with which a wrong token, parameter or body is refused. No body is optional.
+fn path_parameter(name: &str) -> Value {
+    let schema = if name == "lease" {
+        json!(crate::schemas::lease_id().build())
+    } else {
+        json!({ "type": "string", "minLength": 1 })
+    };
+    json!({ "name": name, "in": "path", "required": true, "schema": schema })
+}
+
+/// Adds the statuses with which a wrong token, parameter or body is rejected. No body is optional.
 fn add_common_errors(method: &str, path: &str, operation: &mut Value) {
     let is_open = method.to_uppercase().parse::<Method>().is_ok_and(|method| need(&method, path) == Need::Nothing);
     let has_parameters = path.contains('{') || operation.get("parameters").is_some();
@@ -140,15 +141,15 @@ fn complete_response(status: &str, response: &mut Value, is_for_gateways: bool) 
 }
 
 /// Removes the defaults from the schema of a response, because its type has them only for reading older nodes. If the
-/// response `has_all` its members, they become required.
+/// response `has_all` its fields, they become required.
 fn remove_defaults(schema: &mut Value, has_all: bool) {
     schema.as_object_mut().map(|schema| schema.shift_remove("default"));
     let parts = schema.get_mut("allOf").and_then(Value::as_array_mut);
     parts.into_iter().flatten().for_each(|part| remove_defaults(part, has_all));
     let Some(properties) = schema.get_mut("properties") else { return };
-    members(properties).for_each(|(_, member)| remove_defaults(member, has_all));
+    fields(properties).for_each(|(_, field)| remove_defaults(field, has_all));
     if has_all {
-        schema["required"] = members(properties).map(|(name, _)| name.as_str()).collect();
+        schema["required"] = fields(properties).map(|(name, _)| name.as_str()).collect();
     }
 }
 
@@ -159,7 +160,7 @@ fn make_optional(schema: &mut Value, optional: &str) {
     required.into_iter().for_each(|all| all.retain(|member| member != optional));
 }
 
-/// Returns the body of `PUT /v1/limits/{name}`: the keys of a `[[limit]]`, and the members of a limit in a response.
+/// Returns the body of `PUT /v1/limits/{name}`: the keys of a `[[limit]]`, and the fields of a limit in a response.
 fn limit_body(schemas: &Value) -> Value {
     let mut limit = json_schema()["properties"]["limit"]["items"].take();
     limit["description"] = json!(
@@ -178,10 +179,10 @@ fn limit_body(schemas: &Value) -> Value {
     limit
 }
 
-/// Lets `table` also have the members of `response`, and `null` for every member that isn't required.
+/// Lets `table` also have the fields of `response`, and `null` for every field that isn't required.
 fn accept_response(table: &mut Value, response: &Value) {
     let mut all: Map<String, Value> = response["properties"].as_object().cloned().unwrap_or_default();
-    all.extend(members(&mut table["properties"]).map(|(name, schema)| (name.clone(), schema.take())));
+    all.extend(fields(&mut table["properties"]).map(|(name, schema)| (name.clone(), schema.take())));
     for (name, schema) in all {
         let is_required = table["required"].as_array().is_some_and(|names| names.contains(&json!(name)));
         table["properties"][name] = if is_required { schema } else { json!({ "anyOf": [schema, { "type": "null" }] }) };

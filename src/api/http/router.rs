@@ -95,7 +95,7 @@ fn assemble(routes: Router, api: Arc<Api>) -> Router {
     routes.route_layer(from_fn_with_state(api, guard)).fallback(no_route).method_not_allowed_fallback(no_method)
 }
 
-/// Refuses requests from web pages. A browser on this machine also sends a page's requests to loopback, with an
+/// Rejects requests from web pages. A browser on this machine also sends a page's requests to loopback, with an
 /// `Origin` header.
 async fn no_web_page(request: Request<Body>, next: Next) -> Response<Body> {
     if !request.headers().contains_key(ORIGIN) {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_matches_no_route_or_method_is_a_problem() {
+    async fn an_unknown_route_or_method_gets_a_problem_response() {
         let router = assembled(None);
         let (response, body) = ask(&router, "GET", "/nowhere", None).await;
         assert_eq!(response.status(), StatusCode::NOT_FOUND);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_of_the_document_leads_somewhere() {
+    fn every_reference_in_the_openapi_document_resolves() {
         let text = DOCUMENT.to_string();
         for reference in text.split("#/components/schemas/").skip(1) {
             let name = reference.split_once('"').unwrap().0;

@@ -84,7 +84,9 @@ fn keys_by_limit(api: &Api) -> BTreeMap<String, u64> {
 
 fn cluster_of(api: &Api) -> Cluster {
     let control = &api.control;
-    let (identity, readiness, decider) = (control.identity(), control.readiness(), control.decider());
+    let identity = control.identity();
+    let readiness = control.readiness();
+    let decider = control.decider();
     cluster::cluster(identity, readiness, decider, control.health(), control.members())
 }
 

@@ -24,7 +24,7 @@ use crate::responses::{UsagePeriods, UsageRaised, UsageRow};
 use crate::schemas;
 
 /// How long an import waits for a recount to end, and how often it looks.
-const PATIENCE: Duration = Duration::from_secs(2);
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 const NEEDS_CLUSTER: &str = "rows of usage and top-ups need [cluster]: Redis keeps neither, so a node that shares only \
@@ -132,7 +132,7 @@ impl Api {
         self.driver.node().origin().map(|origin| origin.run).ok_or_else(|| Problem::new(Kind::Joining, detail))
     }
 
-    /// Refuses a limit that is unknown or not metered. Usage outlives its limit, so call this only if there is none.
+    /// Rejects a limit that is unknown or not metered. Usage outlives its limit, so call this only if there is none.
     pub(super) fn refuse_unmetered(&self, limit: &str) -> Result<(), Problem> {
         self.refuse_unknown(limit)?;
         let is_metered = self.driver.limits().find(limit).is_some_and(|limit| limit.rule().is_metered());
@@ -143,14 +143,18 @@ impl Api {
     fn import(&self, limit: &str, keys: &[Import<'_>]) -> Result<usize, (usize, UsageError)> {
         let runtime = tokio::runtime::Handle::current();
         runtime.block_on(self.driver.before_import(limit, keys));
-        let (node, begun, mut raised) = (self.driver.node(), Instant::now(), 0);
+
+        let node = self.driver.node();
+        let begun = Instant::now();
+        let mut raised = 0;
         let result = loop {
             match node.metering().import(limit, keys, self.driver.now(), &mut raised) {
-                Err((_, UsageError::Unavailable)) if begun.elapsed() < PATIENCE => std::thread::sleep(LOOK_EVERY),
+                Err((_, UsageError::Unavailable)) if begun.elapsed() < IMPORT_TIMEOUT => std::thread::sleep(LOOK_EVERY),
                 result => break result,
             }
         };
         self.driver.send_changes();
+
         let imported = match &result {
             Ok(()) => keys,
             Err((index, UsageError::Unavailable)) => &keys[..*index],
@@ -232,6 +236,7 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
     let items = items.collect::<Result<Vec<_>, _>>()?;
     let keys: Vec<_> =
         items.iter().map(|(key, used, plan)| Import { key, plan: plan.as_deref(), used: *used }).collect();
+
     let raised = api.import(limit, &keys).map_err(|(index, error)| match error {
         UsageError::Unavailable => api.usage_problem(&error),
         _ => api.usage_problem(&error).of_item("usage", index),

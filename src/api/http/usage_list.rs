@@ -72,23 +72,18 @@ struct Selection {
 }
 
 fn word(name: &str, given: Option<&str>, words: [&'static str; 3]) -> Result<Option<&'static str>, Problem> {
-    let find = |given: &str| {
-        let known = words.into_iter().find(|word| word.eq_ignore_ascii_case(given));
-        known.ok_or_else(|| invalid(format!("{name}={:?} must be one of {}", shorten(given), words.join(", "))))
-    };
-    given.map(find).transpose()
+    let Some(given) = given else { return Ok(None) };
+    let known = words.into_iter().find(|word| word.eq_ignore_ascii_case(given));
+    known.map(Some).ok_or_else(|| invalid(format!("{name}={:?} must be one of {}", shorten(given), words.join(", "))))
 }
 
 /// Reads a time, or a date as its start in UTC. A `+` in a query arrives as a space.
 fn time(name: &str, given: Option<&str>) -> Result<Option<u64>, Problem> {
-    let parse = |text: &str| {
-        let other_forms =
-            || parse_instant(&text.replace(' ', "+")).or_else(|_| parse_instant(&format!("{text}T00:00:00Z")));
-        let millis =
-            parse_instant(text).or_else(|error| other_forms().map_err(|_| invalid(format!("{name} {error}"))))?;
-        Ok(Nanos::from_millis(millis).0)
-    };
-    given.map(parse).transpose()
+    let Some(text) = given else { return Ok(None) };
+    let other_forms =
+        || parse_instant(&text.replace(' ', "+")).or_else(|_| parse_instant(&format!("{text}T00:00:00Z")));
+    let millis = parse_instant(text).or_else(|error| other_forms().map_err(|_| invalid(format!("{name} {error}"))))?;
+    Ok(Some(Nanos::from_millis(millis).0))
 }
 
 fn percent(text: &str) -> Result<f64, Problem> {
@@ -101,9 +96,11 @@ impl Selection {
         let Query(query) = Query::<UsageQuery>::try_from_uri(uri).map_err(|error| {
             Problem::new(Kind::Malformed, format!("{}; send for example ?period=previous&n=1000", error.body_text()))
         })?;
-        let ends =
-            (time("ended_after", query.ended_after.as_deref())?, time("ended_before", query.ended_before.as_deref())?);
-        let ended = (ends != (None, None)).then(|| (ends.0.unwrap_or(0), ends.1.unwrap_or(u64::MAX)));
+
+        let ended_after = time("ended_after", query.ended_after.as_deref())?;
+        let ended_before = time("ended_before", query.ended_before.as_deref())?;
+        let has_bounds = ended_after.is_some() || ended_before.is_some();
+        let ended = has_bounds.then(|| (ended_after.unwrap_or(0), ended_before.unwrap_or(u64::MAX)));
         let period = word("period", query.period.as_deref(), PERIODS)?.unwrap_or(if ended.is_some() {
             "all"
         } else {
@@ -112,20 +109,29 @@ impl Selection {
         if period == "current" && ended.is_some() {
             return Err(invalid("ended_after and ended_before select ended periods, so period can't be current"));
         }
+
         let sort = word("sort", query.sort.as_deref(), ORDERS)?;
-        let position = |text: &str| {
-            let sealed = api.unseal(text).and_then(|bytes| decode::<(Option<String>, Position)>(&bytes).ok());
-            let position = sealed.filter(|(order, _)| order.as_deref() == sort).map(|(_, position)| position);
-            position.ok_or_else(|| invalid("after must be the `next` of the page before, with the same sort"))
-        };
+
         Ok(Self {
             period,
             min_percent: query.min_percent.as_deref().map(percent).transpose()?,
             ended,
             sort,
-            after: query.after.as_deref().filter(|text| !text.is_empty()).map(position).transpose()?,
+            after: query
+                .after
+                .as_deref()
+                .filter(|text| !text.is_empty())
+                .map(|text| Self::read_position(api, text, sort))
+                .transpose()?,
             n: query.n.as_deref().map_or(Ok(PAGE_DEFAULT), |n| parameters::number(n, KEYS_MAX))?,
         })
+    }
+
+    /// Decodes the parameter `after`, which must come from a page with the same `sort`.
+    fn read_position(api: &Api, text: &str, sort: Option<&str>) -> Result<Position, Problem> {
+        let sealed = api.unseal(text).and_then(|bytes| decode::<(Option<String>, Position)>(&bytes).ok());
+        let position = sealed.filter(|(order, _)| order.as_deref() == sort).map(|(_, position)| position);
+        position.ok_or_else(|| invalid("after must be the `next` of the page before, with the same sort"))
     }
 
     fn includes(&self, row: &Row) -> bool {
@@ -168,7 +174,8 @@ pub async fn list(
     limit: PathResult<String>,
     uri: Uri,
 ) -> Answered {
-    let (limit, selection) = (parameters::limit(limit)?, Selection::read(&api, &uri)?);
+    let limit = parameters::limit(limit)?;
+    let selection = Selection::read(&api, &uri)?;
     run_blocking(move || {
         let run = api.refuse_without_table()?;
         let (page, has_keys) = page(&api, &limit, &selection);
@@ -186,10 +193,18 @@ pub async fn list(
 
 /// The selected page, and whether the limit has any metered key.
 fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
-    let (node, now, Selection { after, sort, n, .. }) = (api.driver.node(), api.driver.now(), selection);
+    let node = api.driver.node();
+    let now = api.driver.now();
+    let Selection { after, sort, n, .. } = selection;
+
     // one row more than the page tells whether there is a next page
-    let (mut rows, mut unnamed, mut has_keys) = (BTreeMap::new(), Vec::new(), false);
-    let start = after.as_ref().filter(|_| sort.is_none()).and_then(|(_, _, id, _)| id.checked_sub(1)).map(KeyId);
+    let mut rows = BTreeMap::new();
+    let mut unnamed = Vec::new();
+    let mut has_keys = false;
+    let start = match after {
+        Some((_, _, id, _)) if sort.is_none() => id.checked_sub(1).map(KeyId),
+        _ => None,
+    };
     node.metering().list(limit, start, now, |id, key, all| {
         has_keys = true;
         for row in all.into_iter().filter(|row| selection.includes(row)) {
@@ -208,7 +223,8 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
         }
         sort.is_some() || rows.len() <= *n
     });
-    let last = rows.keys().nth(n - 1).filter(|_| rows.len() > *n);
+
+    let last = if rows.len() > *n { rows.keys().nth(n - 1) } else { None };
     let is_in_page = |id: &&u128| sort.is_some() || last.is_none_or(|(_, _, last, _)| *id < last);
     let forgotten = node.table().forgotten(now).into_iter().find(|forgotten| forgotten.limit == limit);
     let page = UsagePage {

@@ -22,7 +22,8 @@ pub fn hide_secret_keys(limits: &mut responses::Limits, api: &Api) {
 }
 
 fn rate(rule: &Rule) -> responses::Rate {
-    let (capacity, window_ms) = (rule.capacity(), window_ms(rule));
+    let capacity = rule.capacity();
+    let window_ms = window_ms(rule);
     responses::Rate {
         rate: rule.rate().to_string(),
         burst: burst(rule),
@@ -64,6 +65,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> response
     let rule = limit.rule();
     let spec = rule.spec();
     let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
+
     responses::Limit {
         name: name.to_owned(),
         algorithm: spec.algorithm.as_str().to_owned(),
@@ -100,15 +102,6 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> response
 
 /// A key that this node knows.
 pub fn key(limit: &str, key: &str, e: &Explanation) -> responses::Key {
-    let replica = |r: &ReplicaCount| responses::Replica {
-        node: r.replica.node.to_string(),
-        incarnation: r.replica.incarnation,
-        granted: r.granted,
-        refunded: r.refunded,
-        recent: r.recent,
-        demand: r.demand,
-        age_ms: millis(r.age),
-    };
     responses::Key {
         limit: limit.to_owned(),
         key: key.to_owned(),
@@ -125,8 +118,20 @@ pub fn key(limit: &str, key: &str, e: &Explanation) -> responses::Key {
         window: e.window,
         last_denied: e.denied.map(|reason| reason.as_str().to_owned()),
         last_denied_age_ms: e.denied.map(|_| e.denied_age.as_secs_ceil() * 1000),
-        replicas: e.replicas.iter().map(replica).collect(),
+        replicas: e.replicas.iter().map(replica_view).collect(),
         ..responses::Key::default()
+    }
+}
+
+fn replica_view(r: &ReplicaCount) -> responses::Replica {
+    responses::Replica {
+        node: r.replica.node.to_string(),
+        incarnation: r.replica.incarnation,
+        granted: r.granted,
+        refunded: r.refunded,
+        recent: r.recent,
+        demand: r.demand,
+        age_ms: millis(r.age),
     }
 }
 
@@ -175,6 +180,7 @@ pub fn top(api: &Api, order: Order, n: usize) -> responses::Top {
         Order::Demand => ("demand", api.driver.top(TopBy::Demand, n)),
         Order::Waiting => ("waiting", Vec::new()),
     };
+
     // a key has no demand while all its callers wait
     let crowds = api.driver.crowds();
     let mut waits: BTreeMap<_, (usize, Nanos)> = BTreeMap::new();
@@ -187,21 +193,27 @@ pub fn top(api: &Api, order: Order, n: usize) -> responses::Top {
             keys.push(TopKey { limit: limit.clone(), key: key.clone(), granted: 0, denied: 0, demand: 0.0 });
         }
     }
+
     // the keys of a limit that was removed are not in this list, so an unknown limit is one that requests define
-    let json = |k: TopKey| {
+    let keys = keys.into_iter().map(|k| {
         let wait = waits.get(&(k.limit.as_str(), k.key.as_str())).copied();
-        responses::TopKey {
-            key: api.shown_key(&k.limit, Origin::Inline, &k.key).into_owned(),
-            secret: api.has_secret_keys(&k.limit, Origin::Inline),
-            waiting: wait.map_or(0, |(waiting, _)| waiting),
-            longest_wait_ms: wait.map(|(_, longest)| longest.as_millis_ceil()),
-            limit: k.limit.clone(),
-            granted: k.granted,
-            denied: k.denied,
-            demand: (order == Order::Demand).then_some(k.demand),
-        }
-    };
-    responses::Top { by: by.to_owned(), keys: keys.into_iter().map(json).collect(), ..responses::Top::default() }
+        top_key(api, order, &k, wait)
+    });
+    responses::Top { by: by.to_owned(), keys: keys.collect(), ..responses::Top::default() }
+}
+
+/// `wait` has the number of callers that wait for the key, and the longest of their waits.
+fn top_key(api: &Api, order: Order, k: &TopKey, wait: Option<(usize, Nanos)>) -> responses::TopKey {
+    responses::TopKey {
+        key: api.shown_key(&k.limit, Origin::Inline, &k.key).into_owned(),
+        secret: api.has_secret_keys(&k.limit, Origin::Inline),
+        waiting: wait.map_or(0, |(waiting, _)| waiting),
+        longest_wait_ms: wait.map(|(_, longest)| longest.as_millis_ceil()),
+        limit: k.limit.clone(),
+        granted: k.granted,
+        denied: k.denied,
+        demand: (order == Order::Demand).then_some(k.demand),
+    }
 }
 
 /// `None` for infinity, which JSON doesn't have.
@@ -225,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_say_all_that_was_configured() {
+    fn the_view_of_limits_has_every_configured_setting() {
         let mut spec = RuleSpec::new(Algorithm::TokenBucket, "100/s".parse().unwrap());
         spec.burst = Some(200);
         spec.reserve = vec![Reserve { priority: "low".into(), fraction: 0.2 }];
@@ -276,6 +288,7 @@ mod tests {
                 age: Nanos(1_234_567),
             }],
         };
+
         let json = value(&key("api", "k", &explanation));
         assert_eq!((&json["level"], &json["allowance"], &json["bound"]), (&json!(-1.5), &Value::Null, &Value::Null));
         assert_eq!((&json["last_denied"], &json["last_denied_age_ms"]), (&json!("partition"), &json!(3000)));
@@ -283,6 +296,7 @@ mod tests {
             "node": "a", "incarnation": 7, "granted": 12, "refunded": 1, "recent": 5, "demand": 3.0, "age_ms": 1.234,
         });
         assert_eq!(json["replicas"], json!([replica]));
+
         let rule = Limit::new("api", RuleSpec::new(Algorithm::TokenBucket, explanation.rate), &[]).unwrap();
         let json = value(&unknown_key("api", "k", rule.rule()));
         assert_eq!((&json["level"], &json["replicas"]), (&json!(10.0), &json!([])));

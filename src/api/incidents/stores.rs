@@ -146,6 +146,7 @@ impl Api {
                 ..decision
             };
         }
+
         if ban.is_none() && self.driver.node().table().is_off(owner, Origin::Inline) {
             return Decision {
                 allowed: true,

@@ -44,7 +44,8 @@ impl KeyUse {
 
     /// The use by a check.
     pub fn of_check(api: &Api, wanted: &CheckRequest<'_>) -> Self {
-        let (limit, waits) = (wanted.limit.as_ref(), wanted.wait > Nanos::ZERO);
+        let limit = wanted.limit.as_ref();
+        let waits = wanted.wait > Nanos::ZERO;
         let manner = match (api.driver.decides_alone(), waits) {
             (true, true) => {
                 let rule = match limit {
@@ -57,8 +58,8 @@ impl KeyUse {
             }
             // each would wait for its `confirm_wait` in vain, and hold up the whole connection
             (true, false) if !api.driver.node().summary().is_ready() => Manner::Unavailable,
-            // Checks that wait for a peer have no queue, and together they would use up their `confirm_wait` before the first
-            // tokens arrive. Redis has no queue either, and is asked again and again.
+            // Checks that wait for a peer have no queue, and together they would use up their `confirm_wait` before the
+            // first tokens arrive. Redis has no queue either, and is asked again and again.
             (true, false) | (false, true) => Manner::Alone,
             (false, false) => Manner::Query,
         };

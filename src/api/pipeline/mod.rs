@@ -78,7 +78,8 @@ impl<'a> Pipeline<'a> {
 
     /// Whether no further request may begin until responses have been taken. `more` is what is about to be added.
     pub fn is_full(&self, api: &Api, requests_max: usize, more: Size) -> bool {
-        let (requests, bytes) = (self.size.requests + more.requests, self.size.bytes + more.bytes);
+        let requests = self.size.requests + more.requests;
+        let bytes = self.size.bytes + more.bytes;
         // otherwise a burst would run into the timeout for Redis, and the node would decide without it
         requests >= requests_max || bytes >= BYTES_MAX || !self.is_empty() && api.driver.is_store_busy()
     }
@@ -90,7 +91,8 @@ impl<'a> Pipeline<'a> {
 
     /// Adds a request, and begins it unless it must wait for an earlier one. `work` returns the response.
     pub fn push(&mut self, uses: Vec<KeyUse>, size: Size, work: impl Future<Output = Vec<u8>> + Send + 'a) {
-        let (number, uses) = (self.first + self.places.len(), one_for_each_key(uses));
+        let number = self.first + self.places.len();
+        let uses = one_for_each_key(uses);
         let (progress, seen) = watch::channel(false);
         let mut earlier = Vec::new();
         for &KeyUse { key, manner } in &uses {

@@ -1,4 +1,4 @@
-//! Parses the member `limit` of a request.
+//! Parses the field `limit` of a request.
 
 use std::borrow::Cow;
 use std::fmt;

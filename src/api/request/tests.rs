@@ -18,14 +18,14 @@ fn defaults_are_those_of_the_documentation() {
 }
 
 #[test]
-fn every_member_is_read() {
+fn every_field_of_a_check_is_parsed() {
     let wanted = check(br#"{"priority":"low","wait_ms":250,"cost":3.0,"key":"\u00fc","limit":"api"}"#).unwrap();
     assert_eq!((wanted.cost, wanted.wait), (3, Nanos::from_millis(250)));
     assert_eq!((&*wanted.key, &*wanted.priority), ("ü", "low"));
 }
 
 #[test]
-fn what_cannot_be_read_is_malformed_and_says_where() {
+fn an_unparsable_body_is_malformed_and_the_error_says_where() {
     let cases = [
         ("", "EOF"),
         ("nonsense", "line 1"),
@@ -47,6 +47,7 @@ fn what_cannot_be_read_is_malformed_and_says_where() {
         assert_eq!(problem.kind, Kind::Malformed, "{body}: {}", problem.detail);
         assert!(problem.detail.contains(part), "{body}: {}", problem.detail);
     }
+
     assert_eq!(check(b"{\"limit\":\"api\",\"key\":\"\xff\"}").unwrap_err().kind, Kind::Malformed);
     let deep = "[".repeat(100_000);
     assert_eq!(problem(&deep).kind, Kind::Malformed);
@@ -84,13 +85,14 @@ fn a_key_has_1_to_1024_bytes() {
 
 #[test]
 fn a_rule_that_a_request_defines_is_validated() {
-    let rule = |members: &str| {
-        let body = format!("{{\"limit\":{{\"name\":\"own\",{members}}},\"key\":\"k\"}}");
+    let rule = |fields: &str| {
+        let body = format!("{{\"limit\":{{\"name\":\"own\",{fields}}},\"key\":\"k\"}}");
         check(body.as_bytes()).map(|w| match w.limit {
             Limit::Inline(rule) => rule,
             Limit::Named(name) | Limit::Plan(name, _) => panic!("named {name}"),
         })
     };
+
     let plain = rule(r#""rate":"10/s""#).unwrap();
     assert_eq!((plain.limit(), plain.origin(), plain.capacity()), ("own", Origin::Inline, 10));
     let full = rule(r#""rate":"10/s","burst":20,"algorithm":"leaky-bucket","accuracy":"bounded","max_overshoot":"2%""#);
@@ -98,7 +100,8 @@ fn a_rule_that_a_request_defines_is_validated() {
     assert_eq!((full.algorithm(), full.capacity()), (Algorithm::LeakyBucket, 20));
     assert_eq!(full.spec().accuracy, Accuracy::Bounded { max_overshoot: 0.02 });
     assert_eq!(rule(r#""rate":"1/s","accuracy":"strict""#).unwrap().spec().accuracy, Accuracy::Strict);
-    for (members, part) in [
+
+    for (fields, part) in [
         (r#""rate":"fast""#, "rate \"fast\" is not like"),
         (r#""rate":"1/s","algorithm":"bucket""#, "algorithm \"bucket\" must be one of token-bucket"),
         (r#""rate":"1/s","accuracy":"exact""#, "accuracy \"exact\" must be one of"),
@@ -109,9 +112,9 @@ fn a_rule_that_a_request_defines_is_validated() {
         (r#""rate":"1/s","burst":-2"#, "burst -2 must be"),
         (r#""rate":"1/s","burst":5,"algorithm":"fixed-window""#, "burst 5 has no meaning"),
     ] {
-        let problem = rule(members).unwrap_err();
-        assert_eq!(problem.kind, Kind::InvalidValue, "{members}: {}", problem.detail);
-        assert!(problem.detail.contains(part), "{members}: {}", problem.detail);
+        let problem = rule(fields).unwrap_err();
+        assert_eq!(problem.kind, Kind::InvalidValue, "{fields}: {}", problem.detail);
+        assert!(problem.detail.contains(part), "{fields}: {}", problem.detail);
     }
 }
 
@@ -136,7 +139,7 @@ fn a_batch_has_1_to_1000_checks_and_its_errors_name_the_item() {
 }
 
 #[test]
-fn refunds_and_resets_take_no_more_than_they_use() {
+fn refunds_and_resets_reject_fields_that_they_do_not_use() {
     let target = tokens(br#"{"limit":"api","key":"k","cost":5}"#, 5).unwrap();
     assert_eq!((target.limit, &*target.key, target.cost), (Limit::Named("api".into()), "k", 5));
     assert_eq!(tokens(br#"{"limit":"api","key":"k"}"#, 5).unwrap().cost, 1);

@@ -9,7 +9,7 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use super::invalid;
 use crate::api::problem::Problem;
 
-/// A JSON object. A derived struct alone would also accept an array with its members in order.
+/// A JSON object. A derived struct alone would also accept an array with its fields in order.
 pub struct Object<T>(pub T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {

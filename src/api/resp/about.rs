@@ -59,6 +59,7 @@ pub fn command(args: &[&[u8]], reply: &mut Reply<'_>) {
     let is = |text: &str| args.first().is_some_and(|a| a.eq_ignore_ascii_case(text.as_bytes()));
     let names = args.get(1..).unwrap_or_default();
     let find = |name: &&[u8]| COMMANDS.iter().find(|c| name.eq_ignore_ascii_case(c.name.as_bytes()));
+
     if args.is_empty() {
         reply.array(COMMANDS.len());
         COMMANDS.iter().for_each(|c| entry(c, reply));
@@ -114,6 +115,7 @@ pub fn info(resp: &Resp, reply: &mut Reply<'_>) {
     // clients wait while a server says that it is loading
     let loading = u8::from(resp.api.control.readiness() == Readiness::Joining);
     let commands: u64 = resp.counts.commands().map(|(_, n)| n).sum();
+
     let mut text = String::new();
     for (name, value) in [
         ("redis_version", REDIS_VERSION),
@@ -135,5 +137,6 @@ pub fn info(resp: &Resp, reply: &mut Reply<'_>) {
     ] {
         let _ = write!(text, "{name}:{value}\r\n");
     }
+
     reply.bulk(text);
 }

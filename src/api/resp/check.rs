@@ -184,6 +184,7 @@ fn check<'a>(args: &'a Args, bytes: &'a [u8]) -> Result<CheckRequest<'a>, Proble
     if args.len() < 3 {
         return Err(arity(Form::Check));
     }
+
     let mut wanted = CheckRequest {
         limit: Limit::Named(Cow::Borrowed(text(args.of(bytes, 1), "limit", usage)?)),
         key: Cow::Borrowed(text(args.of(bytes, 2), "key", usage)?),
@@ -191,14 +192,17 @@ fn check<'a>(args: &'a Args, bytes: &'a [u8]) -> Result<CheckRequest<'a>, Proble
         wait: Nanos::ZERO,
         priority: Cow::Borrowed("normal"),
     };
+
     let mut next = 3;
     // everything but an option's name is read as a cost, so that the error for a mistyped cost says so
     if args.len() > next && !is_option(args.of(bytes, next)) {
         wanted.cost = whole(args.of(bytes, next), "cost", COST_MAX, usage)?;
         next += 1;
     }
+
     while next < args.len() {
-        let (option, value) = (args.of(bytes, next), args.of(bytes, next + 1));
+        let option = args.of(bytes, next);
+        let value = args.of(bytes, next + 1);
         if next + 1 == args.len() || !is_option(option) {
             return Err(malformed(format!("{} has no meaning there", shown(option)), usage));
         }
@@ -274,7 +278,8 @@ pub fn answer(
 /// Runs `SPILLGATE.CHARGE` with its limit, key and cost, and the `options` after them.
 pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]], reply: &mut Reply<'_>) {
     let charged = async {
-        let (limit, key) = (text(limit, "limit", CHARGE)?, text(key, "key", CHARGE)?);
+        let limit = text(limit, "limit", CHARGE)?;
+        let key = text(key, "key", CHARGE)?;
         let cost = whole(cost, "cost", CAPACITY_MAX, CHARGE)?;
         let named = match options {
             [] => LimitRef::Named(limit),
@@ -341,6 +346,7 @@ fn own(limit: &str, key: &str, decision: &Decision, left: i64, reply: &mut Reply
     reply.bulk(limit);
     reply.bulk("key");
     reply.bulk(key);
+
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     for (name, number) in [
         ("cost", Some(number(decision.cost))),
@@ -356,6 +362,7 @@ fn own(limit: &str, key: &str, decision: &Decision, left: i64, reply: &mut Reply
             None => reply.null(),
         }
     }
+
     reply.bulk("reason");
     match decision.reason.map(Reason::as_str) {
         Some(reason) => reply.bulk(reason),

@@ -57,6 +57,7 @@ pub async fn serve<S>(
         asked: false,
         stops_at: None,
     };
+
     let stop = pin!(wait_for_shutdown(&mut shutdown));
     if let Err(e) = connection.run(stop).await {
         debug!("closing a connection of the Redis protocol: {e}");
@@ -144,6 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if self.output.len() >= OUTPUT_BYTES || self.session.is_behind && self.held.is_full() {
                 break Batch::More;
             }
+
             let output = if self.session.is_behind { &mut self.held.later } else { &mut self.output };
             let bytes = &self.input[self.read.clone()];
             let length = match self.args.read(bytes) {
@@ -155,12 +157,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     break Batch::Last;
                 }
             };
+
             let then = match self.args.len() {
                 0 => Then::Next,
                 _ => self.session.run(&self.args, bytes, output),
             };
             self.read.start += length;
-            (self.owed_since, self.asked) = (None, true);
+            self.owed_since = None;
+            self.asked = true;
             match then {
                 Then::Next => {}
                 Then::Hold(command) => self.held.add(*command, length, &mut self.output),
@@ -171,6 +175,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Then::Close => break Batch::Last,
             }
         };
+
         let Session { resp, counts, .. } = &mut self.session;
         resp.counts.add(counts);
         batch
@@ -179,7 +184,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Waits until the first held reply is ready, more input has come, or the time for held replies has changed.
     async fn hold(&mut self, stop: Pin<&mut impl Future<Output = ()>>) {
         make_room(&mut self.input, &mut self.read);
-        let (phase, stops_at) = (self.held.phase(), self.stops_at);
+        let phase = self.held.phase();
+        let stops_at = self.stops_at;
         let may_read = phase == Phase::Open && self.read.end < self.input.len();
         let grace_is_over = async { sleep_until(stops_at.unwrap_or_else(Instant::now)).await };
         tokio::select! {
@@ -221,22 +227,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.stops_at.is_some() {
             return Ok(false);
         }
+
         make_room(&mut self.input, &mut self.read);
-        let timeouts = match (self.read.is_empty(), self.asked) {
+        let time_limit = match (self.read.is_empty(), self.asked) {
             (false, _) => Some(self.timeouts.head),
             (true, false) => Some(self.timeouts.stalled),
             (true, true) => None,
         };
-        let since = timeouts.map(|_| *self.owed_since.get_or_insert_with(Instant::now));
+        let since = time_limit.map(|_| *self.owed_since.get_or_insert_with(Instant::now));
         let reading = self.stream.read(&mut self.input[self.read.end..]);
         let reading = async {
-            match timeouts.zip(since) {
+            match time_limit.zip(since) {
                 None => reading.await,
-                Some((timeouts, since)) => {
-                    timeout_at(since + timeouts, reading).await.map_err(|_| late("a command came too slowly"))?
+                Some((time_limit, since)) => {
+                    timeout_at(since + time_limit, reading).await.map_err(|_| late("a command came too slowly"))?
                 }
             }
         };
+
         let n = tokio::select! {
             biased;
             () = stop => return Ok(false),

@@ -1,7 +1,7 @@
 //! Recognizes the commands with which an application uses this port as if it were a general Redis.
 //!
-//! Some libraries, such as the cache stores of Rails and Laravel, hide the error that such a command gets, and then allow
-//! every request. So the node tells its operator.
+//! Some libraries, such as the cache stores of Rails and Laravel, hide the error that such a command gets, and then
+//! allow every request. So the node tells its operator.
 
 use super::about;
 use super::wire::Args;

@@ -77,9 +77,16 @@ pub struct HeldReplies {
 
 impl HeldReplies {
     pub fn new(resp: Arc<Resp>) -> Self {
-        let (pipeline, phase) = (Pipeline::default(), watch::Sender::new(Phase::Open));
-        let (later, group, group_uses) = (Vec::new(), Vec::new(), Vec::new());
-        Self { resp, pipeline, later, group, group_bytes: 0, group_uses, group_follows: false, phase }
+        Self {
+            resp,
+            pipeline: Pipeline::default(),
+            later: Vec::new(),
+            group: Vec::new(),
+            group_bytes: 0,
+            group_uses: Vec::new(),
+            group_follows: false,
+            phase: watch::Sender::new(Phase::Open),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -140,7 +147,8 @@ impl HeldReplies {
     /// Moves `group` and `later` into the pipeline.
     fn begin_group(&mut self) {
         if !self.group.is_empty() {
-            let (group, others) = (mem::take(&mut self.group), mem::take(&mut self.later));
+            let group = mem::take(&mut self.group);
+            let others = mem::take(&mut self.later);
             let uses = mem::take(&mut self.group_uses);
             let size = Size { requests: group.len(), bytes: mem::take(&mut self.group_bytes) + others.len() };
             self.pipeline.push(uses, size, checks(Arc::clone(&self.resp), group, others, self.phase.subscribe()));
@@ -158,7 +166,8 @@ async fn checks(
     phase: watch::Receiver<Phase>,
 ) -> Vec<u8> {
     let decided = decide(&resp.api, &mut group, phase).await;
-    let (mut output, mut done) = (Vec::new(), 0);
+    let mut output = Vec::new();
+    let mut done = 0;
     for ((waiting, at), decided) in group.iter().zip(decided) {
         output.extend_from_slice(&others[done..*at]);
         done = *at;
@@ -175,7 +184,9 @@ async fn decide(
     group: &mut [(Waiting, usize)],
     phase: watch::Receiver<Phase>,
 ) -> Vec<Result<Decision, Problem>> {
-    let (mut decided, mut open, mut held) = (Vec::new(), Vec::new(), Vec::new());
+    let mut decided = Vec::new();
+    let mut open = Vec::new();
+    let mut held = Vec::new();
     for (index, (Waiting { wanted, first, .. }, _)) in group.iter_mut().enumerate() {
         decided.push(match first.take().map_or_else(|| api.begin(wanted), Ok) {
             Ok(FirstResult::Decided(decision)) => Some(Ok(decision)),
@@ -187,6 +198,7 @@ async fn decide(
             Err(problem) => Some(Err(problem)),
         });
     }
+
     if !held.is_empty() {
         tokio::select! {
             biased;
@@ -194,6 +206,7 @@ async fn decide(
             () = reached(phase.clone(), Phase::Stopped) => {}
         }
     }
+
     for ((index, _permit), held) in open.into_iter().zip(held) {
         decided[index] = held.outcome.map(|outcome| outcome.map_err(|e| api.problem(&e)));
     }
@@ -224,7 +237,8 @@ async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<
 }
 
 async fn charge(resp: Arc<Resp>, args: [Vec<u8>; 3], options: Vec<Vec<u8>>, resp3: bool) -> Vec<u8> {
-    let (args, options) = (args.each_ref().map(Vec::as_slice), options.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    let args = args.each_ref().map(Vec::as_slice);
+    let options = options.iter().map(Vec::as_slice).collect::<Vec<_>>();
     let mut output = Vec::new();
     check::charge(&resp.api, args, &options, &mut Reply::new(&mut output, resp3)).await;
     count_error(&resp, &output);

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_hold_words_together_and_are_taken_away() {
+    fn quotes_group_words_and_are_stripped() {
         for (line, expected) in [
             (r#"CHECK api "a key" 1"#, &["CHECK", "api", "a key", "1"][..]),
             ("  'a \"b\"'\t\"it's\" \r\n", &["a \"b\"", "it's"]),

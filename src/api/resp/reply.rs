@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_has_its_form_in_either_version() {
+    fn every_reply_type_is_encoded_in_resp2_and_resp3() {
         let all = |reply: &mut Reply<'_>| {
             reply.map(1);
             reply.bulk("k");

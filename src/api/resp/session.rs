@@ -95,6 +95,7 @@ impl Session {
             }
             None => &[],
         };
+
         if !matches!(name, b"MULTI" | b"EXEC" | b"DISCARD" | b"RESET" | b"QUIT")
             && let Some(transaction) = &mut self.transaction
         {
@@ -105,6 +106,7 @@ impl Session {
             // the command runs, so that the client gets its error
             transaction.spoil();
         }
+
         let form = match name {
             b"CL.THROTTLE" => Some(Form::Cell),
             b"THROTTLE" => Some(Form::Crab),
@@ -161,10 +163,12 @@ impl Session {
             self.hello(&rest, out);
             return Then::Next;
         }
+
         // also without an access token, because a library that hides errors hides NOAUTH as well
         if let Some(command) = data_commands::name_of(args, bytes) {
             self.resp.counts.note_data_command(command);
         }
+
         let mut reply = Reply::new(out, self.resp3);
         match (name, rest.as_slice()) {
             (b"QUIT", _) => {
@@ -257,6 +261,7 @@ impl Session {
             };
             rest = more;
         }
+
         let mut token = self.token;
         let mut name = None;
         while !rest.is_empty() {
@@ -275,6 +280,7 @@ impl Session {
                 _ => return Reply::new(out, self.resp3).error("ERR", "syntax error in HELLO"),
             }
         }
+
         let rights = self.resp.api.access.rights(self.remote, token.as_ref());
         if !rights.is_known() {
             let text = "Authentication required; send HELLO 3 AUTH default ACCESS_TOKEN";
@@ -285,7 +291,10 @@ impl Session {
         {
             return Reply::new(out, self.resp3).error("ERR", NAME_ALLOWED);
         }
-        (self.resp3, self.token, self.rights) = (resp3, token, rights);
+
+        self.resp3 = resp3;
+        self.token = token;
+        self.rights = rights;
         self.greet(&mut Reply::new(out, resp3));
     }
 
@@ -325,7 +334,8 @@ impl Session {
             (b"GETNAME", []) => reply.bulk(&self.name),
             (b"ID", []) => reply.unsigned(self.id),
             (b"INFO" | b"LIST", _) => {
-                let (name, version) = (String::from_utf8_lossy(&self.name), if self.resp3 { 3 } else { 2 });
+                let name = String::from_utf8_lossy(&self.name);
+                let version = if self.resp3 { 3 } else { 2 };
                 reply.bulk(format!("id={} name={name} db=0 resp={version}\n", self.id));
             }
             _ => reply.error("ERR", "unknown subcommand or wrong number of arguments for CLIENT"),
@@ -337,16 +347,19 @@ const NAME_ALLOWED: &str = "a client's name is of visible ASCII, without spaces"
 
 /// Replies to `CONFIG GET`, with which benchmarks describe the server: nothing is stored on disk.
 fn config(names: &[&[u8]], reply: &mut Reply<'_>) {
-    let known = |name: &&[u8]| match name.to_ascii_lowercase().as_slice() {
-        b"save" => Some(("save", "")),
-        b"appendonly" => Some(("appendonly", "no")),
-        _ => None,
-    };
-    let found: Vec<_> = names.iter().filter_map(known).collect();
+    let found: Vec<_> = names.iter().copied().filter_map(config_entry).collect();
     reply.map(found.len());
     for (name, value) in found {
         reply.bulk(name);
         reply.bulk(value);
+    }
+}
+
+fn config_entry(name: &[u8]) -> Option<(&'static str, &'static str)> {
+    match name.to_ascii_lowercase().as_slice() {
+        b"save" => Some(("save", "")),
+        b"appendonly" => Some(("appendonly", "no")),
+        _ => None,
     }
 }
 

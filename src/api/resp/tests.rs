@@ -1,15 +1,18 @@
 //! Tests whole connections with a real driver, over streams in memory.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use serde_json::{Map, Value};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::NodeConfig;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf, duplex};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -22,8 +25,12 @@ mod increx;
 mod transaction;
 
 use super::*;
-use crate::api::{Access, AccessSettings, Control, DeciderView, Member, NodeView, Readiness};
+use crate::api::{
+    Access, AccessSettings, ChangeView, Configuration, DeciderView, Health, Inspection, Lifecycle, Member, NodeView,
+    Readiness, RequestObserver,
+};
 use crate::driver::Driver;
+use crate::telemetry::history::History;
 
 const DEADLINE: Duration = Duration::from_secs(100);
 pub(in crate::api) const PATIENCE: Timeouts = Timeouts {
@@ -33,37 +40,100 @@ pub(in crate::api) const PATIENCE: Timeouts = Timeouts {
     grace: Duration::from_millis(300),
 };
 
-/// A daemon whose readiness never changes.
+/// A daemon whose readiness never changes. Its limits are fixed, it has no disk, and it records nothing.
 struct FixedControl(Readiness);
 
-impl Control for FixedControl {
+impl Lifecycle for FixedControl {
     fn readiness(&self) -> Readiness {
         self.0
     }
-    fn reload(&self) -> Result<String, String> {
-        Ok(String::new())
+
+    fn is_leaving(&self) -> bool {
+        false
     }
+
     fn drain(&self) {}
+
+    fn end_drain(&self) {}
+}
+
+impl Inspection for FixedControl {
     fn metrics(&self) -> String {
         String::new()
     }
+
     fn identity(&self) -> NodeView {
         let uptime = Nanos::from_secs(7);
         NodeView { cluster: None, node: "a".into(), incarnation: 1, address: None, version: "9.9.9", uptime }
     }
-    fn members(&self) -> Vec<Member> {
-        Vec::new()
-    }
-    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
-        None
-    }
-    fn members_away(&self) -> Vec<String> {
-        Vec::new()
-    }
-    fn follow_switches(&self) {}
+
     fn decider(&self) -> DeciderView {
         DeciderView::LOCAL
     }
+
+    fn members(&self) -> Vec<Member> {
+        Vec::new()
+    }
+
+    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
+        None
+    }
+
+    fn members_away(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn health(&self) -> Health {
+        Health::default()
+    }
+
+    fn history(&self) -> Arc<History> {
+        Arc::default()
+    }
+}
+
+impl Configuration for FixedControl {
+    fn reload(&self) -> Result<String, String> {
+        Ok(String::new())
+    }
+
+    fn gateways(&self) -> Arc<Gateways> {
+        Arc::default()
+    }
+
+    fn changes(&self) -> BTreeMap<String, ChangeView> {
+        BTreeMap::new()
+    }
+
+    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
+        Err("this node's limits are fixed".to_owned())
+    }
+
+    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    fn follow_switches(&self) {}
+
+    fn save_records(&self) -> bool {
+        false
+    }
+}
+
+impl RequestObserver for FixedControl {
+    fn note_unknown_address(&self, _rule: &str) -> bool {
+        false
+    }
+
+    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
+
+    fn note_unknown_limit(&self, _name: &str) {}
+
+    fn note_ignored_idempotency_key(&self, _route: &str) {}
+
+    fn note_unknown_rule(&self, _name: &str) {}
+
+    fn count_listed(&self, _rule: &str, _listed: Listed) {}
 }
 
 fn resp(readiness: Readiness, token: Option<&str>) -> Arc<Resp> {
@@ -206,7 +276,7 @@ impl AsyncWrite for Counted {
 }
 
 #[tokio::test]
-async fn cl_throttle_answers_as_redis_cell_does() {
+async fn cl_throttle_replies_as_redis_cell_does() {
     let mut client = Client::new();
     // the capacity is the burst plus one; a token comes every two hours
     client.ask("CL.THROTTLE k 2 1 7200", "*5\r\n:0\r\n:3\r\n:2\r\n:-1\r\n:7200\r\n").await;
@@ -229,12 +299,12 @@ async fn a_negative_quantity_gives_tokens_back() {
     client.ask("CL.THROTTLE k 2 1 7200 -1000000000", "*5\r\n:0\r\n:3\r\n:3\r\n:-1\r\n:0\r\n").await;
     client.ask("CL.THROTTLE k 2 1 7200 -1000000001", "-ERR quantity \"-1000000001\" must be").await;
     client.until("\r\n").await;
-    // throttlecrab refuses negative quantities
+    // throttlecrab rejects negative quantities
     client.ask("THROTTLE k 2 1 7200 -1", "-ERR quantity \"-1\" must be").await;
 }
 
 #[tokio::test]
-async fn throttle_answers_as_throttlecrab_does() {
+async fn throttle_replies_as_throttlecrab_does() {
     let mut client = Client::new();
     client.ask("THROTTLE k 3 1 7200", "*5\r\n:1\r\n:3\r\n:2\r\n:7200\r\n:0\r\n").await;
     client.ask("THROTTLE k 3 1 7200 2", "*5\r\n:1\r\n:3\r\n:0\r\n:21600\r\n:0\r\n").await;
@@ -245,18 +315,20 @@ async fn throttle_answers_as_throttlecrab_does() {
 }
 
 #[tokio::test]
-async fn spillgate_check_answers_as_http_does() {
+async fn spillgate_check_replies_with_the_fields_of_the_http_response() {
     let mut client = Client::new();
     let two = "*20\r\n$7\r\nallowed\r\n:1\r\n$5\r\nlimit\r\n$3\r\napi\r\n$3\r\nkey\r\n$1\r\nk\r\n$4\r\ncost\r\n:5\r\n\
                $8\r\ncapacity\r\n:1000\r\n$9\r\nremaining\r\n:995\r\n$14\r\nretry_after_ms\r\n:0\r\n\
                $14\r\nreset_after_ms\r\n:18000000\r\n$8\r\ndelay_ms\r\n:0\r\n$6\r\nreason\r\n$-1\r\n";
     client.ask("SPILLGATE.CHECK api k 5", two).await;
+
     client.send("HELLO 3\r\n").await;
     client.until("modules\r\n*0\r\n").await;
     let resp3 = "%10\r\n$7\r\nallowed\r\n#t\r\n$5\r\nlimit\r\n$3\r\napi\r\n$3\r\nkey\r\n$3\r\nnew\r\n$4\r\ncost\r\n:0\r\n\
                  $8\r\ncapacity\r\n:1000\r\n$9\r\nremaining\r\n:1000\r\n$14\r\nretry_after_ms\r\n:0\r\n\
                  $14\r\nreset_after_ms\r\n:0\r\n$8\r\ndelay_ms\r\n:0\r\n$6\r\nreason\r\n_\r\n";
     client.ask("SPILLGATE.CHECK api new 0", resp3).await;
+
     // without tokens, a check of cost 0 says when the next token comes
     client.ask("SPILLGATE.CHECK api new 1000", "%10\r\n").await;
     client.until("reason\r\n_\r\n").await;
@@ -264,6 +336,7 @@ async fn spillgate_check_answers_as_http_does() {
     let peek = client.until("reason\r\n_\r\n").await;
     let next = peek.split("retry_after_ms\r\n:").nth(1).unwrap().split('\r').next().unwrap();
     assert!((1..=3_600_000).contains(&next.parse::<u64>().unwrap()), "{peek}");
+
     for (command, error) in [
         ("SPILLGATE.CHECK apii k", "-ERR unknown limit \"apii\"; known are api, quick\r\n"),
         (
@@ -306,11 +379,13 @@ async fn mistakes_are_named_and_change_nothing() {
         let seen = client.until("+PONG\r\n").await;
         assert!(seen.starts_with('-') && seen.contains(part) && seen.matches("\r\n").count() == 2, "{command}: {seen}");
     }
+
     let long = "k".repeat(1025);
     client.send(format!("*3\r\n$15\r\nSPILLGATE.CHECK\r\n$3\r\napi\r\n$1025\r\n{long}\r\n")).await;
     client.expect("-ERR the key has 1025 bytes, it must have 1 to 1024\r\n").await;
     client.send("*3\r\n$15\r\nSPILLGATE.CHECK\r\n$3\r\napi\r\n$1\r\n\u{7f}\r\n").await;
     client.expect("*20\r\n$7\r\nallowed\r\n:1\r\n").await;
+
     let mut other = Client::of(&resp(Readiness::Draining, None));
     let text = "-DRAINING this node is draining and decides no more; ask another node\r\n";
     other.ask("CL.THROTTLE k 2 1 60", text).await;
@@ -347,7 +422,7 @@ async fn a_client_may_have_a_long_name() {
 
 /// A client that closes only its sending side, as `nc -N` does, still gets its replies.
 #[tokio::test]
-async fn commands_before_the_end_are_answered() {
+async fn commands_sent_before_eof_get_replies() {
     let mut client = Client::new();
     client.send("SPILLGATE.CHECK quick k\r\nSPILLGATE.CHECK quick k WAIT 60000\r\nPING\r\n").await;
     client.stream.shutdown().await.unwrap();

@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 256 << 10;
 pub struct Transaction {
     commands: Vec<u8>,
     count: usize,
-    /// Whether a command was refused.
+    /// Whether a command was rejected.
     broken: bool,
 }
 
@@ -36,7 +36,7 @@ impl Transaction {
         reply.simple("QUEUED");
     }
 
-    /// Notes that a command was refused. `EXEC` then runs none of the queued commands.
+    /// Notes that a command was rejected. `EXEC` then runs none of the queued commands.
     pub fn spoil(&mut self) {
         self.broken = true;
     }

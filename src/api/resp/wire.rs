@@ -98,6 +98,7 @@ impl Args {
         if count > ARGS_MAX {
             return Err(ProtocolError::Arguments);
         }
+
         for _ in 0..count {
             match bytes.get(at) {
                 None => return Ok(None),
@@ -109,6 +110,7 @@ impl Args {
             if length > COMMAND_BYTES_MAX {
                 return Err(ProtocolError::Argument);
             }
+
             let end = start + length;
             match bytes.get(end..) {
                 None | Some([] | [b'\r']) => return Ok(None),
@@ -167,7 +169,10 @@ fn length(bytes: &[u8], at: usize) -> Option<Option<(i64, usize)>> {
         }
         _ => {}
     }
-    let (mut value, mut digits, mut negative) = (0_i64, 0, false);
+
+    let mut value = 0_i64;
+    let mut digits = 0;
+    let mut negative = false;
     for (i, byte) in bytes.iter().enumerate().skip(at).take(LENGTH_BYTES_MAX) {
         match byte {
             b'0'..=b'9' => {
@@ -243,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_commands_are_refused_before_they_are_complete() {
+    fn invalid_commands_are_rejected_before_they_are_complete() {
         for bytes in [&b"*257\r\n"[..], b"*-2\r\n", b"*a\r\n", b"*99999999999999999999\r\n", b"*1\rx", b"*\r\n"] {
             assert_eq!(error(bytes), ProtocolError::Arguments, "{}", bytes.escape_ascii());
         }
@@ -261,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn null_and_empty_arrays_are_nothing() {
+    fn null_and_empty_arrays_parse_as_empty_commands() {
         assert_eq!(all(b"*0\r\n*-1\r\n*1\r\n$0\r\n\r\n"), (vec![vec![], vec![], vec![vec![]]], Ok(19)));
     }
 

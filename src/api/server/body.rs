@@ -16,7 +16,7 @@ use crate::api::problem::{Kind, Problem};
 pub const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much of a refused body is read and discarded, in bytes and in time. Otherwise a client that reads only after it
+/// How much of a rejected body is read and discarded, in bytes and in time. Otherwise a client that reads only after it
 /// has sent everything would get a reset connection instead of the response.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn json_by_any_name_and_no_name_at_all_are_read() {
+    async fn a_body_with_a_json_content_type_or_none_is_read() {
         for t in [None, Some("application/json"), Some("Application/JSON; charset=utf-8"), Some("application/x+json")] {
             assert_eq!(read(request(t, b"{}".to_vec())).await.unwrap(), "{}", "{t:?}");
         }
     }
 
     #[tokio::test]
-    async fn other_types_are_refused_with_the_header_to_send() {
+    async fn other_content_types_are_rejected_with_the_header_to_send() {
         for t in ["application/x-www-form-urlencoded", "text/plain", ""] {
             let problem = read(request(Some(t), b"{}".to_vec())).await.unwrap_err();
             assert_eq!(problem.kind, Kind::UnsupportedMediaType, "{t}");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_does_not_come_is_given_up() {
+    async fn a_body_that_does_not_arrive_times_out() {
         let start = tokio::time::Instant::now();
         let problem = read(Request::new(axum::body::Body::new(Silent))).await.unwrap_err();
         assert_eq!((problem.kind, start.elapsed().as_secs()), (Kind::BodyTimeout, 10));

@@ -2,8 +2,8 @@
 //!
 //! hyper flushes after every response, so each pipelined request would cost a system call. hyper's own option against
 //! this delays a response while part of a further request has arrived. This stream sends its buffer when the
-//! connection's task is about to wait, whatever it waits for. So a pipeline of 16 requests costs one write instead of 16,
-//! and a write is most of what a check costs.
+//! connection's task is about to wait, whatever it waits for. So a pipeline of 16 requests costs one write instead of
+//! 16, and a write is most of what a check costs.
 //!
 //! The stream also takes input back, for a connection that hyper takes over. It can end for hyper after one request.
 //! And it notices a client that leaves while its response is held.
@@ -120,7 +120,8 @@ impl<S> Corked<S> {
     pub fn unread(&self, mut bytes: Vec<u8>) {
         let mut gathering = self.0.lock();
         bytes.extend_from_slice(&gathering.unread[gathering.read_again..]);
-        (gathering.unread, gathering.read_again) = (bytes, 0);
+        gathering.unread = bytes;
+        gathering.read_again = 0;
     }
 
     /// Lets the stream seem to end after that many more bytes. A reader that sees this end can't shut the stream down.
@@ -190,7 +191,8 @@ impl<S: AsyncRead + Unpin> Gathering<S> {
         buf.put_slice(&rest[..taken]);
         self.read_again += taken;
         if self.read_again == self.unread.len() {
-            (self.unread, self.read_again) = (Vec::new(), 0);
+            self.unread = Vec::new();
+            self.read_again = 0;
         }
         Poll::Ready(Ok(()))
     }
@@ -245,7 +247,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     #[tokio::test]
-    async fn what_is_written_is_sent_when_the_writer_waits() {
+    async fn buffered_writes_are_flushed_when_the_writer_waits() {
         let (mut near, far) = duplex(1 << 20);
         let (mut corked, cork) = cork(far);
         let (go_on, mut wait) = tokio::sync::mpsc::channel::<()>(1);
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_is_seen_and_what_came_before_it_is_read_all_the_same() {
+    async fn eof_is_detected_without_losing_the_bytes_before_it() {
         let (mut near, far) = duplex(1 << 20);
         let (mut corked, _cork) = cork(far);
         let eof = corked.eof();
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn much_is_sent_as_the_other_side_takes_it_and_in_order() {
+    async fn large_writes_follow_backpressure_and_stay_in_order() {
         let (mut near, far) = duplex(1000);
         let (mut corked, cork) = cork(far);
         let sent: Vec<u8> = (0..500_000_u32).map(|i| (i / 7) as u8).collect();

@@ -1,4 +1,4 @@
-//! Refuses web pages whose name has been pointed at this machine (DNS rebinding).
+//! Rejects web pages whose name has been pointed at this machine (DNS rebinding).
 //!
 //! A browser lets such a page read every response, because it takes the node for the page's own server. The request
 //! then has the page's name as its `Host`. Programs send any `Host` too, so the other headers must show a browser.
@@ -46,7 +46,8 @@ fn is_of_browser(headers: &HeaderMap) -> bool {
     if has("sec-fetch-site") {
         return !has("x-forwarded-for") && !has("forwarded");
     }
-    // `fetch` of Node and of Deno imitates a browser, but each sends what a browser would send only with the header above
+    // `fetch` of Node and of Deno imitates a browser, but each sends what a browser would send only with the header
+    // above
     let offers_brotli = |codings: &str| codings.split(',').any(|coding| coding.trim() == "br");
     if has("sec-fetch-mode")
         || headers.get(ACCEPT_ENCODING).and_then(|all| all.to_str().ok()).is_some_and(offers_brotli)
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_browser_is_refused_only_under_a_foreign_name() {
+    fn a_browser_is_rejected_only_with_a_foreign_host() {
         for own in ["127.0.0.1:8470", "[::1]:8470", "10.0.0.1", "LOCALHOST.:1", "a.localhost", "Gate.example:8470"] {
             assert!(!is_refused(own, &["accept-language"]), "{own}");
         }

@@ -26,7 +26,8 @@ pub fn check(version: Version, headers: &HeaderMap) -> Result<(), Problem> {
 pub fn is_valid(value: &[u8]) -> bool {
     let (is_host, port) = if let Some(rest) = value.strip_prefix(b"[") {
         let Some(end) = rest.iter().position(|b| *b == b']') else { return false };
-        let (address, port) = (&rest[..end], &rest[end + 1..]);
+        let address = &rest[..end];
+        let port = &rest[end + 1..];
         (!address.is_empty() && address.iter().all(|b| is_of_name(*b) || *b == b':'), port)
     } else {
         let end = value.iter().position(|b| *b == b':').unwrap_or(value.len());
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn http_1_1_demands_one_and_no_version_takes_two() {
+    fn http_1_1_requires_a_host_header_and_no_version_accepts_two() {
         let of = |version, hosts: &[&'static str]| {
             let mut headers = HeaderMap::new();
             for host in hosts {

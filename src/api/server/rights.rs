@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_that_is_not_named_needs_the_most() {
+    fn an_unlisted_route_needs_the_strictest_rights() {
         for path in ["/v1/new", "/v1/leasesx", "/v1/keysx/a", "/v1/check/", "/dashboards", "/v1/bans/api/k"] {
             assert_eq!(need(&Method::GET, path), Need::Read, "{path}");
             for method in [Method::POST, Method::PUT, Method::DELETE, Method::PATCH] {

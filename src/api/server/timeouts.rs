@@ -121,32 +121,42 @@ impl Activity {
     /// Resolves with the reason once the connection exceeds one of the timeouts.
     pub async fn watch(&self, timeouts: Timeouts) -> &'static str {
         let start = Instant::now();
-        let (mut moves, mut moved_at) = (0, start);
-        let (mut requests, mut partial_since) = (0, None);
+        let mut moves = 0;
+        let mut moved_at = start;
+        let mut requests = 0;
+        let mut partial_since = None;
+
         loop {
             sleep(timeouts.step()).await;
             let now = Instant::now();
             if self.answering.load(Relaxed) > 0 {
                 // the body and the wait for tokens have their own timeouts
-                (moved_at, partial_since) = (now, None);
+                moved_at = now;
+                partial_since = None;
                 continue;
             }
-            let seen = (self.moves.load(Relaxed), self.requests.load(Relaxed));
-            if seen.0 != moves {
-                (moves, moved_at) = (seen.0, now);
+
+            let seen_moves = self.moves.load(Relaxed);
+            let seen_requests = self.requests.load(Relaxed);
+            if seen_moves != moves {
+                moves = seen_moves;
+                moved_at = now;
             }
-            if seen.1 == 0 && now - start >= timeouts.head {
+            if seen_requests == 0 && now - start >= timeouts.head {
                 return "no request came";
             }
-            if seen.1 != requests || !self.partial.load(Relaxed) || self.multiplexed.load(Relaxed) {
-                (requests, partial_since) = (seen.1, None);
+
+            if seen_requests != requests || !self.partial.load(Relaxed) || self.multiplexed.load(Relaxed) {
+                requests = seen_requests;
+                partial_since = None;
             }
-            if seen.1 > 0 && self.partial.load(Relaxed) && !self.multiplexed.load(Relaxed) {
+            if seen_requests > 0 && self.partial.load(Relaxed) && !self.multiplexed.load(Relaxed) {
                 let since = *partial_since.get_or_insert(now);
                 if now - since >= timeouts.head {
                     return "a request came too slowly";
                 }
             }
+
             if now - moved_at >= timeouts.stalled && self.stalled.load(Relaxed) {
                 return "it does not take its answers";
             }
@@ -272,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_is_not_taken_is_not_waited_for_as_long() {
+    async fn an_unread_response_times_out_before_an_idle_connection() {
         let activity = Arc::new(Activity::default());
         let answered = async {
             request(&activity, Version::HTTP_11, Duration::ZERO).await;
@@ -291,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_answer_is_waited_for() {
+    async fn a_connection_does_not_time_out_while_a_response_is_in_progress() {
         let activity = Arc::new(Activity::default());
         let (secs, why) = lived(activity.clone(), request(&activity, Version::HTTP_11, Duration::from_secs(300))).await;
         assert!((600..=605).contains(&secs) && why == "it was idle", "{secs} s, {why}");

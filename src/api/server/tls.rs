@@ -27,13 +27,14 @@ use crate::shutdown::wait_for_shutdown;
 
 /// The first byte of a connection with TLS: the type of a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
-/// How long input is discarded after a refusal. Closing at once would reset the connection before the client reads it.
+/// How long input is discarded after a rejection. Closing at once would reset the connection before the client reads
+/// it.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-const HTTP_REFUSAL: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\r\n\
+const HTTP_REJECTION: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\r\n\
     {\"type\":\"urn:spillgate:problem:malformed\",\"title\":\"Malformed request\",\"status\":400,\
     \"detail\":\"this port needs TLS; use https://\"}";
-const REDIS_REFUSAL: &str = "-ERR this port needs TLS; use rediss://, or redis-cli --tls\r\n";
+const REDIS_REJECTION: &str = "-ERR this port needs TLS; use rediss://, or redis-cli --tls\r\n";
 
 /// The PEM files of TLS.
 #[derive(Clone, Debug)]
@@ -115,6 +116,7 @@ impl Loaded {
         let private = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| unusable(key, format!("it needs a PEM private key without a password: {error}")))?;
         let authorities = client_ca.as_deref().map(certificates).transpose()?.unwrap_or_default();
+
         let provider = Arc::new(default_provider());
         let verifier = match client_ca {
             None => WebPkiClientVerifier::no_client_auth(),
@@ -129,11 +131,13 @@ impl Loaded {
                 builder.allow_unauthenticated().build().map_err(|error| unusable(path, error))?
             }
         };
+
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| unusable(cert, error))?.with_client_cert_verifier(verifier);
         let for_redis = builder
             .with_single_cert(chain.clone(), private)
             .map_err(|error| unusable(key, format!("it is no key for the certificate in {cert:?}: {error}")))?;
+
         let mut for_http = for_redis.clone();
         for_http.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         Ok(Self { chain, authorities, for_http: Arc::new(for_http), for_redis: Arc::new(for_redis) })
@@ -164,7 +168,7 @@ impl<P> WithTls<P> {
         // larger reads bypass the buffer
         let mut stream = BufReader::with_capacity(1, stream);
         if stream.fill_buf().await?.first().is_some_and(|first| *first != HANDSHAKE) {
-            stream.write_all(if self.is_http { HTTP_REFUSAL } else { REDIS_REFUSAL }.as_bytes()).await?;
+            stream.write_all(if self.is_http { HTTP_REJECTION } else { REDIS_REJECTION }.as_bytes()).await?;
             stream.shutdown().await?;
             let _ = timeout(DISCARD_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
             return Err(io::Error::other("the client does not speak TLS"));

@@ -82,12 +82,14 @@ impl Tokens {
     /// # Errors
     /// The error of the first file that can't be used. Its old tokens stay; the other files are read all the same.
     pub fn read_again(&self) -> Result<bool, TokenError> {
-        let read = |file: &TokenFile| {
-            let new: Vec<Digest> = read_lines(&file.path)?.iter().map(|line| self.digest(line.as_bytes())).collect();
-            Ok(std::mem::replace(&mut *file.tokens.write(), new.clone()) != new)
-        };
-        let results: Vec<Result<bool, TokenError>> = self.files.iter().map(read).collect();
+        let results: Vec<Result<bool, TokenError>> = self.files.iter().map(|file| self.read_file_again(file)).collect();
         results.into_iter().try_fold(false, |any, changed| Ok(changed? || any))
+    }
+
+    /// Returns whether the tokens in `file` have changed.
+    fn read_file_again(&self, file: &TokenFile) -> Result<bool, TokenError> {
+        let new: Vec<Digest> = read_lines(&file.path)?.iter().map(|line| self.digest(line.as_bytes())).collect();
+        Ok(std::mem::replace(&mut *file.tokens.write(), new.clone()) != new)
     }
 
     /// The form in which the token `text` is compared.
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_tokens_are_accepted() {
+    fn only_exact_matches_of_access_tokens_are_accepted() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "s3cret\r\n\r\n  other \r\n").unwrap();
         let tokens = read(file.path()).unwrap();

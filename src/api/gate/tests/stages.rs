@@ -77,6 +77,7 @@ impl Stage {
             assert!(Instant::now() < deadline, "a node that is alone begins a cluster");
             peer.tick();
         }
+
         for id in 0..10_000 {
             let charge = Once {
                 idempotency_key: &id.to_string(),
@@ -87,6 +88,7 @@ impl Stage {
             };
             peer.take_turn(charge).await.unwrap();
         }
+
         let (node, from_node) = start("node");
         node.peer_up(peer.node().replica());
         peer.peer_up(node.node().replica());

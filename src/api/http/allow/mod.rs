@@ -56,6 +56,7 @@ pub async fn answer(
     // a query is the client's only after the client's path
     let path = if rest.starts_with(b"/") { rest } else { &[] };
     let name = &*String::from_utf8_lossy(name);
+
     let gateways = api.control.gateways();
     let rule = gateways.rules.get(name);
     // a public rule needs no token, so the client's own `Authorization` header is not a wrong one
@@ -66,6 +67,7 @@ pub async fn answer(
         api.control.note_unknown_rule(&shorten(name));
         return Err(Problem::unknown_rule(name, &gateways.rules));
     };
+
     let client = Forwarded::new(method, headers, authority, path, &rule.addressing);
     api.control.observe_client(name, rule, &client);
 

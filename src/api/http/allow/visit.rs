@@ -100,6 +100,7 @@ impl<'r> Visit<'r> {
                 Err(_) if self.kind_of(LimitRef::Named(name)) != LimitKind::DryRun => return Err(Refusal::TooManyKeys),
                 Err(_) => continue,
             };
+
             let plan = counted.plan_of(limit, client);
             let reserve = &limit.rule().spec().reserve;
             let priority = counted.priority_of(limit, client).map_or("normal", |index| &reserve[index].priority);

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_body_is_refused_while_the_open_requests_have_too_many_bytes() {
+    async fn a_body_is_rejected_while_the_open_requests_have_too_many_bytes() {
         let (bodies, mebibyte) = (Bodies::default(), Bytes::from(vec![0; 1 << 20]));
         let receive = async || {
             let received = bodies.open();

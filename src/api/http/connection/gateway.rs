@@ -1,4 +1,4 @@
-//! Answers requests for `/v1/allow` over HTTP/1, whatever a client has put into them.
+//! Handles requests for `/v1/allow` over HTTP/1, whatever a client has put into them.
 //!
 //! Gateways copy parts of a client's request into their own, and accept more than hyper does: `>` or `"` in a query,
 //! control characters in a header, hundreds of headers, any `Host`. The client would get hyper's error, or pass
@@ -32,7 +32,7 @@ const METHOD_BYTES_MAX: usize = 32;
 /// would take spillgate for gone.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers requests for rules up to the first other request. `input` has been read already. Returns the bytes that it
+/// Handles requests for rules up to the first other request. `input` has been read already. Returns the bytes that it
 /// has not answered, or `None` if the connection has ended.
 ///
 /// # Errors
@@ -45,12 +45,15 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     activity: &Activity,
     stopping: &Stopping,
 ) -> io::Result<Option<Vec<u8>>> {
-    let (mut writer, mut output, mut searched) = (Writer::default(), Vec::new(), 0);
+    let mut writer = Writer::default();
+    let mut output = Vec::new();
+    let mut searched = 0;
     let eof = stream.eof();
     loop {
         if !may_be_for_rule(&input) {
             return Ok(Some(input));
         }
+
         let end = head_end(&input, searched);
         if end.is_none() && input.len() <= HEAD_BYTES_MAX {
             searched = input.len().saturating_sub(2);
@@ -59,20 +62,23 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             }
             continue;
         }
+
         let end = end.filter(|end| *end <= HEAD_BYTES_MAX);
         let head = match end.map(|end| Head::parse(&input[..end])) {
             Some(None) => return Ok(Some(input)),
             head => head.flatten(),
         };
-        let answering = ResponseInProgress::new(activity, Version::HTTP_11);
+
+        let in_progress = ResponseInProgress::new(activity, Version::HTTP_11);
         let (response, next) = answer(api, remote, head.as_ref(), &eof).await;
         output.clear();
         writer.whole(&response, &mut output);
         if head.is_some_and(|head| head.method == Method::HEAD) {
             output.truncate(output.len() - response.body().len());
         }
-        drop(answering);
+        drop(in_progress);
         stream.write_all(&output).await?;
+
         if next != Next::Request {
             stream.shutdown().await?;
             if next == Next::Unknown {
@@ -80,6 +86,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             }
             return Ok(None);
         }
+
         input.drain(..end.unwrap_or_default());
         input.shrink_to(READ_BYTES);
         searched = 0;
@@ -97,7 +104,7 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stoppin
     }
 }
 
-/// Answers a request, whose `head` is `None` if it is too large.
+/// Handles a request, whose `head` is `None` if it is too large.
 async fn answer(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) -> (Response<Bytes>, Next) {
     let (answered, next) = match head {
         Some(head) => {
@@ -159,6 +166,7 @@ impl<'b> Head<'b> {
             Some(asked) => (asked, Next::Request),
             None => (rest.strip_suffix(b" HTTP/1.0")?, Next::End),
         };
+
         let mut headers = HeaderMap::new();
         for line in lines.take_while(|line| !line.is_empty()) {
             let Some((name, value)) = header(line) else {
@@ -175,6 +183,7 @@ impl<'b> Head<'b> {
             }
             headers.try_append(name, value).ok()?;
         }
+
         Some(Self { method: Method::from_bytes(method).ok()?, asked, headers, next })
     }
 }
@@ -182,7 +191,8 @@ impl<'b> Head<'b> {
 /// Parses a header's line. Control characters in the value are escaped as in a URI.
 fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let colon = line.iter().position(|byte| *byte == b':')?;
-    let (name, value) = (HeaderName::from_bytes(&line[..colon]).ok()?, line[colon + 1..].trim_ascii());
+    let name = HeaderName::from_bytes(&line[..colon]).ok()?;
+    let value = line[colon + 1..].trim_ascii();
     let escape = |byte: &u8| if byte.is_ascii_control() { format!("%{byte:02X}").into_bytes() } else { vec![*byte] };
     let escaped = |_| HeaderValue::from_bytes(&value.iter().flat_map(escape).collect::<Vec<_>>());
     Some((name, HeaderValue::from_bytes(value).or_else(escaped).ok()?))
@@ -209,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_goes_on_only_if_no_body_can_follow() {
+    fn a_connection_is_kept_alive_only_if_no_body_can_follow() {
         for (rest, next) in [
             ("HTTP/1.1\r\nContent-Length: 0\r\nConnection: upgrade", Some(Next::Request)),
             ("HTTP/1.1\r\nConnection: TE, Close", Some(Next::End)),

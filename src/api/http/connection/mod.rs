@@ -56,16 +56,16 @@ impl Protocol for Router {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let answer = move |request: Request<Counted<Incoming>>| {
-            let answer = self.clone().oneshot(request.map(Body::new));
-            async move { answer.await.unwrap_or_else(|never| match never {}) }
+            let response = self.clone().oneshot(request.map(Body::new));
+            async move { response.await.unwrap_or_else(|never| match never {}) }
         };
         serve(answer, None, stream, shutdown, timeouts).await;
     }
 }
 
-/// Serves one connection. With `handlers`, it answers [plain] requests and those of a [gateway] by itself. `answer`
-/// answers all others, through hyper. hyper decides pipelined requests one after another. So it gets only one request
-/// if the length of that is known, and otherwise keeps the connection.
+/// Serves one connection. With `handlers`, it answers [fast-path](plain) requests and those of a [gateway] by itself.
+/// `answer` answers all others, through hyper. hyper decides pipelined requests one after another. So it gets only one
+/// request if the length of that is known, and otherwise keeps the connection.
 pub async fn serve<S, A, F, B>(
     answer: A,
     handlers: Option<&Handlers<'_>>,
@@ -81,10 +81,11 @@ pub async fn serve<S, A, F, B>(
     let activity = Arc::new(Activity::default());
     let (mut corked, cork) = cork(Watched::new(stream, activity.clone()));
     let api = handlers.map(|handlers| handlers.api);
+
     // boxed separately: a task is as large as everything that it may hold at once, and 20,000 connections may be idle
     loop {
         if let Some(handlers) = handlers
-            && !Box::pin(serve_plain(handlers, &mut corked, &cork, &activity, &mut shutdown, timeouts)).await
+            && !Box::pin(serve_fast_path(handlers, &mut corked, &cork, &activity, &mut shutdown, timeouts)).await
         {
             return;
         }
@@ -111,9 +112,11 @@ where
     F: Future<Output = Response<B>> + Send + 'static,
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
-    let (eof, bodies, go_away) = (corked.eof(), Bodies::default(), &Notify::new());
+    let eof = corked.eof();
+    let bodies = Bodies::default();
+    let go_away = &Notify::new();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let answering = ResponseInProgress::new(activity.clone(), request.version());
+        let in_progress = ResponseInProgress::new(activity.clone(), request.version());
         let mut closes = api.is_some_and(|api| api.control.is_leaving());
         // with HTTP/2, hyper reads meanwhile, and drops the response future if the client cancels the request
         if request.version() < Version::HTTP_2 {
@@ -121,17 +124,19 @@ where
         } else if std::mem::take(&mut closes) {
             go_away.notify_one();
         }
+
         let received = (request.version() == Version::HTTP_2).then(|| bodies.open());
-        let answer = answer(request.map(|body| Counted { body, received: received.clone() }));
+        let response = answer(request.map(|body| Counted { body, received: received.clone() }));
         async move {
-            let _open = (answering, received);
-            let mut response = answer.await;
+            let _open = (in_progress, received);
+            let mut response = response.await;
             if closes {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
         }
     });
+
     let builder = builder();
     let mut served = Box::pin(builder.serve_connection(TokioIo::new(corked.clone()), service));
     let ended = tokio::select! {
@@ -145,6 +150,7 @@ where
             return false;
         }
     };
+
     let ended = match ended {
         Some(ended) => ended,
         None => {
@@ -152,15 +158,16 @@ where
             timeout(timeouts.grace, cork.run(served)).await.unwrap_or(Ok(()))
         }
     };
+
     if let Err(e) = &ended {
         debug!("a connection ended with an error: {e}");
     }
     ended.is_ok()
 }
 
-/// Answers plain requests, then those of gateways. Returns whether the connection goes on with other requests, which are then read from
-/// `corked`.
-async fn serve_plain<S>(
+/// Handles fast-path requests, then those of gateways. Returns whether the connection goes on with other requests,
+/// which are then read from `corked`.
+async fn serve_fast_path<S>(
     handlers: &Handlers<'_>,
     corked: &mut Corked<Watched<S>>,
     cork: &Cork<Watched<S>>,
@@ -185,6 +192,7 @@ where
             None => Ok(None),
         }
     };
+
     let ended = tokio::select! {
         // in this order for the same reason as above, and so that `plain::serve` notices a shutdown at once
         biased;
@@ -195,6 +203,7 @@ where
             return false;
         }
     };
+
     match ended {
         Ok(Some(bytes)) => {
             if let Some(length) = length_of_request(&bytes) {

@@ -20,8 +20,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes the response to one check, like [`one`](crate::api::answer::one). Calls `kind_of` only to build a new head:
-    /// for another limit, and once a second.
+    /// Writes the response to one check, like [`one`](crate::api::answer::one). Calls `kind_of` only to build a new
+    /// head: for another limit, and once a second.
     pub fn one(&mut self, answer: Answer<'_>, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind, wire: &mut Vec<u8>) {
         self.body.clear();
         answer.json(&mut self.body);
@@ -80,13 +80,15 @@ struct CommonHead {
 
 impl CommonHead {
     fn of(&mut self, answer: Answer<'_>, second: u64, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind) -> &Self {
-        let (name, decision) = (answer.limit.name(), answer.decision);
+        let name = answer.limit.name();
+        let decision = answer.decision;
         let own = match answer.limit {
             LimitRef::Named(_) | LimitRef::Plan(..) => None,
             LimitRef::Inline(rule) => Some(LimitKind::of_rule(rule)),
         };
         let known = (self.capacity, self.window, self.own, self.second);
         let asked = (decision.capacity, decision.window, own, second);
+
         if self.limit != name || known != asked || self.text.is_empty() {
             (self.capacity, self.window, self.own, self.second) = asked;
             self.kind = kind_of(answer.limit);
@@ -123,7 +125,8 @@ impl Date {
         const CLOCK: ClockId = ClockId::Realtime;
         let second = u64::try_from(clock_gettime(CLOCK).tv_sec).unwrap_or(0);
         if second != self.second || self.text.is_empty() {
-            (self.second, self.text) = (second, httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second)));
+            self.second = second;
+            self.text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
         }
     }
 }
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_check_says_the_same_as_through_hyper_whatever_was_said_before() {
+    fn a_fast_path_response_equals_that_of_hyper_whatever_head_is_cached() {
         let decisions = [
             decision(),
             denied(Nanos(1), Reason::OverLimit),
@@ -180,6 +183,7 @@ mod tests {
             LimitRef::Named(_) | LimitRef::Plan(..) => LimitKind::Bucket,
             LimitRef::Inline(rule) => LimitKind::of_rule(rule),
         };
+
         for limit in limits {
             for (decision, key) in decisions.iter().flat_map(|d| [(d, "k"), (d, "\"q\\\n\u{1}ü")]) {
                 let answer = Answer { limit, key, decision };
@@ -196,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn any_other_answer_keeps_its_status_and_fields() {
+    fn other_responses_keep_their_status_and_headers() {
         let response = Response::builder().status(404).header("x", "y").body(Bytes::from("body")).unwrap();
         let (status, fields, body) = written(|wire| Writer::default().whole(&response, wire));
         assert_eq!((status.as_str(), body.as_str()), ("HTTP/1.1 404 Not Found", "body"));

@@ -17,7 +17,10 @@ const USAGE: &str = Form::Increx.usage();
 
 /// What the command asks for. Its options may come in any order.
 pub fn wanted<'a>(args: &'a Args, bytes: &'a [u8], rules: &Rules) -> Result<CheckRequest<'a>, Problem> {
-    let (mut cost, mut bound, mut period, mut enx) = (None, None, None, false);
+    let mut cost = None;
+    let mut bound = None;
+    let mut period = None;
+    let mut enx = false;
     let mut rest = (2..args.len()).map(|i| args.of(bytes, i));
     while let Some(option) = rest.next() {
         let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
@@ -37,14 +40,17 @@ pub fn wanted<'a>(args: &'a Args, bytes: &'a [u8], rules: &Rules) -> Result<Chec
             return Err(malformed(format!("option {} repeats an earlier one", shown(option)), USAGE));
         }
     }
+
     let missing = |name: &str| malformed(format!("INCREX without {name} is not supported"), USAGE);
-    let (bound, period) = (bound.ok_or_else(|| missing("UBOUND"))?, period.ok_or_else(|| missing("EX or PX"))?);
+    let bound = bound.ok_or_else(|| missing("UBOUND"))?;
+    let period = period.ok_or_else(|| missing("EX or PX"))?;
     if !enx {
         return Err(missing("ENX"));
     }
     if period == 0 {
         return Err(Problem::new(Kind::InvalidValue, format!("the expire time must be above 0; send {USAGE}")));
     }
+
     Ok(CheckRequest {
         limit: Limit::Inline(rules.find((Form::Increx, 0, bound, period))?),
         key: Cow::Borrowed(text(args.of(bytes, 1), "key", USAGE)?),

@@ -57,6 +57,7 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
         .prop_map(|w| w.as_bytes().to_vec()),
         prop::collection::vec(any::<u8>(), 0..9),
     ];
+
     prop::collection::vec(word, 1..7).prop_map(|words| {
         let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
@@ -89,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_are_answered_alike_however_they_come(
+    fn replies_do_not_depend_on_how_commands_are_split(
         commands in prop::collection::vec(command(), 1..8),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..5),
     ) {

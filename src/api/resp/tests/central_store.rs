@@ -33,6 +33,7 @@ impl CentralStore for Strict {
             if self.slow {
                 self.answers.notified().await;
             }
+
             let decide = |check: &Check<'_>| {
                 let allowed = !check.key.starts_with("no");
                 (!check.key.starts_with("own")).then_some(Decision {
@@ -92,7 +93,7 @@ async fn a_held_check_is_decided_again() {
 }
 
 #[tokio::test]
-async fn the_node_decides_at_once_while_the_referee_does_not() {
+async fn the_node_decides_at_once_while_the_central_store_does_not() {
     let store = Arc::new(Strict::default());
     let resp = with_store(&store);
     let (mut client, limiter) = (Client::of(&resp), resp.api.driver.node().limiter());
@@ -104,7 +105,7 @@ async fn the_node_decides_at_once_while_the_referee_does_not() {
 }
 
 #[tokio::test]
-async fn a_shutdown_does_not_wait_for_a_referee_forever() {
+async fn a_shutdown_does_not_wait_for_the_central_store_forever() {
     let store = Arc::new(Strict { slow: true, ..Strict::default() });
     let mut client = Client::of(&with_store(&store));
     client.send("PING\r\nTHROTTLE yes 1 1 60\r\n").await;

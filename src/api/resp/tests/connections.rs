@@ -115,7 +115,7 @@ async fn a_protocol_error_is_explained_and_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_a_command_is_waited_for_and_an_idle_client_stays() {
+async fn a_partial_command_times_out_and_an_idle_client_stays_connected() {
     let start = Instant::now();
     let mut silent = Client::new();
     assert_eq!((silent.rest().await.as_str(), start.elapsed().as_secs()), ("", 75));

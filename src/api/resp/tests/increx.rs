@@ -23,7 +23,7 @@ async fn an_increment_is_applied_only_within_the_bound() {
 }
 
 #[tokio::test]
-async fn other_forms_are_refused_with_the_form_that_is_supported() {
+async fn other_forms_of_increx_are_rejected_with_the_supported_form() {
     let mut client = Client::new();
     for (arguments, cause) in [
         ("", "without UBOUND"),

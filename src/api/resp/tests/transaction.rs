@@ -26,7 +26,7 @@ async fn discarded_commands_do_not_run_and_held_replies_keep_their_place() {
 }
 
 #[tokio::test]
-async fn a_command_that_can_not_be_run_spoils_its_transaction() {
+async fn an_invalid_command_aborts_its_transaction() {
     let mut client = Client::new();
     for (command, error) in [
         ("SET a b", "-ERR unknown command 'SET'"),
@@ -44,7 +44,7 @@ async fn a_command_that_can_not_be_run_spoils_its_transaction() {
 }
 
 #[tokio::test]
-async fn a_transaction_out_of_order_or_too_long_is_refused() {
+async fn a_transaction_out_of_order_or_too_long_is_rejected() {
     let mut client = Client::new();
     client.ask("EXEC", "-ERR EXEC without MULTI\r\n").await;
     client.ask("MULTI\r\nMULTI", "+OK\r\n-ERR MULTI calls can not be nested\r\n").await;

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_infinite_limit_is_not_believed_and_a_finite_one_is_never_lowered() {
+    fn an_infinite_file_limit_is_capped_and_a_finite_one_is_never_lowered() {
         for (current, maximum, expected) in [
             (Some(1024), Some(524_288), 524_288),
             (Some(256), None, 10_240),

@@ -152,7 +152,8 @@ enum Room {
 impl<H: Protocol> Server<H> {
     fn new(protocol: H, shutdown: watch::Receiver<bool>, timeouts: Timeouts, connections_max: u32) -> Self {
         let connections = Arc::new(Semaphore::new(connections_max as usize));
-        let (descriptors, warnings) = (Descriptors::of_process(), RecentMistakes::default());
+        let descriptors = Descriptors::of_process();
+        let warnings = RecentMistakes::default();
         Self { protocol, shutdown, timeouts, connections_max, connections, descriptors, warnings }
     }
 
@@ -187,6 +188,7 @@ impl<H: Protocol> Server<H> {
     {
         let mut shutdown = self.shutdown.clone();
         let mut ended = pin!(wait_for_shutdown(&mut shutdown));
+
         loop {
             let next = async {
                 let (stream, remote) = poll_fn(&mut accept).await?;
@@ -197,6 +199,7 @@ impl<H: Protocol> Server<H> {
                 () = &mut ended => return,
                 next = next => next,
             };
+
             match accepted {
                 Ok((stream, remote, Room::Regular(permits))) => {
                     let served = self.protocol.clone().serve(stream, remote, self.shutdown.clone(), self.timeouts);
@@ -219,7 +222,8 @@ impl<H: Protocol> Server<H> {
 
     /// Waits until there is room for a connection. Further ones wait in the system's queue meanwhile.
     async fn find_room(&self) -> io::Result<Room> {
-        let (connections, descriptors) = (&self.connections, &self.descriptors);
+        let connections = &self.connections;
+        let descriptors = &self.descriptors;
         let lacks_descriptors = descriptors.regular.available_permits() == 0;
         if lacks_descriptors && self.warnings.note("descriptors", Instant::now()) {
             warn!(
@@ -228,6 +232,7 @@ impl<H: Protocol> Server<H> {
                  the hard limit of open files"
             );
         }
+
         let is_full = connections.available_permits() == 0;
         if is_full && self.warnings.note("connections", Instant::now()) {
             warn!(
@@ -235,6 +240,7 @@ impl<H: Protocol> Server<H> {
                 "a listener is full: new connections are closed after one request, or wait"
             );
         }
+
         let regular = async {
             let connection = Arc::clone(connections).acquire_owned().await?;
             Arc::clone(&descriptors.regular).acquire_owned().await.map(|file| Room::Regular([connection, file]))
@@ -266,7 +272,8 @@ impl<H: Protocol> Server<H> {
         });
     }
 
-    /// Waits until all regular connections have ended. Each one notices the shutdown itself, and ends within its grace period.
+    /// Waits until all regular connections have ended. Each one notices the shutdown itself, and ends within its grace
+    /// period.
     async fn finish(&self) {
         // fails only if the semaphore is closed, and nothing closes it
         let _ = self.connections.acquire_many(self.connections_max).await;

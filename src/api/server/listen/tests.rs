@@ -132,13 +132,14 @@ async fn http_2_is_spoken_on_the_same_port() {
 }
 
 #[tokio::test]
-async fn the_silent_and_the_slow_are_closed_while_others_are_served() {
+async fn silent_and_slow_clients_are_disconnected_while_others_are_served() {
     let server = Running::start(SHORT, 10).await;
     let mut silent = server.connect().await;
     let mut slow = server.connect().await;
     let mut second_is_slow = server.connect().await;
     second_is_slow.write_all(GET).await.unwrap();
     read_to(&mut second_is_slow, "hello").await;
+
     let trickle = async |stream: &mut TcpStream| {
         for byte in b"GET / HTTP/1.1\r\nx-y: ".iter().chain(std::iter::repeat(&b'z')) {
             if stream.write_all(&[*byte]).await.is_err() {
@@ -155,6 +156,7 @@ async fn the_silent_and_the_slow_are_closed_while_others_are_served() {
             sleep(Duration::from_millis(20)).await;
         }
     };
+
     let all = async {
         tokio::join!(trickle(&mut slow), trickle(&mut second_is_slow), assert_closed(&mut silent), patient);
     };
@@ -163,7 +165,7 @@ async fn the_silent_and_the_slow_are_closed_while_others_are_served() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_outlives_the_time_for_a_head_but_not_its_own() {
+async fn an_idle_connection_outlives_the_head_timeout_but_not_the_idle_timeout() {
     let timeouts = Timeouts { head: Duration::from_millis(500), idle: Duration::from_secs(4), ..SHORT };
     let server = Running::start(timeouts, 10).await;
     let mut stream = server.connect().await;
@@ -201,7 +203,7 @@ async fn garbage_is_answered_or_closed_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn a_client_that_sends_too_much_still_reads_why() {
+async fn a_client_that_sends_too_much_can_still_read_the_error() {
     let server = Running::start(Timeouts::default(), 10).await;
     let size = 4 << 20;
     let counted = format!("content-length: {size}\r\n\r\n");
@@ -220,7 +222,7 @@ async fn a_client_that_sends_too_much_still_reads_why() {
 }
 
 #[tokio::test]
-async fn an_answer_is_not_held_back_by_what_follows_its_request() {
+async fn a_response_is_not_delayed_by_bytes_after_its_request() {
     let server = Running::start(Timeouts::default(), 10).await;
     for tail in [&b"\r\n"[..], b"GET /hal", b"\x00garbage\r\n\r\n"] {
         let mut stream = server.connect().await;
@@ -245,7 +247,7 @@ async fn a_client_that_expects_100_continue_learns_that_its_body_is_too_large() 
 }
 
 #[tokio::test]
-async fn connections_above_the_most_wait_for_one_to_end() {
+async fn connections_above_the_maximum_wait_for_one_to_end() {
     let server = Running::start(Timeouts::default(), 2).await;
     let mut held = Vec::new();
     for _ in 0..2 {
@@ -265,7 +267,7 @@ async fn connections_above_the_most_wait_for_one_to_end() {
 }
 
 #[tokio::test]
-async fn a_shutdown_finishes_what_is_being_answered_and_closes_the_idle() {
+async fn a_shutdown_finishes_requests_in_flight_and_closes_idle_connections() {
     let server = Running::start(SHORT, 10).await;
     let (mut idle, mut busy) = (server.connect().await, server.connect().await);
     idle.write_all(GET).await.unwrap();

@@ -1,4 +1,4 @@
-//! Answers one plain request, and knows which keys it uses.
+//! Handles one fast-path request, and knows which keys it uses.
 
 use std::mem;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -28,7 +28,7 @@ use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 
-/// What answers the plain requests of one connection.
+/// What answers the fast-path requests of one connection.
 #[derive(Clone, Copy)]
 pub struct Handlers<'a> {
     pub api: &'a Api,
@@ -38,7 +38,7 @@ pub struct Handlers<'a> {
 }
 
 impl Handlers<'_> {
-    /// Whether the request is answered here. hyper refuses a wrong token, and closes the connection of a node that
+    /// Whether the request is answered here. hyper rejects a wrong token, and closes the connection of a node that
     /// leaves.
     pub(super) fn take(&self, request: &Plain<'_>) -> bool {
         !self.api.control.is_leaving()
@@ -63,8 +63,8 @@ impl Handlers<'_> {
         Some(uses.unwrap_or_default())
     }
 
-    /// Appends the response to `output` if the request is a check that is decided at once. Such a check needs no future.
-    /// Any other request continues with [`Self::answer`], which gets the result as `first`.
+    /// Appends the response to `output` if the request is a check that is decided at once. Such a check needs no
+    /// future. Any other request continues with [`Self::answer`], which gets the result as `first`.
     pub(super) fn answer_at_once(
         &self,
         request: &Plain<'_>,
@@ -122,7 +122,8 @@ impl Handlers<'_> {
                 "/v1/checks"
             });
         }
-        let answered = match request.kind {
+
+        let response = match request.kind {
             Kind::One => match checks::decide(api, request.body, request.hold, first, Some(eof)).await {
                 Ok((wanted, decision)) => {
                     self.write_decision(&wanted, &decision, writer, &mut output);
@@ -143,11 +144,12 @@ impl Handlers<'_> {
             },
             Kind::Routed(path) => Ok(Box::pin(self.route(path, request, eof)).await),
         };
-        writer.whole(&answered.unwrap_or_else(Problem::whole), &mut output);
+
+        writer.whole(&response.unwrap_or_else(Problem::whole), &mut output);
         output
     }
 
-    /// Lets the router answer, which also logs the request if it has to be logged.
+    /// Lets the router respond, which also logs the request if it has to be logged.
     async fn route(&self, path: &'static str, plain: &Plain<'_>, eof: &Eof) -> Response<Bytes> {
         let mut request = Request::new(Body::from(plain.body.to_vec()));
         *request.method_mut() = Method::POST;

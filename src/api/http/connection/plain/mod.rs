@@ -1,9 +1,9 @@
-//! Answers plain requests that take or return tokens directly from the read buffer.
+//! Handles fast-path requests that take or return tokens directly from the read buffer.
 //!
 //! hyper supports any method, header and body, and needs several times as long as a check to parse a request and build
-//! a response. Clients that send many checks use plain requests: HTTP/1.1 with keep-alive, a `Content-Length` and JSON.
-//! The responses to pipelined requests are sent with one write. While one of them waits, the later ones are decided
-//! [`together`] with it.
+//! a response. Clients that send many checks use fast-path requests: HTTP/1.1 with keep-alive, a `Content-Length` and
+//! JSON. The responses to pipelined requests are sent with one write. While one of them waits, the later ones are
+//! decided [`together`] with it.
 
 mod handlers;
 mod reader;
@@ -32,10 +32,11 @@ use reader::Parsed;
 pub use reader::{Reader, length_of_request};
 use together::Together;
 
-/// The initial and the largest size of the read buffer. A larger request is not plain.
+/// The initial and the largest size of the read buffer. A larger request leaves the fast path.
 const INPUT_BYTES: usize = 4 << 10;
 const INPUT_BYTES_MAX: usize = 32 << 10;
-/// How long the rest of a request may take to arrive. A slower request is not plain, and has its timeouts elsewhere.
+/// How long the rest of a request may take to arrive. A slower request leaves the fast path, and has its timeouts
+/// elsewhere.
 const REST_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Whether the daemon is shutting down, as a flag within one connection's task. Waiting on the shutdown channel takes a
@@ -56,7 +57,7 @@ impl Stopping {
     }
 }
 
-/// Answers plain requests up to the first one that is not plain. Returns the bytes that it has read but not answered,
+/// Handles requests up to the first that leaves the fast path. Returns the bytes that it has read but not answered,
 /// for hyper to begin with. Returns `None` if the client has closed the connection or the daemon is shutting down.
 ///
 /// # Errors
@@ -71,10 +72,14 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (has_ended, eof) = &Eof::told();
-    let (mut input, mut read) = (vec![0; INPUT_BYTES], 0..0);
-    let (mut reader, mut writer, mut output) = (Reader::default(), Writer::default(), Vec::new());
+    let mut input = vec![0; INPUT_BYTES];
+    let mut read = 0..0;
+    let mut reader = Reader::default();
+    let mut writer = Writer::default();
+    let mut output = Vec::new();
+
     loop {
-        let plain = loop {
+        let is_fast_path = loop {
             match reader.parse(&input[read.clone()]) {
                 Parsed::Request(request) if handlers.take(&request) => {
                     read.start += request.bytes;
@@ -84,6 +89,7 @@ where
                         stream.write_all(&output).await?;
                         continue;
                     };
+
                     let mut answer = pin!(handlers.answer(&request, first, eof, &mut writer, mem::take(&mut output)));
                     if let Some(response) = poll_immediate(&mut answer).await {
                         output = response;
@@ -99,15 +105,12 @@ where
                 Parsed::Request(_) | Parsed::Other => break false,
             }
         };
-        if !plain {
+        if !is_fast_path {
             return Ok(Some(input[read].to_vec()));
         }
+
         let n = if read.is_empty() {
-            tokio::select! {
-                biased;
-                n = stream.read(&mut input[read.end..]) => n?,
-                () = stopping.seen() => 0,
-            }
+            read_unless_stopping(stream, &mut input[read.end..], stopping).await?
         } else {
             activity.note_partial();
             let (partial, space) = input.split_at_mut(read.end);
@@ -121,6 +124,7 @@ where
             stream.shutdown().await?;
             return Ok(None);
         }
+
         read.end += n;
         // a connection with more pipelined requests than fit in the buffer yields to the others
         if read.end == input.len() {
@@ -129,8 +133,20 @@ where
     }
 }
 
-/// Resolves when a `partial` request is too slow to be plain. hyper would keep the connection if it began in the middle
-/// of a head. So a head has only the timeout of [`Activity`], until the daemon shuts down.
+/// Reads the beginning of the next request. Returns 0 at the end of the stream, or if the daemon shuts down first.
+async fn read_unless_stopping<S>(stream: &mut Corked<S>, space: &mut [u8], stopping: &Stopping) -> io::Result<usize>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    tokio::select! {
+        biased;
+        n = stream.read(space) => n,
+        () = stopping.seen() => Ok(0),
+    }
+}
+
+/// Resolves when a `partial` request is too slow for the fast path. hyper would keep the connection if it began in the
+/// middle of a head. So a head has only the timeout of [`Activity`], until the daemon shuts down.
 async fn is_slow(partial: &[u8], stopping: &Stopping) {
     if length_of_request(partial).is_none() {
         stopping.seen().await;

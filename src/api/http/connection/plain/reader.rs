@@ -1,4 +1,4 @@
-//! Recognizes plain requests in the read buffer, and finds their bodies.
+//! Recognizes fast-path requests in the read buffer, and finds their bodies.
 
 use std::mem::MaybeUninit;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::INPUT_BYTES_MAX;
 use crate::api::hold::{HOLD, Hold};
 use crate::api::server::host;
 
-/// Every plain request begins with one of these.
+/// Every fast-path request begins with one of these.
 const REQUEST_PREFIXES: [&[u8]; 7] = [
     b"POST /v1/check",
     b"POST /v1/leases",
@@ -20,12 +20,12 @@ const REQUEST_PREFIXES: [&[u8]; 7] = [
     b"POST /v1/refund",
     b"POST /v1/reset",
 ];
-/// The paths of the plain requests that the router answers.
+/// The paths of the fast-path requests that the router answers.
 const ROUTED: [&str; 4] = ["/v1/count", "/v1/charge", "/v1/refund", RESET];
 pub(super) const RESET: &str = "/v1/reset";
 /// The longest head that a connection keeps to recognize the next one. Up to 20,000 connections may each keep one.
 const HEAD_BYTES_KEPT: usize = 1 << 10;
-/// A request with more headers is not plain.
+/// A request with more headers leaves the fast path.
 const HEADERS_MAX: usize = 32;
 
 /// Reads one request after another. A client's requests often have the same head except for the length of the body.
@@ -67,7 +67,8 @@ impl Reader {
     /// Compares the head with the last one. If only the body's length differs, returns the length of the head, the
     /// position of the body's length in it, and the body's length.
     fn known(&self, bytes: &[u8]) -> Option<(usize, Range<usize>, usize)> {
-        let (before, after) = (self.head.get(..self.length.start)?, self.head.get(self.length.end..)?);
+        let before = self.head.get(..self.length.start)?;
+        let after = self.head.get(self.length.end..)?;
         let rest = bytes.strip_prefix(before)?;
         let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();
         let (length, rest) = rest.split_at(digits);
@@ -79,7 +80,7 @@ impl Reader {
     }
 
     /// Reads the request at the start of `bytes`: its total length, its path and its body. Returns `None` if there is
-    /// no complete plain request. This is for comparisons with another parser.
+    /// no complete fast-path request. This is for comparisons with another parser.
     pub fn read<'b>(&mut self, bytes: &'b [u8]) -> Option<(usize, &'b str, &'b [u8])> {
         let Parsed::Request(request) = self.parse(bytes) else { return None };
         let path = std::str::from_utf8(bytes.split(|byte| *byte == b' ').nth(1)?).ok()?;
@@ -91,7 +92,7 @@ impl Reader {
 #[derive(Debug, PartialEq)]
 pub(super) enum Parsed<'b> {
     Request(Plain<'b>),
-    /// The beginning of what may be a plain request.
+    /// The beginning of what may be a fast-path request.
     Partial,
     /// Anything else.
     Other,
@@ -152,6 +153,7 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
             Parsed::Other
         };
     }
+
     let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut []);
     let length = match head.parse_with_uninit_headers(bytes, &mut headers) {
@@ -159,8 +161,12 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
         Ok(Status::Partial) => return Parsed::Partial,
         Err(_) => return Parsed::Other,
     };
+
     let kind = head.method.zip(head.path).and_then(|(method, path)| Kind::of(method, path));
-    let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Parsed::Other };
+    let Some(kind) = kind else { return Parsed::Other };
+    if head.version != Some(1) {
+        return Parsed::Other;
+    }
     let Some([digits, values @ ..]) = read_headers(head.headers) else { return Parsed::Other };
     let hold = head
         .headers
@@ -168,6 +174,7 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
         .find(|header| HOLD == header.name)
         .map(|header| Hold::parse(header.value))
         .unwrap_or_default();
+
     if digits.is_none() && matches!(kind, Kind::Change(..)) {
         return with_body(kind, hold, values, bytes, (length, 0..0), 0);
     }
@@ -177,7 +184,7 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
 }
 
 /// The length of the request that `bytes` begin with, if it is one for `/v1/` whose head is complete and like that of a
-/// plain request. Its method, its route and the length of its body may be any.
+/// fast-path request. Its method, its route and the length of its body may be any.
 pub fn length_of_request(bytes: &[u8]) -> Option<usize> {
     let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut []);
@@ -213,7 +220,7 @@ fn with_body<'b>(
     }
 }
 
-/// Parses the length of a body. Returns `None` if it is no number, or too large for a plain request.
+/// Parses the length of a body. Returns `None` if it is no number, or too large for a fast-path request.
 fn body_length(digits: &[u8]) -> Option<usize> {
     number(digits).filter(|length| *length <= INPUT_BYTES_MAX)
 }
@@ -225,10 +232,13 @@ fn number(digits: &[u8]) -> Option<usize> {
     Some(digits.iter().fold(0, |n, digit| n * 10 + usize::from(digit - b'0')))
 }
 
-/// Returns the digits of the body's length, and the headers `Authorization` and `Idempotency-Key`. Returns `None` if a header
-/// is missing or invalid, or asks for something that plain requests don't have.
+/// Returns the digits of the body's length, and the headers `Authorization` and `Idempotency-Key`. Returns `None` if a
+/// header is missing or invalid, or asks for something that fast-path requests don't have.
 fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 3]> {
-    let (mut length, mut authorization, mut idempotency_key, mut host) = (None, None, None, false);
+    let mut length = None;
+    let mut authorization = None;
+    let mut idempotency_key = None;
+    let mut host = false;
     for Header { name, value } in headers {
         let is = |other: &str| name.eq_ignore_ascii_case(other);
         if is("content-length") {
@@ -272,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_request_is_told_from_its_parts_and_from_what_follows() {
+    fn the_reader_tells_a_complete_request_from_a_partial_one_and_from_the_next() {
         let one = with("Content-Type: application/json\r\nAuthorization: Bearer x\r\n", "{\"a\":1}");
         let two = format!("{one}POST /v1/checks");
         for end in 0..one.len() {
@@ -295,7 +305,7 @@ mod tests {
 
     /// Requests that hyper reads or answers in another way.
     #[test]
-    fn what_asks_for_more_than_an_answer_is_not_plain() {
+    fn requests_with_unusual_headers_or_routes_leave_the_fast_path() {
         for headers in [
             "Connection: close\r\n",
             "Connection: keep-alive, upgrade\r\n",
@@ -310,6 +320,7 @@ mod tests {
         ] {
             assert_eq!(parse(with(headers, "{}").as_bytes()), Parsed::Other, "{headers}");
         }
+
         for length in ["-1", "+2", "2,2", "0x2", "", "9999999999", "40000"] {
             assert_eq!(
                 parse(format!("{HEAD}content-length: {length}\r\n\r\n{{}}").as_bytes()),
@@ -321,6 +332,7 @@ mod tests {
         for host in ["", "Host: a b\r\n"] {
             assert_eq!(parse(with("", "{}").replacen("Host: x\r\n", host, 1).as_bytes()), Parsed::Other, "{host}");
         }
+
         for other in [
             "GET /v1/check",
             "POST /v1/refunds",
@@ -341,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_is_known_changes_nothing() {
+    fn a_cached_head_parses_like_a_new_one() {
         let (digits, long) = ("1".repeat(120), format!("X: {}\r\n", "y".repeat(HEAD_BYTES_KEPT)));
         let bodies = ["{}", &digits, "", "{\"a\":1}"];
         let token = "Authorization: Bearer x\r\n";

@@ -31,7 +31,7 @@ pub struct Together<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
-    /// Answers the `first` request, for which `answer` waits, and later ones until none waits any more. Puts the rest
+    /// Handles the `first` request, for which `answer` waits, and later ones until none waits any more. Puts the rest
     /// of the input back into the stream.
     ///
     /// # Errors
@@ -41,22 +41,25 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
         first: &Plain<'_>,
         answer: impl Future<Output = Vec<u8>> + Send + 'a,
     ) -> io::Result<()> {
-        let (mut pipeline, mut output) = (Pipeline::default(), Vec::new());
+        let mut pipeline = Pipeline::default();
+        let mut output = Vec::new();
         let uses = self.handlers.key_uses(first);
         let may_go_on = uses.is_some();
         pipeline.push(uses.unwrap_or_default(), Size { requests: 1, bytes: first.bytes }, answer);
+
         while !pipeline.is_empty() {
             let needs_input = may_go_on && self.begin_all(&mut pipeline);
             let has_ended = *self.has_ended.borrow();
             // not while writing, because a client that doesn't read its responses counts as idle
-            let answering = ResponseInProgress::new(self.activity, Version::HTTP_11);
+            let in_progress = ResponseInProgress::new(self.activity, Version::HTTP_11);
             tokio::select! {
                 // no request may get tokens after its client has gone
                 biased;
                 () = self.read(needs_input), if !has_ended => {}
                 () = pipeline.answered() => {}
             }
-            drop(answering);
+            drop(in_progress);
+
             output.clear();
             pipeline.take(&mut output);
             if let Err(error) = pipeline.beside(self.stream.write_all(&output)).await {
@@ -65,12 +68,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
                 return Err(error);
             }
         }
+
         self.stream.unread(self.input);
         Ok(())
     }
 
     /// Begins the requests that have been read. Returns whether another one could begin if it were read. A request
-    /// that is not plain, or does not name its keys, begins only when all earlier ones are answered.
+    /// that leaves the fast path, or does not name its keys, begins only when all earlier ones are answered.
     fn begin_all(&mut self, pipeline: &mut Pipeline<'a>) -> bool {
         let mut begun = 0;
         let needs_input = loop {

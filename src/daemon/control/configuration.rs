@@ -1,0 +1,56 @@
+//! Reloads the configuration, and changes limits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+use spillgate_gateways::Gateways;
+
+use super::DaemonControl;
+use crate::api::{ChangeView, Configuration};
+use crate::config::{NEEDS_CLUSTER, limit_of_json};
+use crate::daemon::store::Store;
+
+impl Configuration for DaemonControl {
+    fn reload(&self) -> Result<String, String> {
+        // even if the configuration has an error, because a certificate or a token can't wait
+        let renewed = self.renew_certificate().into_iter().chain(self.renew_access());
+        let renewed: String = renewed.map(|text| format!("; {text}")).collect();
+        let reloaded = self.config.reload(&self.files, |row| {
+            self.journal.changes.add(row, self.driver.now());
+            self.journal.clients.forget_outcomes();
+        });
+        match reloaded {
+            Ok(changes) => Ok(changes + &renewed),
+            Err(error) => Err(error + &renewed),
+        }
+    }
+
+    fn gateways(&self) -> Arc<Gateways> {
+        self.config.gateways()
+    }
+
+    fn changes(&self) -> BTreeMap<String, ChangeView> {
+        self.records.limits.changes()
+    }
+
+    fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
+        let is_concurrency = || limit_of_json(name, limit).is_ok_and(|limit| limit.rule().is_concurrency());
+        if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && is_concurrency() {
+            return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
+        }
+        Ok(self.records.change_limit(name, Some(limit), by)? == Some(true))
+    }
+
+    fn delete_limit(&self, name: &str, by: Option<&str>) -> Result<bool, String> {
+        Ok(self.records.change_limit(name, None, by)?.is_some())
+    }
+
+    fn follow_switches(&self) {
+        self.records.limits.follow_switches();
+    }
+
+    fn save_records(&self) -> bool {
+        self.records.save()
+    }
+}

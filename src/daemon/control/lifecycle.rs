@@ -1,0 +1,59 @@
+//! The node's readiness: joining, ready or draining.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::DaemonControl;
+use crate::api::{Lifecycle, Readiness};
+
+pub(super) const JOINING: u8 = 0;
+const READY: u8 = 1;
+const DRAINING: u8 = 2;
+
+impl DaemonControl {
+    /// Notes that the node has joined, or has waited long enough. A node that is draining stays so.
+    pub(in crate::daemon) fn become_ready(&self) {
+        let _ = self.readiness.compare_exchange(JOINING, READY, Relaxed, Relaxed);
+    }
+
+    /// Sets whether peers reject this node. While they do, it counts as joining.
+    pub(in crate::daemon) fn set_refused(&self, refused: bool) {
+        let (from, to) = if refused { (READY, JOINING) } else { (JOINING, READY) };
+        let _ = self.readiness.compare_exchange(from, to, Relaxed, Relaxed);
+    }
+
+    /// Whether the node can get tokens now, from its cluster or from a central store.
+    fn can_grant(&self) -> bool {
+        self.driver.node().summary().is_ready() || !self.driver.decides_alone()
+    }
+
+    pub(in crate::daemon) fn begin_draining(&self) {
+        self.readiness.store(DRAINING, Relaxed);
+    }
+}
+
+impl Lifecycle for DaemonControl {
+    fn readiness(&self) -> Readiness {
+        match self.readiness.load(Relaxed) {
+            _ if self.is_drained.load(Relaxed) => Readiness::Draining,
+            JOINING => Readiness::Joining,
+            READY if !self.can_grant() || self.driver.store_status().is_awaited => Readiness::Joining,
+            READY => Readiness::Ready,
+            _ => Readiness::Draining,
+        }
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Relaxed)
+    }
+
+    fn drain(&self) {
+        tracing::info!("draining: checks are refused from now on");
+        self.is_drained.store(true, Relaxed);
+    }
+
+    fn end_drain(&self) {
+        if self.is_drained.swap(false, Relaxed) {
+            tracing::info!("the drain has ended");
+        }
+    }
+}

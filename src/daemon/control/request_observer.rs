@@ -1,0 +1,34 @@
+//! Records what requests reveal, for metrics and diagnosis.
+
+use std::time::Instant;
+
+use spillgate_gateways::{Forwarded, GatewayRule, Listed};
+
+use super::DaemonControl;
+use crate::api::RequestObserver;
+
+impl RequestObserver for DaemonControl {
+    fn note_unknown_address(&self, rule: &str) -> bool {
+        self.unknown_addresses.note(rule, Instant::now())
+    }
+
+    fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
+        self.proxies.observe(name, rule, client);
+    }
+
+    fn note_unknown_limit(&self, name: &str) {
+        self.unknown_limits.note(name, Instant::now());
+    }
+
+    fn note_ignored_idempotency_key(&self, route: &str) {
+        self.ignored_idempotency_keys.note(route, Instant::now());
+    }
+
+    fn note_unknown_rule(&self, name: &str) {
+        self.unknown_rules.note(name, Instant::now());
+    }
+
+    fn count_listed(&self, rule: &str, listed: Listed) {
+        self.listed.add(rule, listed);
+    }
+}
