@@ -1,4 +1,4 @@
-//! Makes jemalloc the program's allocator. Only Linux uses it, because its background threads don't run on macOS.
+//! Makes jemalloc the binary's allocator. Only Linux uses it, because its background threads don't run on macOS.
 
 use tikv_jemallocator::Jemalloc;
 

@@ -20,7 +20,8 @@ impl CapitalM {
             let spelled = format!("{before}{unit}");
             Some((spelled.parse::<Rate>().ok()?, spelled))
         };
-        let (minutes, months) = (reading("min")?, reading("month")?);
+        let minutes = reading("min")?;
+        let months = reading("month")?;
         let ((rate, spelled), (_, other)) = if is_calendar { (months, minutes) } else { (minutes, months) };
         let [given, read, other] = [text, &spelled, &other].map(shorten);
         let warning = format!("rate {given:?} is read as {read:?}, not as {other:?}: write the one that you mean");
@@ -47,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn other_rates_are_left_alone() {
+    fn rates_without_a_capital_m_are_not_reinterpreted() {
         for text in ["5/m", "5M/d", "5/MIN", "5/Month", "5 RPM", "5/1h 30M", "5M", "many/M", ""] {
             assert!(CapitalM::read(text, true).is_none(), "{text}");
         }

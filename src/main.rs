@@ -1,4 +1,4 @@
-//! The `spillgate` program: parses the arguments, runs the command and returns its exit code.
+//! The `spillgate` binary: parses the arguments, runs the command and returns its exit code.
 
 #[cfg(target_os = "linux")]
 mod allocator;

@@ -1,5 +1,5 @@
-//! The OpenAPI schemas of members whose Rust type allows more than the API does. They are made from the constants that
-//! the code checks. A schema that allows `null` is for an optional member.
+//! The OpenAPI schemas of fields whose Rust type allows more than the API does. They are made from the constants that
+//! the code checks. A schema that allows `null` is for an optional field.
 
 use serde_json::Value;
 use spillgate_core::decision::Reason;
@@ -39,7 +39,7 @@ fn or_null(kind: Type) -> SchemaType {
 }
 
 /// Defines a function for each schema, because `schema_with` takes the name of one. The doc comment becomes the schema's
-/// description, since utoipa ignores the comment of a member that has `schema_with`.
+/// description, since utoipa ignores the comment of a field that has `schema_with`.
 macro_rules! members {
     ($($(#[doc = $about:literal])+ $name:ident = $schema:expr;)*) => {
         $(pub fn $name() -> utoipa::openapi::schema::ObjectBuilder {

@@ -29,15 +29,18 @@ pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
 }
 
 pub(crate) fn read_client_certificate(files: &ClientCertificate) -> anyhow::Result<Identity> {
-    let (client_cert, client_key) =
-        (read_text(&files.cert_file)?.into_bytes(), read_text(&files.key_file)?.into_bytes());
-    let (cert_file, key_file) = (files.cert_file.display(), files.key_file.display());
+    let client_cert = read_text(&files.cert_file)?.into_bytes();
+    let client_key = read_text(&files.key_file)?.into_bytes();
+    let cert_file = files.cert_file.display();
+    let key_file = files.key_file.display();
+
     let chain: Vec<_> = CertificateDer::pem_slice_iter(&client_cert)
         .collect::<Result<_, _>>()
         .with_context(|| format!("{cert_file} is no PEM file"))?;
     ensure!(!chain.is_empty(), "{cert_file} holds no PEM certificate");
     let key = PrivateKeyDer::from_pem_slice(&client_key)
         .with_context(|| format!("{key_file} holds no PEM private key without a password"))?;
+
     let parsed = CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| match error {
         rustls::Error::InvalidCertificate(_) => anyhow::anyhow!(
             "{cert_file} is no valid X.509 certificate of version 3; with openssl, give it an extension such as \

@@ -1,4 +1,4 @@
-//! Logs a warning before this node's certificate expires, because peers refuse an expired one.
+//! Logs a warning before this node's certificate expires, because peers reject an expired one.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The last warning, and the certificate that it was about.
 #[derive(Default)]
 pub(super) struct ExpiryWarnings {
-    said: Option<(SystemTime, Validity)>,
+    last_warning: Option<(SystemTime, Validity)>,
 }
 
 impl ExpiryWarnings {
@@ -28,14 +28,17 @@ impl ExpiryWarnings {
     }
 
     fn is_due(&mut self, validity: Validity, now: SystemTime) -> bool {
-        let said = |(at, of): (SystemTime, Validity)| {
-            of == validity && now.duration_since(at).is_ok_and(|since| since < DAY) && (at < of.end) == (now < of.end)
-        };
-        if now < validity.renewal_due() || self.said.is_some_and(said) {
+        if now < validity.renewal_due() || self.has_warned(validity, now) {
             return false;
         }
-        self.said = Some((now, validity));
+        self.last_warning = Some((now, validity));
         true
+    }
+
+    /// Whether the same warning about this certificate was logged within the last day.
+    fn has_warned(&self, validity: Validity, now: SystemTime) -> bool {
+        let Some((at, of)) = self.last_warning else { return false };
+        of == validity && now.duration_since(at).is_ok_and(|since| since < DAY) && (at < of.end) == (now < of.end)
     }
 }
 
@@ -46,7 +49,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// The hours before the certificate's end at which warnings are due, if the certificate is valid for `life` days.
-    fn said(life: u32) -> Vec<i64> {
+    fn warning_hours(life: u32) -> Vec<i64> {
         let start = SystemTime::UNIX_EPOCH;
         let validity = Validity { start, end: start + life * DAY };
         let mut warnings = ExpiryWarnings::default();
@@ -57,8 +60,8 @@ mod tests {
 
     #[test]
     fn warnings_are_due_daily_from_a_week_before_the_end_and_at_the_end() {
-        assert_eq!(said(90), [168, 144, 120, 96, 72, 48, 24, 0, -24]);
-        assert_eq!(said(2), [12, 0, -24]);
+        assert_eq!(warning_hours(90), [168, 144, 120, 96, 72, 48, 24, 0, -24]);
+        assert_eq!(warning_hours(2), [12, 0, -24]);
     }
 
     #[test]

@@ -23,9 +23,10 @@ fn text(limit: &Limit) -> String {
     text
 }
 
-/// Leaves out `confirm_wait`, which only concerns this node's own answers.
+/// Leaves out `confirm_wait`, which only concerns this node's own responses.
 fn rule(rule: &Rule) -> String {
-    let (spec, rate) = (rule.spec(), rule.rate());
+    let spec = rule.spec();
+    let rate = rule.rate();
     let over = match spec.accuracy {
         Accuracy::Bounded { max_overshoot } => max_overshoot,
         Accuracy::Strict | Accuracy::Gossip => 0.0,
@@ -34,7 +35,9 @@ fn rule(rule: &Rule) -> String {
     reserve.sort_unstable();
     let calendar = rule.anchor().map(|anchor| format!(" {} {} {}", rate.months(), anchor.zone.name(), anchor.starts));
     let ban = spec.ban.map(|ban| format!(" ban {} {}", ban.after, ban.time.0));
-    let (calendar, ban) = (calendar.unwrap_or_default(), ban.unwrap_or_default());
+    let calendar = calendar.unwrap_or_default();
+    let ban = ban.unwrap_or_default();
+
     format!(
         "{} {}/{} {} {} {over} {} {} {} {}{calendar}{ban}",
         rule.algorithm().as_str(),
@@ -67,6 +70,7 @@ mod tests {
         let own = of(|_| {}, &[]);
         assert_eq!(own, of(|spec| spec.confirm_wait = Some(Nanos::SECOND), &[]));
         assert_eq!(own, of(|spec| spec.burst = Some(10), &[]), "the same as by default");
+
         let vip = |burst| OverrideSpec { key: "vip".into(), rate: None, burst: Some(burst) };
         let others = [
             of(|spec| spec.algorithm = Algorithm::TokenBucket, &[]),
@@ -87,6 +91,7 @@ mod tests {
             of(|_| {}, &[vip(20)]),
             of(|_| {}, &[vip(30)]),
         ];
+
         for (place, other) in others.iter().enumerate() {
             assert!(*other != own && !others[..place].contains(other), "{other}");
         }

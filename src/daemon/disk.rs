@@ -10,22 +10,23 @@ use super::limits::LiveLimits;
 use super::snapshots::Snapshots;
 use super::usage::SAVE_EVERY;
 use crate::config::Config;
+use crate::driver::Driver;
 use crate::storage::directory::{DataDir, HANGS_AFTER, InUse, Part, Pauses, Writer};
 use crate::storage::records::RecordLog;
 use crate::storage::snapshot::{self, Identity};
 use crate::storage::usage;
 use crate::telemetry::metrics::DiskSample;
 
-/// How often a write that has failed is repeated, and how often the node looks whether its files are still there.
+/// How often a write that has failed is repeated, and how often the node checks whether its files are still there.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// The same for the snapshot, which costs more, unless `snapshot_interval` is shorter.
 const RETRY_SNAPSHOT_EVERY: Duration = Duration::from_secs(10);
 /// How often the directory is listed if no report asks for that. Each listing wakes the programs that watch the directory.
 const LIST_EVERY: Duration = Duration::from_secs(60);
-/// After the disk has not answered for this long, reports name the files that were found before.
-const LIST_PATIENCE: Duration = Duration::from_millis(500);
-/// After the disk has not answered for this long, a node that stops gives up a file.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// After the disk has not responded for this long, reports name the files that were found before.
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
+/// After the disk has not responded for this long, a node that stops gives up a file.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The data directory of a node that starts.
 pub(super) struct Opened {
@@ -41,13 +42,14 @@ impl Opened {
     pub(super) async fn new(path: &Path, config: &Config) -> Result<Self, InUse> {
         let directory = Arc::new(DataDir::new(path));
         let cluster = config.cluster.as_ref().map(|cluster| cluster.name.clone());
-        let look = move |directory: &DataDir| {
+        let inspect = move |directory: &DataDir| {
             if cluster.is_none() {
                 directory.check_writable()?;
             }
             Ok(last_run(directory.path(), cluster.as_deref()))
         };
-        match directory.open(look).await {
+
+        match directory.open(inspect).await {
             Ok(last_run) => Ok(Self { directory, is_readable: true, last_run }),
             Err(error @ InUse::Unusable { .. }) if config.cluster.is_some() => {
                 tracing::error!(%error, "this node starts without its files, and relies on its peers");
@@ -80,40 +82,30 @@ pub(super) struct Disk {
 impl Disk {
     /// Starts the writers. All that can be restored must have been restored.
     pub(super) fn start(mut log: RecordLog, limits: Arc<LiveLimits>, snapshots: Snapshots) -> io::Result<Self> {
-        let (directory, snapshots) = (Arc::clone(&snapshots.directory), Arc::new(snapshots));
+        let directory = Arc::clone(&snapshots.directory);
+        let snapshots = Arc::new(snapshots);
         let regular = Pauses { usual: RETRY_EVERY, after_failure: RETRY_EVERY };
         let rare = Pauses { usual: LIST_EVERY, ..regular };
         let listing = Writer::start(&directory, Part::Directory, rare, list_files(Arc::clone(&directory)))?;
         listing.write_soon();
 
-        let (driver, is_read) = (snapshots.driver.clone(), !log.is_unread());
-        let write_records = move |is_new| {
-            if is_new {
-                log.note_new_directory();
-            }
-            if log.is_unread() {
-                let read = log.read(driver.node(), driver.now());
-                limits.follow_records();
-                read?;
-            }
-            let changes = driver.take_unsaved();
-            if changes.is_none() {
-                log.abandon();
-            }
-            log.append(&changes.unwrap_or_default(), driver.node().records())
-        };
-        let records = Writer::start(&directory, Part::Records, regular, write_records)?;
+        let driver = snapshots.driver.clone();
+        let is_read = !log.is_unread();
+        let job = move |is_new| write_records(&mut log, &driver, &limits, is_new);
+        let records = Writer::start(&directory, Part::Records, regular, job)?;
         if is_read {
             // takes over the file of an earlier version
             records.write(HANGS_AFTER);
         }
 
-        let (shared, pauses) = (Arc::clone(&snapshots), Pauses { usual: SAVE_EVERY, ..regular });
+        let shared = Arc::clone(&snapshots);
+        let pauses = Pauses { usual: SAVE_EVERY, ..regular };
         let usage = Writer::start(&directory, Part::Usage, pauses, move |is_new| shared.write_usage(is_new))?;
 
         // a whole number of pauses makes up `snapshot_interval`
         let pause = snapshots.every.div_f64(snapshots.every.div_duration_f64(RETRY_SNAPSHOT_EVERY).ceil());
-        let (shared, pauses) = (Arc::clone(&snapshots), Pauses { usual: pause, after_failure: pause });
+        let shared = Arc::clone(&snapshots);
+        let pauses = Pauses { usual: pause, after_failure: pause };
         let table = Writer::start(&directory, Part::Snapshot, pauses, move |is_new| shared.write_table(is_new))?;
         Ok(Self { directory, snapshots, listing, records, usage, table })
     }
@@ -132,13 +124,13 @@ impl Disk {
     pub(super) async fn save_all(self: Arc<Self>) -> bool {
         self.snapshots.is_stopping.store(true, Relaxed);
         // the snapshot comes last, because it depends on what the log of usage has
-        let save = move || [&self.records, &self.usage, &self.table].map(|writer| writer.write(STOP_PATIENCE));
+        let save = move || [&self.records, &self.usage, &self.table].map(|writer| writer.write(STOP_TIMEOUT));
         tokio::task::spawn_blocking(save).await.is_ok_and(|saved| !saved.contains(&false))
     }
 
     /// The names of the files that were set aside. May wait for a moment.
     pub(super) fn files_set_aside(&self) -> Vec<String> {
-        self.listing.write(LIST_PATIENCE);
+        self.listing.write(LIST_TIMEOUT);
         self.directory.files_set_aside()
     }
 
@@ -169,4 +161,22 @@ fn list_files(directory: Arc<DataDir>) -> impl FnMut(bool) -> io::Result<()> {
         }
         Ok(())
     }
+}
+
+/// Appends the unsaved records to `log`. A file that has not been read yet is read first.
+fn write_records(log: &mut RecordLog, driver: &Driver, limits: &LiveLimits, is_new_directory: bool) -> io::Result<()> {
+    if is_new_directory {
+        log.note_new_directory();
+    }
+    if log.is_unread() {
+        let read = log.read(driver.node(), driver.now());
+        limits.follow_records();
+        read?;
+    }
+
+    let changes = driver.take_unsaved();
+    if changes.is_none() {
+        log.abandon();
+    }
+    log.append(&changes.unwrap_or_default(), driver.node().records())
 }

@@ -23,6 +23,7 @@ impl FileReader {
         if Arc::strong_count(&self.0) > HANGING_MAX {
             return Err("earlier attempts to read it have not ended yet".to_owned());
         }
+
         let reading = self.0.clone();
         let (done, found) = mpsc::channel();
         let work = move || {
@@ -34,6 +35,7 @@ impl FileReader {
             .name("config".to_owned())
             .spawn(work)
             .map_err(|e| format!("cannot start a thread: {e}"))?;
+
         let late = |_| Err(format!("it could not be read to its end within {} s", READ_MAX.as_secs()));
         found.recv_timeout(READ_MAX).unwrap_or_else(late)
     }

@@ -19,13 +19,12 @@ pub(super) fn watch_files(files: &[PathBuf], changed: mpsc::Sender<()>) -> Optio
     let names: Vec<Pattern> = names.map(|name| Pattern::new(&name)).collect();
     let on_event = move |event: notify::Result<notify::Event>| {
         let Ok(event) = event else { return };
-        let changed_names = event.paths.iter().filter_map(|path| path.file_name()).map(OsStr::to_string_lossy);
-        let ours = changed_names.into_iter().any(|changed| names.iter().any(|name| name.matches(&changed)));
-        if ours && !event.kind.is_access() {
+        if concerns(&event, &names) && !event.kind.is_access() {
             // if the channel is full, a reload is about to happen already
             let _ = changed.try_send(());
         }
     };
+
     let mut watcher = match notify::recommended_watcher(on_event) {
         Ok(watcher) => watcher,
         Err(error) => {
@@ -33,6 +32,7 @@ pub(super) fn watch_files(files: &[PathBuf], changed: mpsc::Sender<()>) -> Optio
             return None;
         }
     };
+
     let directories: BTreeSet<&Path> = places.iter().map(|place| directory(place)).collect();
     for directory in directories {
         if let Err(error) = watcher.watch(directory, RecursiveMode::NonRecursive) {
@@ -43,13 +43,20 @@ pub(super) fn watch_files(files: &[PathBuf], changed: mpsc::Sender<()>) -> Optio
     Some(watcher)
 }
 
+/// Whether `event` is about a file with one of these `names`.
+fn concerns(event: &notify::Event, names: &[Pattern]) -> bool {
+    let mut changed_names = event.paths.iter().filter_map(|path| path.file_name()).map(OsStr::to_string_lossy);
+    changed_names.any(|changed| names.iter().any(|name| name.matches(&changed)))
+}
+
 fn directory(place: &Path) -> &Path {
     place.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The file, and each link on the way to it. If one of them is replaced, the path leads to another file.
 fn places(file: &Path) -> Vec<PathBuf> {
-    let (mut places, mut path) = (Vec::new(), file.to_owned());
+    let mut places = Vec::new();
+    let mut path = file.to_owned();
     for _ in 0..LINKS_MAX {
         places.push(path.clone());
         let links = path.ancestors().filter_map(|part| Some((part, std::fs::read_link(part).ok()?)));
@@ -70,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_link_on_the_way_is_a_place() {
+    fn every_symlink_on_the_path_to_a_file_is_watched() {
         let directory = tempfile::tempdir().unwrap();
         let at = |path: &str| directory.path().canonicalize().unwrap().join(path);
         // as Kubernetes mounts a secret

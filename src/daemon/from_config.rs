@@ -58,7 +58,8 @@ pub(super) fn incarnation() -> u64 {
 
 /// Gives `driver` the records in the data directory, if that can be read.
 pub(super) fn open_records(config: &Config, opened: &Opened, driver: &Driver) -> RecordLog {
-    let (directory, cluster) = (opened.directory.path(), config.cluster.as_ref().map(|c| c.name.as_str()));
+    let directory = opened.directory.path();
+    let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
     if opened.is_readable {
         RecordLog::open(directory, cluster, driver.node(), driver.now())
     } else {
@@ -89,11 +90,13 @@ pub(super) fn open_snapshots(
     keyring: Keyring,
     driver: &Driver,
 ) -> Snapshots {
-    let (node, directory) = (driver.node(), opened.directory.path());
+    let node = driver.node();
+    let directory = opened.directory.path();
     let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
     let identity = Identity::new(&config.node.id, cluster, node.replica().incarnation, hash_key);
     let every = config.node.snapshot_interval.into();
     let leases_max = LEASES_MAX + ENDED_MAX + config.node.max_idempotency_keys;
+
     let snapshots = Snapshots {
         directory: Arc::clone(&opened.directory),
         file: SnapshotFile::new(directory, identity, config.node.max_keys + leases_max),
@@ -104,6 +107,7 @@ pub(super) fn open_snapshots(
         last: LastSnapshot::due_in(every).into(),
         is_stopping: AtomicBool::new(false),
     };
+
     if opened.is_readable {
         snapshots.restore();
         node.records().chunks().for_each(|some| node.renew_rules(&some, driver.now()));

@@ -142,7 +142,7 @@ impl Inbox for Inbound {
         match self.driver.receive(peer, bytes) {
             Ok(()) => {}
             Err(DecodeError::Outdated(outdated)) => return Err(outdated),
-            Err(error) => self.traffic.refuse(peer, &error),
+            Err(error) => self.traffic.reject(peer, &error),
         }
         self.records.release(peer);
         Ok(())

@@ -39,11 +39,12 @@ pub(super) fn add_reach(cluster: &Cluster, peers: &mut [Member]) {
             },
             None => continue,
         };
-        (peer.reachable, peer.unreached) = (Some(failed.is_none()), failed);
+        peer.reachable = Some(failed.is_none());
+        peer.unreached = failed;
     }
 }
 
-/// Notes which peers this node refuses because they are too old, and adds those that are no members.
+/// Notes which peers this node rejects because they are too old, and adds those that are no members.
 pub(super) fn add_outdated(cluster: &Cluster, peers: &mut Vec<Member>) {
     for OutdatedPeer { replica, address, reason } in cluster.outdated_peers() {
         peers.retain(|peer| *peer.node != *replica.node);

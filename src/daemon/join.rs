@@ -15,24 +15,24 @@ use crate::driver::Driver;
 /// How long a node waits for others to find it, if it has no seeds or has met them all. A running cluster may have lost all
 /// its seeds at once. Its other nodes dial these seeds, but the seeds don't know them.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
-/// How long a majority of the last members waits for seeds that don't answer. One that runs answers within this time.
+/// How long a majority of the last members waits for seeds that don't respond. One that runs responds within this time.
 const MAJORITY_WAIT: Duration = Duration::from_secs(3);
 /// How often to check whether the node may grant. A look costs more in a larger cluster, and is rarer there.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// How often to check whether peers refuse this node.
-const LOOK_LATER: Duration = Duration::from_millis(250);
-/// The same for a node that has its share. Peers refuse such a node only after it was cut off for longer than this. A node
-/// that steps out stays out for longer too, so the log does not miss that.
-const LOOK_AT_REST: Duration = Duration::from_millis(900);
+const POLL_EVERY: Duration = Duration::from_millis(5);
+/// How often to check whether peers reject this node.
+const POLL_LATER: Duration = Duration::from_millis(250);
+/// The same for a node that has its share. Peers reject such a node only after it was cut off for longer than this. A
+/// node that steps out stays out for longer too, so the log does not miss that.
+const POLL_WHEN_IDLE: Duration = Duration::from_millis(900);
 
 /// The task that joins the cluster.
 pub(super) struct Join {
     pub(super) driver: Driver,
     pub(super) cluster: Cluster,
     pub(super) control: Arc<DaemonControl>,
-    /// After this time, the node begins a cluster if no other node has answered.
+    /// After this time, the node begins a cluster if no other node has responded.
     pub(super) timeout: Duration,
-    /// The same, if the seeds name nodes that don't answer.
+    /// The same, if the seeds name nodes that don't respond.
     pub(super) seeds_timeout: Duration,
     /// Whether the node has no seeds.
     pub(super) alone: bool,
@@ -45,27 +45,33 @@ impl Join {
         let mut is_held = false;
         self.control.began_alone.store(self.join(&mut is_held).await, Relaxed);
         self.control.become_ready();
+
         // a table that stems from a snapshot of version 0.2.0 lacks the texts of keys, but the settings have
         let driver = self.driver.clone();
         let name_keys =
             move || driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         drop(tokio::task::spawn_blocking(name_keys));
-        let (mut refused, mut hash_key, mut is_out) = (false, self.restored_key, false);
+
+        let mut was_rejected = false;
+        let mut hash_key = self.restored_key;
+        let mut is_out = false;
         let mut cluster = None;
         loop {
             self.hold_beside_outdated(&mut is_held);
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             self.log_other_cluster(&mut cluster);
-            sleep(if self.driver.node().summary().has_share { LOOK_AT_REST } else { LOOK_LATER }).await;
+
+            sleep(if self.driver.node().summary().has_share { POLL_WHEN_IDLE } else { POLL_LATER }).await;
             if self.driver.node().summary().members > 1 || self.cluster.others() == SeedReach::None {
                 self.control.began_alone.store(false, Relaxed);
             }
+
             // if another process has this node's id, this node must not grant anything beside it
-            let now = self.cluster.is_refused();
-            if std::mem::replace(&mut refused, now) != now {
-                self.control.set_refused(now);
-                self.driver.set_suspended(Suspension::Rejected, now);
+            let is_rejected = self.cluster.is_refused();
+            if std::mem::replace(&mut was_rejected, is_rejected) != is_rejected {
+                self.control.set_refused(is_rejected);
+                self.driver.set_suspended(Suspension::Rejected, is_rejected);
             }
         }
     }
@@ -124,18 +130,22 @@ impl Join {
         }
     }
 
-    /// Returns when the node can answer all requests. Returns whether it began alone although its seeds name others.
+    /// Returns when the node can serve all requests. Returns whether it began alone although its seeds name others.
     async fn join(&self, is_held: &mut bool) -> bool {
         let start = Instant::now();
-        let (mut waiting_since, mut has_warned, mut was_discovering) = (start, false, true);
+        let mut waiting_since = start;
+        let mut has_warned = false;
+        let mut was_discovering = true;
         loop {
             self.hold_beside_outdated(is_held);
             if *is_held || self.cluster.is_refused() {
                 // a peer that accepts this node in the end still needs time to send it the table
                 waiting_since = Instant::now();
             }
-            let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
-            let is_discovering = *is_held || waited < self.patience(others);
+
+            let waited = waiting_since.elapsed();
+            let others = self.cluster.others();
+            let is_discovering = *is_held || waited < self.discovery_timeout(others);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
                 let is_alone = self.driver.node().summary().members <= 1;
                 if !is_discovering && (others == SeedReach::Missing || others != SeedReach::None && is_alone) {
@@ -143,6 +153,7 @@ impl Join {
                 }
                 self.driver.set_discovering(is_discovering);
             }
+
             let summary = self.driver.node().summary();
             let peers = summary.members.saturating_sub(1);
             if summary.is_ready() && summary.knowledge == Knowledge::Leases {
@@ -152,6 +163,7 @@ impl Join {
                 }
                 return peers == 0 && others != SeedReach::None;
             }
+
             if waited >= self.timeout && (is_discovering || peers > 0) && !std::mem::replace(&mut has_warned, true) {
                 let why = if is_discovering {
                     "it waits for seeds that don't answer, because they may have the cluster's counts"
@@ -160,21 +172,22 @@ impl Join {
                 };
                 tracing::warn!(?waited, peers, silent = summary.silent, "this node is not ready yet: {why}");
             }
-            // a long wait must leave the processor to the handshakes, also when many nodes share a machine
-            sleep((LOOK_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(LOOK_LATER))).await;
+
+            // a long wait must leave the CPU to the handshakes, also when many nodes share a machine
+            sleep((POLL_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(POLL_LATER))).await;
         }
     }
 
     /// Returns for how long after its start this node keeps a new cluster from beginning. That would have full limits,
     /// although a node that knows the counts may be on its way. If a member has a table, nobody waits.
-    fn patience(&self, others: SeedReach) -> Duration {
+    fn discovery_timeout(&self, others: SeedReach) -> Duration {
         let is_alone = self.driver.node().summary().members < 2;
         match others {
             SeedReach::Missing if self.driver.node().has_met_enough(self.driver.now().at) => {
                 self.seeds_timeout.min(MAJORITY_WAIT)
             }
             SeedReach::Missing => self.seeds_timeout,
-            // a seed that has just been connected is not a member yet, and one that refuses may be repaired
+            // a seed that has just been connected is not a member yet, and one that rejects may be repaired
             SeedReach::Connected | SeedReach::Refusing if is_alone => self.seeds_timeout,
             _ if self.cluster.may_gain_peers() => self.timeout,
             _ if !is_alone || self.alone => self.timeout.min(FOUND_WITHIN),

@@ -64,22 +64,25 @@ impl LiveLimits {
         self.state.lock().configured.find(name).is_some_and(Limit::protects_usage)
     }
 
-    /// Sets a limit, or deletes it if there are no `members`. Returns false if there was no limit to delete.
+    /// Sets a limit, or deletes it if there are no `fields`. Returns false if there was no limit to delete.
     pub(super) fn change(
         &self,
         name: &str,
-        members: Option<&Map<String, Value>>,
+        fields: Option<&Map<String, Value>>,
         by: Option<&str>,
     ) -> Result<bool, String> {
-        let mut members = members.cloned();
-        let [is_secret, protects_usage] =
-            ["secret", "protect_usage"].map(|flag| members.as_mut().is_some_and(|members| take_flag(members, flag)));
-        let (node, limit) = (self.driver.node(), members.map(|members| Value::Object(members).to_string()));
+        let mut fields = fields.cloned();
+        let is_secret = fields.as_mut().is_some_and(|fields| take_flag(fields, "secret"));
+        let protects_usage = fields.as_mut().is_some_and(|fields| take_flag(fields, "protect_usage"));
+
+        let node = self.driver.node();
+        let limit = fields.map(|fields| Value::Object(fields).to_string());
         let own = node.replica().node.to_string();
         let by = by.unwrap_or(&own).to_owned();
         let flags = LimitChange { is_secret, protects_usage, ..LimitChange::default() };
         let change = LimitChange { name: name.to_owned(), node: own, limit, by, ..flags };
         limit_of_change(&change)?;
+
         // under the lock, so that concurrent changes get different versions
         let mut state = self.state.lock();
         if change.limit.is_none() && !state.changes.contains_key(name) {
@@ -88,10 +91,11 @@ impl LiveLimits {
         let change = node.records().prepare_limit(change, self.driver.now()).map_err(|full| full.to_string())?;
         self.driver.merge(vec![change.record()], Source::Own).map_err(|error| error.to_string())?;
         self.follow(&mut state);
+
         let set = change.limit.as_deref().map_or_else(|| "deleted".to_owned(), for_the_log);
         tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
         drop(state);
-        self.orphans.look();
+        self.orphans.scan();
         Ok(true)
     }
 
@@ -114,22 +118,20 @@ impl LiveLimits {
     }
 
     fn follow(&self, state: &mut State) -> Vec<String> {
-        let (mut before, mut changed) = (std::mem::take(&mut state.changes), Vec::new());
+        let mut before = std::mem::take(&mut state.changes);
+        let mut changed = Vec::new();
         for change in self.driver.node().records().set_limits() {
             let known = before.remove(&change.name).filter(|(known, _)| *known == change);
-            let limit = known.map(|(_, limit)| limit).unwrap_or_else(|| {
-                changed.push(change.name.clone());
-                let log = |error| {
-                    tracing::error!(
-                        limit = change.name,
-                        error,
-                        "a limit that a caller has set is not in force at this node"
-                    )
-                };
-                limit_of_change(&change).map_err(log).unwrap_or_default()
-            });
+            let limit = match known {
+                Some((_, limit)) => limit,
+                None => {
+                    changed.push(change.name.clone());
+                    limit_or_log(&change)
+                }
+            };
             state.changes.insert(change.name.clone(), (change, limit));
         }
+
         changed.extend(before.into_values().filter(|(_, limit)| limit.is_some()).map(|(change, _)| change.name));
         if !changed.is_empty() || self.has_new_switches() {
             self.enforce(state);
@@ -220,10 +222,10 @@ fn warn_of_unsaved(limits: &Limits, told: &mut BTreeSet<String>) {
     }
 }
 
-/// Removes a valid `flag` from the members of a limit, and returns it. A [`LimitChange`] has it beside the limit's text.
-fn take_flag(members: &mut Map<String, Value>, flag: &str) -> bool {
-    let value = members.get(flag).and_then(Value::as_bool);
-    members.retain(|member, _| member != flag || value.is_none());
+/// Removes a valid `flag` from the fields of a limit, and returns it. A [`LimitChange`] has it beside the limit's text.
+fn take_flag(fields: &mut Map<String, Value>, flag: &str) -> bool {
+    let value = fields.get(flag).and_then(Value::as_bool);
+    fields.retain(|field, _| field != flag || value.is_none());
     value == Some(true)
 }
 
@@ -234,4 +236,12 @@ fn for_the_log(limit: &str) -> String {
         *overrides = overrides.as_array().map(Vec::len).into();
     }
     limit.to_string()
+}
+
+/// The limit that `change` sets. Returns `None` if it deletes the limit, or if it is invalid, which is logged.
+fn limit_or_log(change: &LimitChange) -> Option<Limit> {
+    limit_of_change(change).unwrap_or_else(|error| {
+        tracing::error!(limit = change.name, error, "a limit that a caller has set is not in force at this node");
+        None
+    })
 }

@@ -28,7 +28,7 @@ pub(super) struct LiveConfig {
 /// Why the configuration file is not in force, or not all of it.
 #[derive(Clone, Default)]
 pub(super) struct Unused {
-    /// Why the whole file was refused, if it was.
+    /// Why the whole file was rejected, if it was.
     pub(super) error: Option<String>,
     /// Whether a change needs a restart.
     pub(super) restart_needed: bool,
@@ -92,7 +92,7 @@ impl LiveConfig {
                 report += &format!("; the API's limits stay in force for {}", kept.join(", "));
             }
             running.limits = new.limits;
-            self.limits.orphans.look();
+            self.limits.orphans.scan();
         }
         if running.gateways != new.gateways {
             self.limits.mark_secret(&(&running.gateways.secret_limits | &new.gateways.secret_limits));
@@ -116,19 +116,19 @@ fn sections(config: &Config) -> impl PartialEq + use<> {
 /// Describes what a reload changes, and what needs a restart.
 fn report(old: &Config, new: &Config) -> String {
     let named = |config: &Config| -> Vec<String> { config.limits.iter().map(|(n, _)| n.to_owned()).collect() };
-    let (before, after) = (named(old), named(new));
+    let before = named(old);
+    let after = named(new);
+
     let mut parts = Vec::new();
-    let list = |verb: &str, names: Vec<&String>| {
-        let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
-        (!names.is_empty()).then(|| format!("{verb} {}", names.join(", ")))
-    };
-    parts.extend(list("added", after.iter().filter(|n| old.limits.find(n).is_none()).collect()));
-    parts.extend(list("removed", before.iter().filter(|n| new.limits.find(n).is_none()).collect()));
+    parts.extend(list_names("added", after.iter().filter(|name| old.limits.find(name).is_none())));
+    parts.extend(list_names("removed", before.iter().filter(|name| new.limits.find(name).is_none())));
     let changed = after.iter().filter(|n| {
-        let (old, new) = (old.limits.find(n), new.limits.find(n));
+        let old = old.limits.find(n);
+        let new = new.limits.find(n);
         old.is_some() && old != new
     });
-    parts.extend(list("changed", changed.collect()));
+    parts.extend(list_names("changed", changed));
+
     let mut text = if parts.is_empty() { "no limit changed".to_owned() } else { parts.join("; ") };
     if old.gateways != new.gateways {
         text.push_str("; rules changed");
@@ -137,4 +137,10 @@ fn report(old: &Config, new: &Config) -> String {
         text.push_str("; [node], [http], [resp], [cluster], [memcached] or [redis] changed too: that takes a restart");
     }
     text
+}
+
+/// A text such as "added a, b", or `None` if there are no `names`.
+fn list_names<'a>(verb: &str, names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let names: Vec<&str> = names.map(String::as_str).collect();
+    (!names.is_empty()).then(|| format!("{verb} {}", names.join(", ")))
 }

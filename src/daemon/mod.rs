@@ -80,9 +80,7 @@ pub struct Daemon {
     /// The thread of the cluster's tasks.
     gossip_thread: Option<RuntimeThread>,
     store_task: Option<StoreTask>,
-    tcp: Option<TcpListener>,
-    unix: Option<UnixListener>,
-    resp: Option<TcpListener>,
+    listeners: Listeners,
     /// The key of the hash in the restored snapshot, if that has counts.
     restored_key: Option<[u8; 16]>,
     hangup: Option<Signal>,
@@ -98,42 +96,42 @@ impl Daemon {
         // without a handler, SIGHUP ends the process, and reading a large snapshot takes time
         let hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP").context(CouldNotStart)?;
         let access = Arc::new(access(&config.http)?);
-        let tcp = match config.http.listen {
-            Some(address) => Some(bind_tcp(address, "HTTP", "--http or [http] listen").await?),
-            None => None,
-        };
-        let resp = match &config.resp {
-            Some(section) => Some(bind_tcp(section.listen, "Redis clients", "--resp or [resp] listen").await?),
-            None => None,
-        };
-        let unix = match &config.http.unix {
-            Some(path) => Some(bind_unix(path).await?),
-            None => None,
-        };
+        let listeners = Listeners::bind(&config).await?;
+
         let opened = match &config.node.data_dir {
             Some(path) => Some(Opened::new(path, &config).await.context(CouldNotStart)?),
             None => None,
         };
-        let last = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
+        let last_run = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
         // if the clock was put back, this run must not look older than the last
-        let incarnation = incarnation().max(last.map_or(0, |last| last.incarnation.saturating_add(1)));
+        let incarnation = incarnation().max(last_run.map_or(0, |run| run.incarnation.saturating_add(1)));
+
         let (credentials, keyring) = config.cluster.as_ref().map(|c| credentials(&c.credentials)).transpose()?.unzip();
         let keyring = keyring.unwrap_or_default();
-        let hash_key = first_hash_key(last, &keyring)?;
+        let hash_key = first_hash_key(last_run, &keyring)?;
         let (cluster, gossip_thread) = bind_cluster(&config, incarnation, credentials).await?.unzip();
+
         let metrics = Arc::new(Metrics::default());
         let driver = Driver::new(node_config(&config, incarnation, hash_key), config.limits.clone());
         driver.node().set_max_idempotency_keys(config.node.max_idempotency_keys);
+
         // before the snapshot, whose keys need their limits
         let log = opened.as_ref().map(|opened| open_records(&config, opened, &driver));
         let limits = live_limits(&config, &driver, cluster.clone());
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let (store, store_task) = Store::attach(&config, advertised, &driver).await?;
+
         let snapshots = opened.map(|opened| open_snapshots(&config, &opened, &hash_key, keyring, &driver));
-        let disk = log.zip(snapshots).map(|(log, snapshots)| Disk::start(log, limits.clone(), snapshots).map(Arc::new));
-        let disk = disk.transpose().context("cannot start a thread").context(CouldNotStart)?;
+        let disk = match log.zip(snapshots) {
+            Some((log, snapshots)) => {
+                let started = Disk::start(log, limits.clone(), snapshots);
+                Some(Arc::new(started.context("cannot start a thread").context(CouldNotStart)?))
+            }
+            None => None,
+        };
         let records = Arc::new(LiveRecords { limits, driver: driver.clone(), disk, traffic: Arc::default() });
-        records.limits.orphans.look();
+        records.limits.orphans.scan();
+
         let parts = Parts {
             driver: driver.clone(),
             metrics: metrics.clone(),
@@ -143,7 +141,8 @@ impl Daemon {
             access,
         };
         let control = Arc::new(DaemonControl::new(parts, &config, file, load));
-        let (hangup, restored_key) = (Some(hangup), (!driver.node().table().is_empty()).then_some(hash_key));
+
+        let has_restored_keys = !driver.node().table().is_empty();
         Ok(Self {
             config,
             driver,
@@ -152,22 +151,20 @@ impl Daemon {
             cluster,
             gossip_thread,
             store_task,
-            tcp,
-            unix,
-            resp,
-            restored_key,
-            hangup,
+            listeners,
+            restored_key: has_restored_keys.then_some(hash_key),
+            hangup: Some(hangup),
         })
     }
 
     /// The address of the HTTP API, with the actual port.
     #[must_use]
     pub fn http_addr(&self) -> Option<SocketAddr> {
-        self.tcp.as_ref().and_then(|l| l.local_addr().ok())
+        self.listeners.tcp.as_ref().and_then(|l| l.local_addr().ok())
     }
 
     /// Runs until a signal stops it. Goes on deciding for `stop_delay`, while it sends its clients elsewhere. Then
-    /// leaves the cluster and finishes the requests that it has begun to answer.
+    /// leaves the cluster and finishes the requests that it has begun to serve.
     ///
     /// # Errors
     /// The node's part in the cluster has failed. A node that doesn't notice which nodes come and go must not continue.
@@ -177,16 +174,14 @@ impl Daemon {
         let stop_signal = stop_signal()?;
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
+
         // before the first socket is served
         if let Err(error) = api::raise_file_limit() {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
-        let http = self.http_addr().map(|a| a.to_string());
-        let unix = self.config.http.unix.as_ref().map(|p| p.display().to_string());
-        let cluster = self.cluster.as_ref().map(|c| c.local_addr().to_string());
-        let resp = self.resp.as_ref().and_then(|l| l.local_addr().ok()).map(|a| a.to_string());
-        tracing::info!(node = %self.config.node.id, http, unix, resp, cluster, limits = self.driver.limits().len(), "listening");
-        // first, because a caller that gets an answer may change the file next
+        self.log_listening();
+
+        // first, because a caller that gets a response may change the file next
         if let Some(hangup) = self.hangup.take() {
             tasks.spawn(reload::watch(self.control.clone(), hangup, stopped.clone()));
         }
@@ -200,11 +195,13 @@ impl Daemon {
             tasks.spawn(task.run(self.driver.clone(), stopped.clone()));
         }
         tasks.spawn(systemd::tell_ready(self.control.clone(), stopped.clone()));
+
         let ended = wait(self.cluster.as_ref(), stop_signal).await;
         systemd::tell_stopping();
         if ended.is_ok() {
             self.send_clients_away(stop_delay).await;
         }
+
         self.control.begin_draining();
         self.driver.answer_waiting();
         if let Some(cluster) = &self.cluster {
@@ -215,6 +212,7 @@ impl Daemon {
             gossip::settle(&self.driver, SETTLE_MAX).await;
             cluster.leave().await;
         }
+
         stop.send_replace(true);
         // connections may take a while to end, and the process may be killed before they have
         self.save_all().await;
@@ -225,6 +223,14 @@ impl Daemon {
         }
         tracing::info!("stopped");
         ended
+    }
+
+    fn log_listening(&self) {
+        let http = self.http_addr().map(|a| a.to_string());
+        let unix = self.config.http.unix.as_ref().map(|p| p.display().to_string());
+        let cluster = self.cluster.as_ref().map(|c| c.local_addr().to_string());
+        let resp = self.listeners.resp.as_ref().and_then(|l| l.local_addr().ok()).map(|a| a.to_string());
+        tracing::info!(node = %self.config.node.id, http, unix, resp, cluster, limits = self.driver.limits().len(), "listening");
     }
 
     /// See [`Disk::save_all`]. Returns true if the node has no data directory.
@@ -261,16 +267,16 @@ impl Daemon {
     fn start_listeners(&mut self, api: Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
         let access = api.access.clone();
         let http = Http::new(api.clone());
-        if let Some(listener) = self.tcp.take() {
+        if let Some(listener) = self.listeners.tcp.take() {
             match access.tls() {
                 Some(tls) => tasks.spawn(api::serve_tcp(listener, tls.around_http(http.clone()), stopped.clone())),
                 None => tasks.spawn(api::serve_tcp(listener, http.clone(), stopped.clone())),
             };
         }
-        if let Some(listener) = self.unix.take() {
+        if let Some(listener) = self.listeners.unix.take() {
             tasks.spawn(api::serve_unix(listener, http, stopped.clone()));
         }
-        if let Some(listener) = self.resp.take() {
+        if let Some(listener) = self.listeners.resp.take() {
             let resp = Resp::new(api, self.control.resp.clone());
             match access.tls() {
                 Some(tls) => tasks.spawn(api::serve_tcp(listener, tls.around_redis(resp), stopped.clone())),
@@ -282,6 +288,7 @@ impl Daemon {
     fn start_gossip(&self, api: Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
         let (records, received) = mpsc::channel(records::MESSAGES_MAX);
         tasks.spawn(self.control.records.clone().run(received, stopped.clone()));
+
         let (Some(cluster), Some(gossip_thread), Some(section)) =
             (&self.cluster, &self.gossip_thread, &self.config.cluster)
         else {
@@ -289,10 +296,12 @@ impl Daemon {
             self.control.become_ready();
             return;
         };
+
         let traffic = self.control.traffic.clone();
         self.driver.set_transport(Box::new(gossip::Outbound { cluster: cluster.clone(), traffic: traffic.clone() }));
         let run = gossip::run(self.driver.clone(), section.gossip_interval, stopped.clone());
         tasks.spawn_on(run, gossip_thread.handle());
+
         let history = self.control.history();
         let records = early_records::EarlyRecords::new(self.driver.clone(), records);
         cluster.start(Arc::new(gossip::Inbound {
@@ -302,6 +311,7 @@ impl Daemon {
             history,
             records,
         }));
+
         let join = join::Join {
             driver: self.driver.clone(),
             cluster: cluster.clone(),
@@ -318,6 +328,31 @@ impl Daemon {
                 () = wait_for_shutdown(&mut stopped) => {}
             }
         });
+    }
+}
+
+/// The sockets on which clients connect.
+struct Listeners {
+    tcp: Option<TcpListener>,
+    unix: Option<UnixListener>,
+    resp: Option<TcpListener>,
+}
+
+impl Listeners {
+    async fn bind(config: &Config) -> anyhow::Result<Self> {
+        let tcp = match config.http.listen {
+            Some(address) => Some(bind_tcp(address, "HTTP", "--http or [http] listen").await?),
+            None => None,
+        };
+        let resp = match &config.resp {
+            Some(section) => Some(bind_tcp(section.listen, "Redis clients", "--resp or [resp] listen").await?),
+            None => None,
+        };
+        let unix = match &config.http.unix {
+            Some(path) => Some(bind_unix(path).await?),
+            None => None,
+        };
+        Ok(Self { tcp, unix, resp })
     }
 }
 

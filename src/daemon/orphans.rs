@@ -24,11 +24,11 @@ pub(super) struct OrphanWatch {
     with_usage: RwLock<BTreeMap<String, usize>>,
     /// For each limit that is no longer metered, and each removed plan that requests named: the keys that had usage, and when.
     changed: RwLock<BTreeMap<Missing, (usize, Instant)>>,
-    last: Mutex<Option<Look>>,
+    last: Mutex<Option<Scan>>,
 }
 
-/// The last call of [`OrphanWatch::look`].
-struct Look {
+/// The last call of [`OrphanWatch::scan`].
+struct Scan {
     at: Instant,
     /// The run whose table was read.
     run: Option<u64>,
@@ -52,12 +52,14 @@ impl OrphanWatch {
             };
             found.entry((name, missing_plan)).or_default().0 += keys;
         }
+
         for (name, keys) in self.with_usage.read().iter() {
             found.entry((name.clone(), None)).or_default().1 = *keys;
         }
         for (missing, (keys, _)) in self.changed.read().iter().filter(|(_, (_, at))| at.elapsed() < REPORTED_FOR) {
             found.entry(missing.clone()).or_default().1 = *keys;
         }
+
         let orphans = |((limit, plan), (with_settings, with_usage)): (Missing, _)| {
             let unmetered = plan.is_none() && limits.find(&limit).is_some();
             Orphans { limit, plan, with_settings, with_usage, unmetered }
@@ -67,36 +69,37 @@ impl OrphanWatch {
 
     /// Counts the keys whose usage loses its metering or its plan under the `new` limits. Call this before they are in force.
     pub(super) fn note_change(&self, new: &Limits) {
-        let is_lost = |name: &str, plan: Option<&str>| {
-            let lacks = |limit: &Limit| plan.map_or(!limit.rule().is_metered(), |plan| limit.find_plan(plan).is_none());
-            new.find(name).is_some_and(lacks)
-        };
-        self.changed.write().retain(|(name, plan), _| is_lost(name, plan.as_deref()));
+        self.changed.write().retain(|(name, plan), _| is_lost(new, name, plan.as_deref()));
+
         let old = self.driver.limits();
         let was_metered = |name: &str| old.find(name).is_some_and(|limit| limit.rule().is_metered());
         let may_lose = |(name, limit): (&str, &Limit)| {
-            was_metered(name) && (is_lost(name, None) || limit.plans().any(|(plan, _)| is_lost(name, Some(plan))))
+            was_metered(name)
+                && (is_lost(new, name, None) || limit.plans().any(|(plan, _)| is_lost(new, name, Some(plan))))
         };
         if !old.iter().any(may_lose) {
             return;
         }
+
         for (name, by_plan) in
             self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| was_metered(name))
         {
             let all = (None, by_plan.values().sum());
             let named = by_plan.iter().filter_map(|(plan, keys)| Some((Some(plan.as_deref()?.to_owned()), *keys)));
-            let lost = named.chain([all]).filter(|(plan, _)| is_lost(&name, plan.as_deref()));
+            let lost = named.chain([all]).filter(|(plan, _)| is_lost(new, &name, plan.as_deref()));
             self.changed.write().extend(lost.map(|(plan, keys)| ((name.clone(), plan), (keys, Instant::now()))));
         }
     }
 
     /// Reads the table, and logs what has gone missing since the last call. Call this after the limits have changed.
-    pub(super) fn look(&self) {
+    pub(super) fn scan(&self) {
         let mut last = self.last.lock();
-        let (run, limits) = (self.run(), self.driver.limits());
+        let run = self.run();
+        let limits = self.driver.limits();
         let missing =
             self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| limits.find(name).is_none());
         *self.with_usage.write() = missing.map(|(name, by_plan)| (name, by_plan.values().sum())).collect();
+
         let mut logged = BTreeSet::new();
         for orphans in self.all() {
             let missing = (orphans.limit.clone(), orphans.plan.clone());
@@ -105,18 +108,27 @@ impl OrphanWatch {
             }
             logged.insert(missing);
         }
-        *last = Some(Look { at: Instant::now(), run, logged });
+        *last = Some(Scan { at: Instant::now(), run, logged });
     }
 
-    /// Looks again if the node has got another table from its cluster, or if the numbers of keys with usage are old.
-    pub(super) fn look_if_due(&self) {
-        let is_old = |last: &Look| last.at.elapsed() >= COUNT_EVERY && !self.with_usage.read().is_empty();
+    /// Scans again if the node has got another table from its cluster, or if the numbers of keys with usage are old.
+    pub(super) fn scan_if_due(&self) {
+        let is_old = |last: &Scan| last.at.elapsed() >= COUNT_EVERY && !self.with_usage.read().is_empty();
         if self.last.lock().as_ref().is_none_or(|last| last.run != self.run() || is_old(last)) {
-            self.look();
+            self.scan();
         }
     }
 
     fn run(&self) -> Option<u64> {
         self.driver.node().origin().map(|origin| origin.run)
+    }
+}
+
+/// Whether `limits` has the limit `name`, but not its `plan`. Without a plan: whether that limit is not metered.
+fn is_lost(limits: &Limits, name: &str, plan: Option<&str>) -> bool {
+    let Some(limit) = limits.find(name) else { return false };
+    match plan {
+        Some(plan) => limit.find_plan(plan).is_none(),
+        None => !limit.rule().is_metered(),
     }
 }

@@ -10,7 +10,7 @@ use spillgate_gateways::{Forwarded, GatewayRule, Senders, is_private};
 
 use crate::responses::SharedAddress;
 
-/// The requests of one rule that are judged together. It is also the most requests that are sampled in a second.
+/// The requests of one rule that are evaluated together. It is also the most requests that are sampled in a second.
 const SAMPLE_REQUESTS: u64 = 100;
 /// Public addresses are reported only if they forward this part of a sample, because any client can pose as a proxy.
 const PUBLIC_PERCENT: u64 = 90;

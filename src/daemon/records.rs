@@ -17,7 +17,7 @@ use crate::shutdown::wait_for_shutdown;
 /// The most messages that wait to be handled. A comparison finds the changes in further ones.
 pub(super) const MESSAGES_MAX: usize = 256;
 /// How often to look whether the keys without a limit must be counted again.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// The records of this node, with the limits that they put in force.
 pub(super) struct LiveRecords {
@@ -29,15 +29,15 @@ pub(super) struct LiveRecords {
 }
 
 impl LiveRecords {
-    /// Sets a limit at all nodes, or deletes it if there are no `members`. Returns whether the change is on disk, or `None`
-    /// if there was no limit to delete.
+    /// Sets a limit at all nodes, or deletes it if there are no `fields`. Returns whether the change is on disk, or
+    /// `None` if there was no limit to delete.
     pub(super) fn change_limit(
         &self,
         name: &str,
-        members: Option<&Map<String, Value>>,
+        fields: Option<&Map<String, Value>>,
         by: Option<&str>,
     ) -> Result<Option<bool>, String> {
-        Ok(self.limits.change(name, members, by)?.then(|| self.save()))
+        Ok(self.limits.change(name, fields, by)?.then(|| self.save()))
     }
 
     /// Waits until all changes so far are on disk, unless the disk hangs. Returns whether they are there.
@@ -56,11 +56,11 @@ impl LiveRecords {
     fn receive(&self, peer: &ReplicaId, message: &[u8]) {
         let mut changed = Vec::new();
         if let Err(error) = self.driver.receive_records(peer, message, || changed = self.limits.follow_records()) {
-            self.traffic.refuse(peer, &error);
+            self.traffic.reject(peer, &error);
         }
         if !changed.is_empty() {
             tracing::info!(%peer, limits = changed.join(", "), "took over limits that callers have changed");
-            self.limits.orphans.look();
+            self.limits.orphans.scan();
         }
     }
 
@@ -70,24 +70,30 @@ impl LiveRecords {
         mut messages: mpsc::Receiver<(ReplicaId, Vec<u8>)>,
         mut stopped: watch::Receiver<bool>,
     ) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(POLL_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let message = tokio::select! {
                 Some(message) = messages.recv() => Some(message),
                 () = self.driver.ban_added() => None,
-                _ = look.tick() => None,
+                _ = ticks.tick() => None,
                 () = wait_for_shutdown(&mut stopped) => return,
             };
+
             let records = Arc::clone(&self);
-            let work = move || {
-                message.into_iter().for_each(|(peer, message)| records.receive(&peer, &message));
-                records.save_soon();
-                records.limits.orphans.look_if_due();
-            };
-            if let Err(error) = tokio::task::spawn_blocking(work).await {
+            if let Err(error) = tokio::task::spawn_blocking(move || records.handle(message)).await {
                 tracing::error!(%error, "work on limits, settings or bans failed");
             }
         }
+    }
+
+    /// Handles the `message` of a peer, if there is one, and does the periodic work.
+    fn handle(&self, message: Option<(ReplicaId, Vec<u8>)>) {
+        if let Some((peer, message)) = message {
+            self.receive(&peer, &message);
+        }
+        self.save_soon();
+        self.limits.orphans.scan_if_due();
     }
 }

@@ -54,6 +54,7 @@ async fn reload_on(
             }
         }
     };
+
     // this also ends a reload that waits for a file on a network that is gone
     tokio::select! {
         () = reloading => {}

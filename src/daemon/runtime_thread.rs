@@ -1,4 +1,4 @@
-//! A thread apart from those that answer requests.
+//! A thread apart from those that serve requests.
 
 use std::future::Future;
 use std::thread;
@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 /// A runtime with one thread, which ends when this is dropped.
 ///
 /// Gossip consists of many small tasks that wake each other. On one thread, they are not passed between threads, and
-/// the other threads are free to answer requests. That saves about a tenth (ten nodes, 10,000 keys in use).
+/// the other threads are free to serve requests. That saves about a tenth (ten nodes, 10,000 keys in use).
 pub(super) struct RuntimeThread {
     handle: Handle,
     _until: oneshot::Sender<()>,

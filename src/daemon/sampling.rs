@@ -21,10 +21,10 @@ use crate::telemetry::history::{INTERVAL, Rates, Report};
 pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped: watch::Receiver<bool>) {
     let length = INTERVAL.as_nanos() as u64;
     let me = driver.node().replica().node.clone();
-    let look = || (driver.now(), tallies(&driver, &control));
     // requests may have come before this task has started
     let mut before = (driver.now(), HashMap::new());
     let mut was_empty = false;
+
     loop {
         // rounded to the nearest start of an interval, because timers and the clock may differ by a millisecond
         let next = ((before.0.wall + length / 2) / length + 1) * length;
@@ -32,7 +32,8 @@ pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped
             () = sleep(Duration::from_nanos(next.saturating_sub(before.0.wall))) => {}
             () = wait_for_shutdown(&mut stopped) => return,
         }
-        let after = look();
+
+        let after = (driver.now(), tallies(&driver, &control));
         let passed = after.0.at.since(before.0.at).into();
         let rates = |(name, tally): (&String, &Tally)| {
             let before = before.1.get(name).copied().unwrap_or_default();
@@ -40,8 +41,11 @@ pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped
         };
         let ended = ((after.0.wall + length / 2) / length).saturating_sub(1);
         let report = Report::new(ended, after.1.iter().map(rates));
+
         let is_repeated = std::mem::replace(&mut was_empty, report.is_empty()) && report.is_empty();
-        if let Some(cluster) = control.cluster().filter(|_| !is_repeated) {
+        if let Some(cluster) = control.cluster()
+            && !is_repeated
+        {
             cluster.set_notice(report.encode(NOTICE_BYTES_MAX));
         }
         control.history().add_own_report(&me, &report);

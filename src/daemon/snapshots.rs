@@ -78,17 +78,26 @@ impl Snapshots {
     /// Writes a snapshot if one is due and the table has changed. A snapshot that has failed or is gone is due at once. The
     /// table of a node that is joining is incomplete, so the last snapshot stays then.
     pub(super) fn write_table(&self, is_new_directory: bool) -> io::Result<()> {
-        let (node, mut last, is_last) = (self.driver.node(), self.last.lock(), self.is_stopping.load(Relaxed));
+        let node = self.driver.node();
+        let mut last = self.last.lock();
+        let is_last = self.is_stopping.load(Relaxed);
         if is_new_directory {
             self.file.note_new_directory();
         }
         if is_new_directory || last.content.is_some() && !self.file.exists() {
             *last = LastSnapshot::due_in(Duration::ZERO);
         }
+
         let began = Instant::now();
-        let Some(origin) = node.origin().filter(|_| is_last || began >= last.due) else { return Ok(()) };
-        let metered =
-            Some(self.usage.lock()).filter(|usage| is_last || !usage.is_complete()).map(|usage| usage.version);
+        let Some(origin) = node.origin() else { return Ok(()) };
+        if !is_last && began < last.due {
+            return Ok(());
+        }
+
+        let metered = {
+            let usage = self.usage.lock();
+            if is_last || !usage.is_complete() { Some(usage.version) } else { None }
+        };
         let content = Some((origin.clone(), metered));
         if node.take_changed(self.driver.now()) || last.content != content {
             last.content = None;
@@ -96,6 +105,7 @@ impl Snapshots {
                 return Ok(());
             }
         }
+
         *last = LastSnapshot { content, due: began + self.every };
         Ok(())
     }

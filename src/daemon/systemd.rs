@@ -12,13 +12,13 @@ use crate::api::{Control as _, Readiness};
 use crate::shutdown::wait_for_shutdown;
 
 /// How often to check whether the node is ready.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Tells systemd that the node is ready, once it is, unless the node is stopped first.
 pub(super) async fn tell_ready(control: Arc<DaemonControl>, mut stopped: watch::Receiver<bool>) {
     let joined = async {
         while control.readiness() == Readiness::Joining {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     };
     tokio::select! {

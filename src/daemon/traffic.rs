@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use spillgate_core::view::ReplicaId;
 
-/// Of this many refused messages, one is logged.
-const REFUSED_TOLD_EVERY: u64 = 1000;
+/// Of this many rejected messages, one is logged.
+const REJECTED_LOGGED_EVERY: u64 = 1000;
 
-/// Counts the bytes sent and received, and the messages refused.
+/// Counts the bytes sent and received, and the messages rejected.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     pub(super) sent: AtomicU64,
@@ -19,8 +19,8 @@ pub(super) struct Traffic {
 impl Traffic {
     /// Counts a message from a peer that was dropped. Logs only a few of them, because a faulty peer would fill the
     /// log.
-    pub(super) fn refuse(&self, peer: &ReplicaId, error: &dyn Display) {
-        if self.refused.fetch_add(1, Relaxed).is_multiple_of(REFUSED_TOLD_EVERY) {
+    pub(super) fn reject(&self, peer: &ReplicaId, error: &dyn Display) {
+        if self.refused.fetch_add(1, Relaxed).is_multiple_of(REJECTED_LOGGED_EVERY) {
             tracing::warn!(%peer, %error, "a message was dropped");
         }
     }

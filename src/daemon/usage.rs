@@ -49,7 +49,8 @@ impl UsageWriter {
     /// Notes that everything has been restored. A single node goes on with its log. A node that joins writes a new one.
     pub(super) fn note_restored(&mut self, driver: &Driver) {
         self.log.note_keys(driver.node().table().len());
-        (self.table, self.taken_at) = (table_of(driver), Instant::now());
+        self.table = table_of(driver);
+        self.taken_at = Instant::now();
     }
 
     /// See [`UsageLog::note_new_directory`].
@@ -75,6 +76,7 @@ impl UsageWriter {
             self.log.abandon();
             self.table = table;
         }
+
         // a cluster that begins at a node without a log can't merge the cells in the logs of the others
         let is_needed = self.log.exists() || driver.node().limiter().is_clustered();
         let table = self.table.clone().filter(|(_, metered)| is_needed || !metered.is_empty());
@@ -84,20 +86,28 @@ impl UsageWriter {
     }
 
     fn write_table(&mut self, driver: &Driver, run: u64, head: impl Fn() -> Identity) -> io::Result<()> {
-        let (metering, mut parts) = (driver.node().metering(), Vec::new());
+        let metering = driver.node().metering();
+        let mut parts = Vec::new();
         let is_same_table = || driver.node().origin().is_some_and(|origin| origin.run == run);
         let is_wanted = self.log.is_complete() || self.log.is_rewriting();
-        metering.take_changes(driver.now(), |part| parts.extend(is_wanted.then_some(part)));
+        metering.take_changes(driver.now(), |part| {
+            if is_wanted {
+                parts.push(part);
+            }
+        });
         self.taken_at = Instant::now();
         self.version += u64::from(!parts.is_empty() || !is_wanted);
+
         if !is_same_table() {
             return Ok(());
         }
         self.log.append(&parts)?;
+
         if self.log.needs_rewrite() {
             self.log.begin_rewrite(&head())?;
             self.cursor = UsageCursor::default();
         }
+
         let ends = Instant::now() + SAVE_EVERY;
         while self.log.is_rewriting() && Instant::now() < ends {
             match metering.save(&mut self.cursor, driver.now()) {

@@ -3,7 +3,7 @@
 use spillgate_toml::nearest;
 
 use super::{Check, Facts, Finding, one_line};
-use crate::responses::{CertificateHealth, Cluster, Health, Limits, Orphans, Redis};
+use crate::responses::{CertificateHealth, Cluster, Health, Limits, MemcachedServer, Orphans, Redis};
 use crate::text::{format_millis, printable};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
@@ -67,28 +67,38 @@ fn redis(redis: &Redis) -> Check {
 }
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
-    let failing = cluster.memcached.iter().filter_map(|server| {
-        let (what, cause) = match (server.state == "up", server.failing) {
-            (false, _) => ("does not answer", &server.last_error),
-            (true, true) => ("does not share all counts", &server.last_error),
-            (true, false) => ("may not share the counts", &server.warning),
-        };
-        Some(Finding::new(
-            format!("Memcached at {} {what}: {}", printable(&server.address), one_line(cause.as_ref()?)),
-            "Repair the server or the [memcached] section. Until then a limit can be exceeded.",
-        ))
-    });
-    let with_nodes = limits.limits.iter().filter(|limit| limit.algorithm == "concurrency" || limit.is_metered());
-    let unshared = with_nodes.filter(|_| cluster.cluster.is_none()).map(|limit| {
-        Finding::new(
-            format!(
-                "each node grants all of the limit {}: Memcached keeps no metered limit and no concurrency",
-                printable(&limit.name)
-            ),
-            "Add [cluster] to the configuration.",
-        )
-    });
-    (!cluster.memcached.is_empty()).then(|| Check::new("memcached", "all servers answer", failing.chain(unshared)))
+    if cluster.memcached.is_empty() {
+        return None;
+    }
+
+    let mut findings: Vec<Finding> = cluster.memcached.iter().filter_map(failing_server).collect();
+    if cluster.cluster.is_none() {
+        let with_nodes = limits.limits.iter().filter(|limit| limit.algorithm == "concurrency" || limit.is_metered());
+        findings.extend(with_nodes.map(|limit| unshared_limit(&limit.name)));
+    }
+    Some(Check::new("memcached", "all servers answer", findings))
+}
+
+fn failing_server(server: &MemcachedServer) -> Option<Finding> {
+    let (what, cause) = match (server.state == "up", server.failing) {
+        (false, _) => ("does not answer", &server.last_error),
+        (true, true) => ("does not share all counts", &server.last_error),
+        (true, false) => ("may not share the counts", &server.warning),
+    };
+    Some(Finding::new(
+        format!("Memcached at {} {what}: {}", printable(&server.address), one_line(cause.as_ref()?)),
+        "Repair the server or the [memcached] section. Until then a limit can be exceeded.",
+    ))
+}
+
+fn unshared_limit(name: &str) -> Finding {
+    Finding::new(
+        format!(
+            "each node grants all of the limit {}: Memcached keeps no metered limit and no concurrency",
+            printable(name)
+        ),
+        "Add [cluster] to the configuration.",
+    )
 }
 
 pub(super) fn configuration(health: &Health) -> Check {
@@ -109,44 +119,51 @@ pub(super) fn configuration(health: &Health) -> Check {
 
 /// The check for limits and rules that requests name in vain. `None` if the node is too old to report them.
 pub(super) fn names(health: &Health, limits: &[&str]) -> Option<Check> {
-    let limit = |subject: String| {
-        Finding::new(
-            format!("requests have named the {subject}"),
-            "These requests get an error, and are not counted. Correct the name in the application, or in this node's \
-             configuration file. This finding ends five minutes after the last such request.",
-        )
-    };
-    let rule = |subject: String| {
-        Finding::new(
-            format!("a gateway has named the {subject}"),
-            "These requests are not counted, and some gateways let them pass. Correct the name in the gateway, or in \
-             this node's [[rule]]. This finding ends five minutes after the last such request.",
-        )
-    };
-    let entry = |subject: String| {
-        Finding::new(
-            format!("a rule names the {subject}"),
-            "Such an entry counts nothing. It denies its requests if the rule has unavailable = \"deny\". Correct the \
-             name in this node's [[rule]], or add the limit.",
-        )
-    };
-    let mut findings = Vec::from_iter(missing("limit", &Vec::from_iter(&health.missing_rule_limits)).map(entry));
+    let in_rules = missing("limit", &Vec::from_iter(&health.missing_rule_limits));
+    let mut findings = Vec::from_iter(in_rules.map(named_by_rule));
+
     let mut unrelated = Vec::new();
     for name in health.unknown_limits.as_ref()? {
         match nearest(name, limits.iter().copied()) {
-            Some(similar) => findings
-                .extend(missing("limit", &[name]).map(|subject| limit(format!("{subject}; it has {similar:?}")))),
+            Some(similar) => findings.extend(
+                missing("limit", &[name]).map(|subject| named_by_request(format!("{subject}; it has {similar:?}"))),
+            ),
             None => unrelated.push(name),
         }
     }
-    findings.extend(missing("limit", &unrelated).map(limit));
-    findings.extend(missing("rule", &health.unknown_rules.iter().flatten().collect::<Vec<_>>()).map(rule));
+    findings.extend(missing("limit", &unrelated).map(named_by_request));
+
+    findings.extend(missing("rule", &health.unknown_rules.iter().flatten().collect::<Vec<_>>()).map(named_by_gateway));
     Some(Check::new("names", "all limits and rules that requests have named exist", findings))
+}
+
+fn named_by_request(subject: String) -> Finding {
+    Finding::new(
+        format!("requests have named the {subject}"),
+        "These requests get an error, and are not counted. Correct the name in the application, or in this node's \
+         configuration file. This finding ends five minutes after the last such request.",
+    )
+}
+
+fn named_by_gateway(subject: String) -> Finding {
+    Finding::new(
+        format!("a gateway has named the {subject}"),
+        "These requests are not counted, and some gateways let them pass. Correct the name in the gateway, or in \
+         this node's [[rule]]. This finding ends five minutes after the last such request.",
+    )
+}
+
+fn named_by_rule(subject: String) -> Finding {
+    Finding::new(
+        format!("a rule names the {subject}"),
+        "Such an entry counts nothing. It denies its requests if the rule has unavailable = \"deny\". Correct the \
+         name in this node's [[rule]], or add the limit.",
+    )
 }
 
 /// Says that the node lacks these `names` of a `kind`, such as "limit". `None` if there are no names.
 ///
-/// The names are quoted, because a space or an empty name may be the mistake.
+/// The names are quoted, because a space or an empty name may be the error.
 fn missing(kind: &str, names: &[&String]) -> Option<String> {
     let list: Vec<String> = names.iter().take(NAMES_SHOWN_MAX).map(|name| format!("\"{}\"", printable(name))).collect();
     let plural = if names.len() > 1 { "s" } else { "" };
@@ -168,24 +185,25 @@ pub(super) fn redis_clients(commands: &[String]) -> Check {
 }
 
 fn customers(orphans: &[Orphans]) -> Check {
-    let finding = |orphans: &Orphans| {
-        let limit = printable(&orphans.limit);
-        let remedy = match orphans.plan {
-            Some(_) => {
-                format!("Add the plan again, or give these keys another one. `spillgate key list {limit}` shows them.")
-            }
-            None if orphans.unmetered => {
-                "To bill the running period, make the limit metered again at once. A bucket refills what was used."
-                    .to_owned()
-            }
-            None => format!(
-                "Add the limit again under this name, and its keys have all of that back. If it is gone for good, remove \
-                 the settings that `spillgate key list {limit}` shows, with `spillgate key delete`."
-            ),
-        };
-        Finding::new(orphans.to_string(), remedy)
+    Check::new("plans", "the limits and plans of all keys exist", orphans.iter().map(orphaned_keys))
+}
+
+fn orphaned_keys(orphans: &Orphans) -> Finding {
+    let limit = printable(&orphans.limit);
+    let remedy = match orphans.plan {
+        Some(_) => {
+            format!("Add the plan again, or give these keys another one. `spillgate key list {limit}` shows them.")
+        }
+        None if orphans.unmetered => {
+            "To bill the running period, make the limit metered again at once. A bucket refills what was used."
+                .to_owned()
+        }
+        None => format!(
+            "Add the limit again under this name, and its keys have all of that back. If it is gone for good, remove \
+             the settings that `spillgate key list {limit}` shows, with `spillgate key delete`."
+        ),
     };
-    Check::new("plans", "the limits and plans of all keys exist", orphans.iter().map(finding))
+    Finding::new(orphans.to_string(), remedy)
 }
 
 /// The check of the certificate in `section`, which `users` verify; `None` if there is none.
@@ -198,6 +216,7 @@ fn certificate(
     let CertificateHealth { expires_in_ms, expires_soon } = certificate?;
     let left = expires_in_ms as f64;
     let remedy = format!("Replace the files of {section}. The node notices the new ones.");
+
     let finding = match left {
         _ if left <= 0.0 => {
             let past = format_millis(-left);
@@ -299,6 +318,7 @@ fn snapshots(health: &Health) -> Check {
              all its files, without a restart.",
         )
     });
+
     // a node of an earlier version reports only this
     let snapshot = health.snapshots_fail.then(|| {
         Finding::new(
@@ -306,6 +326,7 @@ fn snapshots(health: &Health) -> Check {
             "The node's log says why. Usually the disk is full, or `data_dir` belongs to another user.",
         )
     });
+
     let set_aside = health.files_set_aside.iter().map(|file| {
         Finding::new(
             format!("the node could not use the data in {}, and runs without it", printable(file)),

@@ -1,4 +1,4 @@
-//! Finds common mistakes in the state of a running node, and says what to do. `spillgate doctor` and the dashboard show
+//! Finds common problems in the state of a running node, and says what to do. `spillgate doctor` and the dashboard show
 //! the findings.
 
 mod enforcement;

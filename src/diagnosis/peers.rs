@@ -17,7 +17,7 @@ const CLOCKS_MS: f64 = 1000.0;
 /// A path that drops QUIC's first packets looks just like a closed port.
 const CHECK_MTU: &str = "If that is in order, check the MTU of the path: QUIC needs UDP packets of 1200 bytes, and `ping -M do -s 1200` tests that.";
 /// How long after a change of the members a seed's name may still stand for old addresses, in milliseconds: name servers
-/// keep an answer for a while, and so does the node.
+/// cache a response for a while, and so does the node.
 const SETTLING_MS: f64 = 120_000.0;
 
 const MAKE_ALIKE: &str = "Give both the same cluster name, the same secret or authority, and the same version of \
@@ -40,52 +40,61 @@ pub(super) fn steady_ms(facts: &Facts) -> f64 {
 }
 
 fn reach(facts: &Facts, health: &Health) -> Check {
-    let finding = |peer: &Member| {
-        let (node, address) = (printable(&peer.node), printable_or_dash(peer.address.as_deref()));
-        let reason = peer.unreached.as_ref().map(|why| format!(" ({})", one_line(why))).unwrap_or_default();
-        let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
-        if peer.older && peer.unreached.is_some() {
-            return Some(Finding::new(
-                format!("{node} at {address} runs an older version, and has no connection to this node{reason}"),
-                "Stop that node, or upgrade the cluster one release at a time, as the changelog describes.",
-            ));
-        }
-        let is_cut_off = |link: &LinkHealth| link.node == facts.cluster.node && link.peer == peer.node;
-        let is_long_silent = peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS);
-        if is_long_silent && !health.broken_links.iter().any(is_cut_off) {
-            let cause = format!("{node} at {address} has been silent for {}{reason}", format_millis(peer.news_age_ms));
-            let remedy = format!(
-                "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \
-                 back or forgotten."
-            );
-            return Some(Finding::new(cause, remedy));
-        }
-        (!peer.is(PeerState::Silent) && peer.reachable == Some(false)).then(|| {
-            let cause = format!("{node} can't be reached at {address}, the address that it advertises{reason}");
-            let remedy = format!(
-                "Set `advertise` in its [cluster] section to an address that this node can reach, and let UDP port {port} \
-                 through between the nodes. {CHECK_MTU}"
-            );
-            Finding::new(cause, remedy)
-        })
-    };
     let fine =
         format!("{} answer, the slowest in {}", facts.cluster.peers().count(), format_millis(facts.longest_trip_ms()));
-    let away = |node: &String| {
-        Finding::new(
-            format!("{} vanished without leaving, and has not come back", printable(node)),
-            "Start it, or repair the network: if it runs and reaches no member, it grants the whole limit beside this \
-             cluster. If it reaches some, it stays out, and `doctor` at these members names the broken link. If it is gone \
-             for good, this ends when a new node joins, or after a day.",
-        )
-    };
     let links = health.broken_links.iter().map(broken_link);
-    let findings = links.chain(facts.cluster.peers().filter_map(finding));
-    Check::new("peers", fine, findings.chain(health.members_away.iter().map(away)))
+    let unreachable = facts.cluster.peers().filter_map(|peer| unreachable_peer(peer, facts, health));
+    let vanished = health.members_away.iter().map(String::as_str).map(vanished_peer);
+    Check::new("peers", fine, links.chain(unreachable).chain(vanished))
+}
+
+fn unreachable_peer(peer: &Member, facts: &Facts, health: &Health) -> Option<Finding> {
+    let node = printable(&peer.node);
+    let address = printable_or_dash(peer.address.as_deref());
+    let reason = peer.unreached.as_ref().map(|why| format!(" ({})", one_line(why))).unwrap_or_default();
+    let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
+
+    if peer.older && peer.unreached.is_some() {
+        return Some(Finding::new(
+            format!("{node} at {address} runs an older version, and has no connection to this node{reason}"),
+            "Stop that node, or upgrade the cluster one release at a time, as the changelog describes.",
+        ));
+    }
+
+    let is_cut_off = |link: &LinkHealth| link.node == facts.cluster.node && link.peer == peer.node;
+    let is_long_silent = peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS);
+    if is_long_silent && !health.broken_links.iter().any(is_cut_off) {
+        let cause = format!("{node} at {address} has been silent for {}{reason}", format_millis(peer.news_age_ms));
+        let remedy = format!(
+            "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \
+             back or forgotten."
+        );
+        return Some(Finding::new(cause, remedy));
+    }
+
+    if !peer.is(PeerState::Silent) && peer.reachable == Some(false) {
+        let cause = format!("{node} can't be reached at {address}, the address that it advertises{reason}");
+        let remedy = format!(
+            "Set `advertise` in its [cluster] section to an address that this node can reach, and let UDP port {port} \
+             through between the nodes. {CHECK_MTU}"
+        );
+        return Some(Finding::new(cause, remedy));
+    }
+    None
+}
+
+fn vanished_peer(node: &str) -> Finding {
+    Finding::new(
+        format!("{} vanished without leaving, and has not come back", printable(node)),
+        "Start it, or repair the network: if it runs and reaches no member, it grants the whole limit beside this \
+         cluster. If it reaches some, it stays out, and `doctor` at these members names the broken link. If it is gone \
+         for good, this ends when a new node joins, or after a day.",
+    )
 }
 
 fn broken_link(link: &LinkHealth) -> Finding {
-    let (node, peer) = (printable(&link.node), printable(&link.peer));
+    let node = printable(&link.node);
+    let peer = printable(&link.peer);
     let effect = if link.stays_out {
         format!("Until then, {node} stays out of the cluster and is not ready. The other nodes have the whole limit.")
     } else {
@@ -101,27 +110,14 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
     let seeds = &health.seeds;
     let is_alone = facts.cluster.peers().next().is_none();
     let is_settling = !is_alone && steady_ms(facts) < SETTLING_MS;
-    let finding = |seed: &SeedHealth| {
-        let (name, reason) = (printable(&seed.seed), one_line(seed.reason.as_deref().unwrap_or_default()));
-        match seed.state.as_str() {
-            "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
-            "silent" => Some(Finding::new(
-                format!("no node answers at the seed {name} ({reason})"),
-                format!("Start the node there, let its UDP port through, or correct `seeds` in [cluster]. {CHECK_MTU}"),
-            )),
-            "refused" => Some(Finding::new(
-                format!("this node and the one at the seed {name} refuse each other: {reason}"),
-                MAKE_ALIKE,
-            )),
-            _ => None,
-        }
-    };
-    let mut findings: Vec<Finding> = seeds.iter().filter_map(finding).collect();
+
+    let mut findings: Vec<Finding> = seeds.iter().filter_map(|seed| failing_seed(seed, is_settling)).collect();
     if seeds.iter().all(|seed| seed.state != "refused") {
         findings.extend(health.seeds_refusing.iter().map(|address| {
             Finding::new(format!("this node and the one at {} refuse each other", printable(address)), MAKE_ALIKE)
         }));
     }
+
     if facts.cluster.began_alone {
         findings.push(Finding::new(
             "this node began alone, because no seed answered: it grants the whole limit, without the counts of others",
@@ -133,8 +129,26 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",
         ));
     }
+
     let fine = if seeds.is_empty() { "none are configured, and other nodes are known" } else { "none has failed" };
     Check::new("seeds", fine, findings)
+}
+
+fn failing_seed(seed: &SeedHealth, is_settling: bool) -> Option<Finding> {
+    let name = printable(&seed.seed);
+    let reason = one_line(seed.reason.as_deref().unwrap_or_default());
+    match seed.state.as_str() {
+        "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
+        "silent" => Some(Finding::new(
+            format!("no node answers at the seed {name} ({reason})"),
+            format!("Start the node there, let its UDP port through, or correct `seeds` in [cluster]. {CHECK_MTU}"),
+        )),
+        "refused" => Some(Finding::new(
+            format!("this node and the one at the seed {name} refuse each other: {reason}"),
+            MAKE_ALIKE,
+        )),
+        _ => None,
+    }
 }
 
 fn addresses(facts: &Facts, health: &Health) -> Check {
@@ -146,6 +160,7 @@ fn addresses(facts: &Facts, health: &Health) -> Check {
         .iter()
         .filter_map(|member| Some((&member.node, parsed(member.address.as_deref())?)))
         .collect();
+
     let mut findings = Vec::new();
     let seeds = health.seeds.iter().filter_map(|seed| parsed(Some(&seed.seed)));
     let others = facts.cluster.peers().filter_map(|peer| parsed(peer.address.as_deref())).chain(seeds);
@@ -158,6 +173,7 @@ fn addresses(facts: &Facts, health: &Health) -> Check {
             "Set `advertise` in [cluster] to this machine's address on the network.",
         ));
     }
+
     for (i, (node, address)) in all.iter().enumerate() {
         if let Some((other, _)) = all[..i].iter().find(|(_, other)| other == address) {
             findings.push(Finding::new(
@@ -166,6 +182,7 @@ fn addresses(facts: &Facts, health: &Health) -> Check {
             ));
         }
     }
+
     Check::new("addresses", format!("this node advertises {}", printable_or_dash(own)), findings)
 }
 
@@ -173,45 +190,45 @@ fn clocks(facts: &Facts) -> Check {
     let offsets: Vec<(&String, f64)> =
         facts.cluster.peers().filter_map(|peer| Some((&peer.node, peer.clock_offset_ms?))).collect();
     let apart: Vec<&(&String, f64)> = offsets.iter().filter(|(_, offset)| offset.abs() > CLOCKS_MS).collect();
-    let side = |offset: f64| if offset > 0.0 { "ahead of" } else { "behind" };
+
     // if most peers differ from this node, this node's clock is wrong
     let remedy = if apart.len() > 1 && 2 * apart.len() > offsets.len() {
         "Repair the time synchronisation (chrony, NTP) of this node"
     } else {
         "Repair the time synchronisation (chrony, NTP) of whichever node is wrong"
     };
-    let finding = |(node, offset): &&(&String, f64)| {
-        let cause = format!(
-            "the clock of {} is {} {} this node's",
-            printable(node),
-            format_millis(offset.abs()),
-            side(*offset)
-        );
-        Finding::new(cause, format!("{remedy}. Until then, windows go by the time that most nodes have."))
-    };
+
     let widest = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
-    Check::new("clocks", format!("at most {} apart", format_millis(widest)), apart.iter().map(finding))
+    let findings = apart.iter().map(|(node, offset)| skewed_clock(node, *offset, remedy));
+    Check::new("clocks", format!("at most {} apart", format_millis(widest)), findings)
 }
 
-/// One finding names all peers that differ in the same limits, because they probably show one mistake.
+fn skewed_clock(node: &str, offset: f64, remedy: &str) -> Finding {
+    let side = if offset > 0.0 { "ahead of" } else { "behind" };
+    let cause = format!("the clock of {} is {} {side} this node's", printable(node), format_millis(offset.abs()));
+    Finding::new(cause, format!("{remedy}. Until then, windows go by the time that most nodes have."))
+}
+
+/// One finding names all peers that differ in the same limits, because they probably have one cause.
 fn agreement(facts: &Facts) -> Check {
     let mut by_limits: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
     for peer in facts.cluster.peers().filter(|peer| !peer.differing_limits.is_empty()) {
         by_limits.entry(&peer.differing_limits).or_default().push(printable(&peer.node));
     }
-    let finding = |(limits, nodes): (&[String], Vec<String>)| {
-        let limits = limits.iter().map(|name| printable(name)).collect::<Vec<_>>().join(", ");
-        let subject = match &nodes[..] {
-            [node] => format!("{node} has"),
-            _ if nodes.len() == facts.cluster.peers().count() => {
-                "this node is the exception: all peers have".to_owned()
-            }
-            _ => format!("{} have", nodes.join(", ")),
-        };
-        Finding::new(
-            format!("{subject} other settings for {limits}: the cluster may grant up to the larger limit"),
-            "Compare `spillgate limit list` at these nodes, and give them the same limits.",
-        )
+
+    let findings = by_limits.into_iter().map(|(limits, nodes)| differing_limits(facts, limits, &nodes));
+    Check::new("limits", "no peer has other settings for a limit of this node", findings)
+}
+
+fn differing_limits(facts: &Facts, limits: &[String], nodes: &[String]) -> Finding {
+    let limits = limits.iter().map(|name| printable(name)).collect::<Vec<_>>().join(", ");
+    let subject = match nodes {
+        [node] => format!("{node} has"),
+        _ if nodes.len() == facts.cluster.peers().count() => "this node is the exception: all peers have".to_owned(),
+        _ => format!("{} have", nodes.join(", ")),
     };
-    Check::new("limits", "no peer has other settings for a limit of this node", by_limits.into_iter().map(finding))
+    Finding::new(
+        format!("{subject} other settings for {limits}: the cluster may grant up to the larger limit"),
+        "Compare `spillgate limit list` at these nodes, and give them the same limits.",
+    )
 }

@@ -1,4 +1,4 @@
-//! Each mistake leads to a finding, and a healthy node has no findings.
+//! Each problem leads to a finding, and a healthy node has no findings.
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -70,9 +70,10 @@ fn a_healthy_node_has_no_findings() {
 }
 
 #[test]
-fn each_mistake_is_named_with_its_remedy() {
+fn each_problem_has_a_finding_with_its_remedy() {
     let certificate = |ms: i64| json!({"expires_in_ms": ms, "expires_soon": true});
     let refused = json!({"seed": "b:8471", "state": "refused", "reason": "it has expired"});
+
     for (path, value, check, parts) in [
         ("/state", json!("joining"), "node", ["not ready", "join_timeout"]),
         ("/state", json!("draining"), "node", ["refuses all checks", "DELETE /v1/drain"]),
@@ -175,7 +176,7 @@ fn what_a_rollout_leaves_behind_is_not_reported() {
 }
 
 #[test]
-fn if_most_clocks_differ_this_one_is_wrong() {
+fn the_local_clock_is_blamed_if_most_peers_differ_from_it() {
     let mut facts = well();
     for peer in [1, 2] {
         facts.cluster["members"][peer]["clock_offset_ms"] = json!(5000.0);
@@ -217,7 +218,7 @@ fn keys_over_their_limit_neither_cause_a_finding_nor_hide_late_peers() {
 }
 
 #[test]
-fn only_a_wait_that_is_set_and_used_can_be_below_the_round_trip() {
+fn a_confirm_wait_below_the_round_trip_is_reported_only_if_set_and_used() {
     for (adapts, accuracy, findings) in [(false, "strict", 1), (true, "strict", 0), (false, "gossip", 0)] {
         let mut facts = well();
         facts.limits["limits"][0] =

@@ -41,6 +41,7 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
     let denied_for = |reason: Reason| rates.denied.get(reason.as_str()).map_or(0.0, |rates| total(facts, rates));
     let denied: f64 = Reason::ALL.map(denied_for).iter().sum();
     let requests = total(facts, &rates.allowed) + total(facts, &rates.would_deny) + denied;
+
     let late = denied_for(Reason::Unconfirmed);
     let cut_off = denied_for(Reason::Partition);
     let mut wrong = total(facts, &rates.wrongly_denied);
@@ -50,6 +51,7 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
     if wrong < REQUESTS_MIN || wrong <= WRONG_PART * requests {
         return None;
     }
+
     let cause = format!(
         "{:.0} % of the recent requests of {} were refused although their keys had tokens ({wrong:.0} at all nodes together)",
         100.0 * wrong / requests.max(wrong),

@@ -1,6 +1,6 @@
 //! Counts the denied requests of banned keys, and adds them to the lists of the busiest keys.
 //!
-//! The core can't count them: it refuses a banned key without an entry in the table, so that a ban evicts no other key.
+//! The core can't count them: it denies a banned key without an entry in the table, so that a ban evicts no other key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,7 +55,8 @@ impl Driver {
     }
 
     fn drop_unbanned(&self, shard: &mut Shard) {
-        let (records, now) = (self.0.node.records(), self.now());
+        let records = self.0.node.records();
+        let now = self.now();
         shard.keys.retain(|_, BannedKey { kind, limit, key, .. }| {
             records.get(Subject { kind: *kind, limit, key }, now).is_some()
         });
@@ -64,7 +65,8 @@ impl Driver {
 
     /// The denials during the bans that are in force, by limit and key.
     fn denials_of_banned(&self) -> HashMap<(Arc<str>, Arc<str>), u64> {
-        let (limits, mut all) = (self.limits(), HashMap::new());
+        let limits = self.limits();
+        let mut all = HashMap::new();
         // nothing tells whether the keys of a removed limit were secret
         let has_limit = |one: &&BannedKey| one.kind == Kind::InlineBan || limits.find(&one.limit).is_some();
         for mut shard in self.0.banned.0.iter().map(Mutex::lock) {

@@ -10,7 +10,7 @@ const READING_MAX: Nanos = Nanos::from_millis(10);
 
 /// The monotonic clock since the start, including the time for which the machine was suspended.
 ///
-/// Each reading comes from the kernel. The processor's own counter is a few nanoseconds cheaper, but its speed must be
+/// Each reading comes from the kernel. The CPU's own counter is a few nanoseconds cheaper, but its speed must be
 /// measured at the start. A pause during that measurement would let all buckets refill too fast for the life of the process.
 pub(super) struct Clock {
     start: Nanos,

@@ -24,7 +24,7 @@ const CHANGES_AWAITED: Duration = Duration::from_secs(1);
 const IMPORTED_AT_ONCE: usize = 32;
 /// How long an import waits for the peers' reports, and how often it looks. The reports of a crashed node never come.
 const REPORTS_AWAITED: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Carries a request out at the node if its caller goes before the store has responded. Without a store, the request
 /// would have been done by then.
@@ -63,17 +63,17 @@ impl Driver {
         self.change(check, StoreOp::Charge, |stored| self.0.node.finish_charge(check, stored, self.now())).await
     }
 
-    /// Takes the cost of a check that was `refused`, as [`Driver::charge`] does.
+    /// Takes the cost of a check that was `denied`, as [`Driver::charge`] does.
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
-    pub async fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
+    pub async fn count_refused(&self, check: &Check<'_>, denied: &Decision) -> Result<Decision, CheckError> {
         let plan = self.last_plan(check.limit, check.key, true);
         let check = &Check { limit: check.limit.or_plan(plan.as_deref()), ..*check };
-        let Some(reason) = refused.reason.filter(|reason| *reason != Reason::Banned) else {
-            return self.0.node.count_refused(check, refused, self.now());
+        let Some(reason) = denied.reason.filter(|reason| *reason != Reason::Banned) else {
+            return self.0.node.count_refused(check, denied, self.now());
         };
-        let finish = |stored| self.0.node.finish_refused(check, refused, stored, self.now());
+        let finish = |stored| self.0.node.finish_refused(check, denied, stored, self.now());
         self.change(check, StoreOp::ChargeRefused(reason), finish).await
     }
 
@@ -171,6 +171,7 @@ impl Driver {
         if self.0.node.summary().members <= 1 {
             return;
         }
+
         let compare = |(import, stored): &(&Import<'_>, u64)| {
             let own = self.0.node.metering().running(limit, import.key, import.plan, self.now());
             own.map_or(Ordering::Equal, |own| own.used.min(import.used).cmp(stored.min(&import.used)))
@@ -178,7 +179,7 @@ impl Driver {
         let mut apart: Vec<_> = stored.iter().map(|one| (one, compare(one))).filter(|(_, side)| side.is_ne()).collect();
         let deadline = Instant::now() + REPORTS_AWAITED;
         while !apart.is_empty() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
             // under traffic, the node's count passes the stored one without ever being equal to it
             apart.retain(|(one, side)| compare(one) == *side);
         }
@@ -201,14 +202,17 @@ impl Driver {
     ) -> Vec<(&'a Import<'a>, u64)> {
         let mut stored = Vec::new();
         let Some(store) = self.active_store() else { return stored };
+
         for some in keys.chunks(IMPORTED_AT_ONCE) {
             let mut asked = Vec::new();
             for import in some.iter().filter(|import| import.used > 0) {
                 asked.push(async move {
                     let limit = LimitRef::Named(limit).or_plan(import.plan.filter(|plan| !plan.is_empty()));
-                    let plan = self.last_plan(limit, import.key, false).filter(|_| import.plan.is_none());
+                    let last_plan = self.last_plan(limit, import.key, false);
+                    let plan = if import.plan.is_none() { last_plan } else { None };
                     let check = request(limit.or_plan(plan.as_deref()), import.key, import.used);
                     first(&check);
+
                     // the import itself reports an invalid key, and the store hears later of what it misses now
                     let result = store.carry_out(self, &Check { cost: 0, ..check }, op).await.ok()??;
                     Some((import, result.used))
@@ -221,7 +225,8 @@ impl Driver {
 
     /// The plan of the key's last check, if the other decider needs it.
     fn last_plan(&self, limit: LimitRef<'_>, key: &str, changes: bool) -> Option<Arc<str>> {
-        self.active_store().and_then(|_| self.0.node.limiter().last_plan(limit, key, changes, self.now()))
+        self.active_store()?;
+        self.0.node.limiter().last_plan(limit, key, changes, self.now())
     }
 
     /// Lets the other decider count each settlement that this node has to book, until dropped.

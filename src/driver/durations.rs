@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decisions_of_all_threads_are_counted_up_to_the_step_that_holds_them() {
+    fn the_histogram_counts_the_decisions_of_all_threads_cumulatively() {
         let durations = Durations::default();
         std::thread::scope(|threads| {
             for _ in 0..2 * PLACES {

@@ -1,4 +1,4 @@
-//! Grants and changes leases, and holds the answers that have to wait for tokens or for a peer.
+//! Grants and changes leases, and holds the responses that have to wait for tokens or for a peer.
 
 use std::hash::BuildHasher as _;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::Driver;
 
 /// How long a change waits for a lease that a peer may have just granted, or for the peer that books it.
-const PATIENCE: Nanos = Nanos::SECOND;
+const CHANGE_TIMEOUT: Nanos = Nanos::SECOND;
 /// How often it looks meanwhile, at first and at last.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(32));
 
@@ -20,7 +20,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_m
 struct Waiting<'a> {
     driver: &'a Driver,
     ticket: u64,
-    /// `None` once the caller has the answer.
+    /// `None` once the caller has the response.
     request: Option<&'a LeaseRequest<'a>>,
 }
 
@@ -44,7 +44,7 @@ impl Driver {
         LeaseId(high << 64 | low)
     }
 
-    /// Decides a request for a lease under a concurrency limit. The answer is held until `gone`
+    /// Decides a request for a lease under a concurrency limit. The response is held until `gone`
     /// resolves at the latest. Returns `None` if the limit has a rate, see [`Self::reserve`].
     ///
     /// # Errors
@@ -56,25 +56,31 @@ impl Driver {
     ) -> Result<Option<Decision>, LeaseError> {
         let seat = self.seat([&request.check], request.wait);
         let request = &LeaseRequest { wait: seat.wait, ..request.clone() };
-        let (ticket, (sender, answer)) = (self.0.tickets.fetch_add(1, Relaxed), oneshot::channel());
+        let ticket = self.0.tickets.fetch_add(1, Relaxed);
+        let (sender, response) = oneshot::channel();
         self.0.waiting.lock().insert(ticket, sender);
         let mut waiting = Waiting { driver: self, ticket, request: None };
-        let ticket = Some(ticket).filter(|_| seat.may_wait() && !self.0.closing.load(Relaxed));
+
+        let may_wait = seat.may_wait() && !self.0.closing.load(Relaxed);
+        let ticket = may_wait.then_some(ticket);
         let acquired = self.0.node.acquire(request, ticket, self.now(), &mut &*self.0);
         self.wake_after_decision();
-        let refused = match acquired? {
+        let denied = match acquired? {
             Acquired::NeedsCheck => return Ok(None),
             Acquired::Decided(decision) => return Ok(Some(seat.explain(decision))),
-            Acquired::Waiting(refused) => Decision { allowed: false, ..refused },
+            Acquired::Waiting(denied) => Decision { allowed: false, ..denied },
         };
+
         waiting.request = Some(request);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = gone => None,
-            answer = answer => answer.ok().and_then(|decisions| decisions.first().copied()),
+            response = response => response.ok().and_then(|decisions| decisions.first().copied()),
         };
-        waiting.request = waiting.request.filter(|_| answer.is_none());
-        Ok(Some(seat.explain(answer.unwrap_or(refused))))
+        if response.is_some() {
+            waiting.request = None;
+        }
+        Ok(Some(seat.explain(response.unwrap_or(denied))))
     }
 
     /// Makes a lease of a check under a rate, which `decision` has just allowed.
@@ -91,7 +97,8 @@ impl Driver {
     /// # Errors
     /// [`LeaseError`]. Nothing was changed then.
     pub async fn change_lease(&self, id: LeaseId, change: Change, may_wait: bool) -> Result<LeaseView, LeaseError> {
-        let (start, mut pause) = (self.now().at, PAUSES.0);
+        let start = self.now().at;
+        let mut pause = PAUSES.0;
         loop {
             let changed = self.0.node.change_lease(id, change, self.now(), &mut &*self.0);
             self.wake_after_decision();
@@ -100,7 +107,7 @@ impl Driver {
                 Err(LeaseError::Unknown) => self.0.node.summary().members <= 1,
                 Err(error) => *error != LeaseError::Unavailable,
             };
-            if is_final || !may_wait || self.0.closing.load(Relaxed) || self.now().at.since(start) >= PATIENCE {
+            if is_final || !may_wait || self.0.closing.load(Relaxed) || self.now().at.since(start) >= CHANGE_TIMEOUT {
                 return changed;
             }
             tokio::time::sleep(pause).await;

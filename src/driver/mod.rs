@@ -1,4 +1,4 @@
-//! The driver owns the core's node and the clock. It calls the node with the time, and sends the messages and answers
+//! The driver owns the core's node and the clock. It calls the node with the time, and sends the messages and responses
 //! that the node returns.
 
 mod banned;
@@ -80,7 +80,7 @@ struct Shared {
     alarm: AtomicU64,
     room: room::Room,
     rest: rest::State,
-    /// Whether the node is stopping. It then holds no more answers.
+    /// Whether the node is stopping. It then holds no more responses.
     closing: AtomicBool,
     /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
     changes: Semaphore,
@@ -126,9 +126,11 @@ impl Driver {
     /// Creates a node with these limits.
     #[must_use]
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
-        let (node, clock) = (Node::new(config, limits), Clock::new());
+        let node = Node::new(config, limits);
+        let clock = Clock::new();
         node.set_clock(clock.look());
         node.set_timer_slack(TIMER_SLACK);
+
         Self(Arc::new(Shared {
             node,
             clock,
@@ -173,7 +175,8 @@ impl Driver {
     }
 
     fn active_store(&self) -> Option<&Arc<dyn CentralStore>> {
-        self.0.store.get().filter(|_| self.0.node.limiter().store_decides())
+        let store = self.0.store.get()?;
+        if self.0.node.limiter().store_decides() { Some(store) } else { None }
     }
 
     /// How the node stands with the other decider.
@@ -188,7 +191,7 @@ impl Driver {
         self.active_store().is_none()
     }
 
-    /// Whether the other decider has as many requests as it can answer in time. Requests that can wait should do so.
+    /// Whether the other decider has as many requests as it can serve in time. Requests that can wait should do so.
     #[must_use]
     pub fn is_store_busy(&self) -> bool {
         self.active_store().is_some_and(|store| !store.has_room() && self.store_status().is_up)
@@ -346,7 +349,7 @@ impl Driver {
         }
     }
 
-    /// Sends all held answers as they are, and holds none from now on.
+    /// Sends all held responses as they are, and holds none from now on.
     pub fn answer_waiting(&self) {
         self.0.closing.store(true, Relaxed);
         self.0.node.answer_all(&mut &*self.0);

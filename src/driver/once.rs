@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::Driver;
 
 /// How often a refund looks whether its grant has arrived.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// The idempotency keys of the requests that are under way at this node.
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Driver {
                 let tokens = done.is_none().then_some(request.cost);
                 return Ok(Turn { driver: self, request, _guard: guard, tokens, done });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 }

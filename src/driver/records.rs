@@ -37,7 +37,8 @@ impl Changes {
             return;
         }
         if self.records > UNSAVED_MAX {
-            (self.list, self.is_incomplete) = (Vec::new(), true);
+            self.list = Vec::new();
+            self.is_incomplete = true;
         } else {
             self.records += change.len();
             self.list.push(change);
@@ -54,7 +55,7 @@ impl Driver {
     /// Applies records, and sends them to the peers if they are this node's own.
     ///
     /// # Errors
-    /// The last record that was refused. All others have been applied.
+    /// The last record that was rejected. All others have been applied.
     pub fn merge(&self, records: Vec<Record>, source: Source) -> Result<(), RecordError> {
         let merged = self.keep(self.0.node.merge(records, source, self.now()));
         self.send_changes();
@@ -70,7 +71,7 @@ impl Driver {
     /// Handles a peer's message about records, see [`spillgate_core::node::Node::receive_records`].
     ///
     /// # Errors
-    /// Why something in the message was refused.
+    /// Why something in the message was rejected.
     pub fn receive_records(
         &self,
         from: &ReplicaId,
@@ -103,7 +104,7 @@ impl Driver {
         }
     }
 
-    /// Must follow the final decision on a check. Counts a refusal toward a ban.
+    /// Must follow the final decision on a check. Counts a denial toward a ban.
     #[inline]
     pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
         if !decision.allowed {
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_that_nobody_takes_are_dropped_and_that_is_told() {
+    fn unsaved_changes_beyond_the_bound_are_dropped_and_the_loss_is_reported() {
         let (mut changes, change) = (Changes::default(), vec![LimitChange::default().record(); 1000]);
         for _ in 0..2 * UNSAVED_MAX / change.len() {
             changes.add(change.clone());

@@ -113,7 +113,7 @@ impl Seat<'_> {
         self.pool.is_some()
     }
 
-    /// Names the bound as the reason of a refusal, if the request was to wait longer than it might.
+    /// Names the bound as the reason of a denial, if the request was to wait longer than it might.
     pub fn explain(&self, decision: Decision) -> Decision {
         let is_cut = (self.wait < self.asked || !self.may_wait()) && hold_time(&decision, self.asked) > Nanos::ZERO;
         if is_cut && !decision.allowed && !decision.is_unavailable() {
@@ -137,10 +137,12 @@ impl Driver {
     pub(super) fn seat<'c>(&self, checks: impl IntoIterator<Item = &'c Check<'c>>, wait: Nanos) -> Seat<'_> {
         let keys = checks.into_iter().map(|check| (self.0.node.key_id(check.limit, check.key), check)).collect();
         let Room { patient, brief } = &self.0.room;
-        let (number, now) = (self.0.tickets.fetch_add(1, Relaxed), self.now().at);
-        let (pool, allowed) = match wait > Nanos::ZERO && patient.lock().enter(number, &keys, now) {
-            true => (Some(patient), wait),
-            false => (brief.lock().enter(number, &keys, now).then_some(brief), Nanos::ZERO),
+        let number = self.0.tickets.fetch_add(1, Relaxed);
+        let now = self.now().at;
+        let (pool, allowed) = if wait > Nanos::ZERO && patient.lock().enter(number, &keys, now) {
+            (Some(patient), wait)
+        } else {
+            (brief.lock().enter(number, &keys, now).then_some(brief), Nanos::ZERO)
         };
         Seat { pool, number, keys: keys.into_keys().collect(), asked: wait, wait: allowed }
     }

@@ -40,7 +40,7 @@ pub trait CentralStore: Send + Sync {
     /// Notes that the node is about to decide `check` without asking the store. The node must report the grant later.
     fn note_skipped(&self, _driver: &Driver, _check: &Check<'_>) {}
 
-    /// Whether it can answer more requests in time than it has already.
+    /// Whether it can serve more requests in time than it has already.
     fn has_room(&self) -> bool {
         true
     }

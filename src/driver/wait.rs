@@ -1,5 +1,5 @@
-//! Holds the answers to requests that wait for tokens. The node keeps these requests and decides them again by itself.
-//! Another decider is asked again at intervals.
+//! Holds the responses to requests that wait for tokens. The node keeps these requests and decides them again by
+//! itself. Another decider is asked again at intervals.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,13 +22,13 @@ pub const TIMEOUT_MIN: Nanos = Nanos::from_millis(15);
 pub struct Held<'a> {
     /// The request.
     pub check: Check<'a>,
-    /// How long the answer may be held. If the limit's `confirm_wait` is longer, that applies.
+    /// How long the response may be held. If the limit's `confirm_wait` is longer, that applies.
     pub wait: Nanos,
     /// The last decision, or `None` before the first.
     pub outcome: Option<Result<Decision, CheckError>>,
 }
 
-/// Whether a denied request may still be granted while its answer is held.
+/// Whether a denied request may still be granted while its response is held.
 #[must_use]
 pub fn worth_holding(decision: &Decision, wait: Nanos) -> bool {
     decision.reason.is_some() && hold_time(decision, wait) > Nanos::ZERO
@@ -85,7 +85,7 @@ impl Driver {
         self.wake_after_decision();
     }
 
-    /// Decides a check, and holds the answer for up to the limit's `confirm_wait`, or up to `wait` if that is longer.
+    /// Decides a check, and holds the response for up to the limit's `confirm_wait`, or up to `wait` if that is longer.
     /// `decided` is this node's own decision, if it has just made one.
     ///
     /// # Errors
@@ -104,7 +104,7 @@ impl Driver {
         self.hold(check, wait, decision, start, Caller::of(wait)).await
     }
 
-    /// Holds the answer to a request that came at `start` and has just been denied, if it may still be granted.
+    /// Holds the response to a request that came at `start` and has just been denied, if it may still be granted.
     async fn hold(
         &self,
         check: &Check<'_>,
@@ -116,12 +116,16 @@ impl Driver {
         if !worth_holding(&decision, wait) {
             return Ok(decision);
         }
+
         let seat = self.seat([check], wait);
         if seat.may_wait() && self.is_left_to_node(std::slice::from_ref(check)) {
-            let answer = self.wait(std::slice::from_ref(check), vec![decision], seat.wait, caller).await;
-            return Ok(seat.explain(answer.first().copied().unwrap_or(decision)));
+            let response = self.wait(std::slice::from_ref(check), vec![decision], seat.wait, caller).await;
+            return Ok(seat.explain(response.first().copied().unwrap_or(decision)));
         }
-        while let Some(pause) = self.pause(&[decision], seat.wait, start).filter(|_| seat.may_wait()) {
+
+        while let Some(pause) = self.pause(&[decision], seat.wait, start)
+            && seat.may_wait()
+        {
             tokio::time::sleep(pause.into()).await;
             decision = self.decide(check, Attempt::Again(decision.reason)).await?;
         }
@@ -133,29 +137,31 @@ impl Driver {
     }
 
     /// How long to wait before the next attempt, or `None` if the time is up.
-    fn pause(&self, refused: &[Decision], wait: Nanos, start: Instant) -> Option<Nanos> {
+    fn pause(&self, denied: &[Decision], wait: Nanos, start: Instant) -> Option<Nanos> {
         let now = self.now().at;
-        next(refused, start, wait, now)
-            .filter(|_| !self.0.closing.load(Relaxed))
-            .map(|then| then.since(now).min(PAUSE_MAX))
+        let next_attempt = next(denied, start, wait, now)?;
+        if self.0.closing.load(Relaxed) {
+            return None;
+        }
+        Some(next_attempt.since(now).min(PAUSE_MAX))
     }
 
     /// Lets the node keep a request until it is granted or its time is up.
-    async fn wait(&self, checks: &[Check<'_>], refused: Vec<Decision>, wait: Nanos, caller: Caller) -> Vec<Decision> {
+    async fn wait(&self, checks: &[Check<'_>], denied: Vec<Decision>, wait: Nanos, caller: Caller) -> Vec<Decision> {
         if self.0.closing.load(Relaxed) {
-            return refused;
+            return denied;
         }
         let ticket = self.0.tickets.fetch_add(1, Relaxed);
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.0.waiting.lock().insert(ticket, sender);
         let now = self.now();
         let counted_from = if caller == Caller::TimesOut { now.at.plus(TIMEOUT_MIN) } else { Instant::NEVER };
         let _waiting = Waiting { driver: self, ticket, checks, counted_from };
-        if !self.0.node.wait(ticket, checks, &refused, wait, now) {
-            return refused;
+        if !self.0.node.wait(ticket, checks, &denied, wait, now) {
+            return denied;
         }
         self.wake_after_decision();
-        answer.await.unwrap_or(refused)
+        response.await.unwrap_or(denied)
     }
 
     /// Decides once, through the other decider if it is active and can decide, and through the node otherwise.
@@ -170,8 +176,8 @@ impl Driver {
         self.attempt(check, attempt)
     }
 
-    /// Decides each check by itself, and holds its answer while the node asks its peers. Validates all checks before it
-    /// takes any tokens. See [`shorten_wait`] for `waited`.
+    /// Decides each check by itself, and holds its response while the node asks its peers. Validates all checks before
+    /// it takes any tokens. See [`shorten_wait`] for `waited`.
     ///
     /// # Errors
     /// [`BatchError`].
@@ -191,7 +197,7 @@ impl Driver {
 
     /// Decides the requests that have no decision yet, and holds the denied ones that may still be granted, each for as
     /// long as its limit and its `wait` allow. Every `outcome` is valid at any time, so the caller may drop the future
-    /// and send the answers as they are.
+    /// and send the responses as they are.
     pub async fn hold_all(&self, held: &mut [Held<'_>]) {
         let start = self.now().at;
         self.decide_new(held).await;
@@ -230,7 +236,7 @@ impl Driver {
         }
     }
 
-    /// Decides all checks together, all or none, and holds the answer as [`Driver::check_wait`] does. If one check is
+    /// Decides all checks together, all or none, and holds the response as [`Driver::check_wait`] does. If one check is
     /// denied, nothing is taken. The checks that were not at fault have `allowed: false` and no reason.
     ///
     /// # Errors
@@ -247,12 +253,15 @@ impl Driver {
         if self.pause(&decisions, wait, start).is_none() {
             return Ok(decisions);
         }
+
         let lacking = checks.iter().zip(&decisions).filter(|(_, decision)| decision.reason.is_some());
         let seat = self.seat(lacking.map(|(check, _)| check), wait);
         if seat.may_wait() && self.is_left_to_node(checks) {
             decisions = self.wait(checks, decisions, seat.wait, Caller::of(wait)).await;
         } else {
-            while let Some(pause) = self.pause(&decisions, seat.wait, start).filter(|_| seat.may_wait()) {
+            while let Some(pause) = self.pause(&decisions, seat.wait, start)
+                && seat.may_wait()
+            {
                 tokio::time::sleep(pause.into()).await;
                 decisions = self.decide_all(checks, &decisions).await?;
             }
@@ -263,7 +272,9 @@ impl Driver {
     async fn decide_all(&self, checks: &[Check<'_>], before: &[Decision]) -> Result<Vec<Decision>, BatchError> {
         // the store would charge a granted batch again, while the node only decides its open dry runs
         let is_granted = !before.is_empty() && before.iter().all(|decision| decision.allowed);
-        if let Some(store) = self.active_store().filter(|_| !is_granted) {
+        if let Some(store) = self.active_store()
+            && !is_granted
+        {
             self.0.node.limiter().validate(checks)?;
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();
@@ -275,6 +286,7 @@ impl Driver {
                 return Ok(decisions);
             }
         }
+
         let now = self.now();
         let decided = self.0.node.check_all(checks, now, before)?;
         self.0.durations.add(self.now().at.since(now.at), checks.len());

@@ -1,6 +1,6 @@
 //! Decides a batch of all or none. Memcached can't change several values together.
 //!
-//! So all counts are tried first, and a batch that is refused then has written nothing. If another request takes the
+//! So all counts are tried first, and a batch that is denied then has written nothing. If another request takes the
 //! last tokens of one count after the trial, the batch gives back what it has taken from the others.
 
 use futures_util::future::join_all;
@@ -29,12 +29,12 @@ struct Batch<'b> {
     attempts: Vec<Attempt>,
     decisions: Vec<Option<Decision>>,
     groups: IndexMap<KeyId, Group>,
-    /// The indices of the checks that the node has yet to decide, because no server keeps their counts or answers.
+    /// The indices of the checks that the node has yet to decide, because no server keeps their counts or responds.
     local: Vec<usize>,
-    is_refused: bool,
+    is_denied: bool,
 }
 
-const fn refuses(decision: &Decision) -> bool {
+const fn denies(decision: &Decision) -> bool {
     !decision.allowed && decision.reason.is_some()
 }
 
@@ -45,13 +45,13 @@ impl Memcached {
             return Ok(batch.decisions);
         }
         batch.ask_node(true)?;
-        if batch.is_refused || batch.groups.len() > 1 {
+        if batch.is_denied || batch.groups.len() > 1 {
             batch.ask_servers(self, true).await;
         }
-        if !batch.is_refused {
+        if !batch.is_denied {
             batch.ask_servers(self, false).await;
         }
-        batch.ask_node(batch.is_refused)?;
+        batch.ask_node(batch.is_denied)?;
         Ok(batch.conclude())
     }
 }
@@ -71,7 +71,7 @@ impl<'b> Batch<'b> {
             group.requests.push(request);
         }
         let decisions = vec![None; checks.len()];
-        Ok(Self { driver, checks, attempts: attempts.to_vec(), decisions, groups, local, is_refused: false })
+        Ok(Self { driver, checks, attempts: attempts.to_vec(), decisions, groups, local, is_denied: false })
     }
 
     fn ask_node(&mut self, is_trial: bool) -> Result<(), BatchError> {
@@ -79,14 +79,14 @@ impl<'b> Batch<'b> {
         let decided = self.driver.node().limiter().check_part(&checks, is_trial, self.driver.now());
         let decisions = decided.map_err(|(index, error)| BatchError { index: self.local[index], error })?;
         for (&index, decision) in self.local.iter().zip(decisions) {
-            self.is_refused |= refuses(&decision);
+            self.is_denied |= denies(&decision);
             self.decisions[index] = Some(decision);
             // a further decision replaces this one in the statistics
             if decision.reason.is_some() || self.attempts[index] != Attempt::First {
                 self.attempts[index] = Attempt::Again(decision.reason);
             }
         }
-        if self.is_refused {
+        if self.is_denied {
             self.local.clear();
         }
         Ok(())
@@ -96,7 +96,7 @@ impl<'b> Batch<'b> {
         let sent: Vec<_> = self.groups.values().map(|group| memcached.send(group.requests.clone(), is_trial)).collect();
         for (reply, group) in join_all(sent).await.into_iter().zip(self.groups.values_mut()) {
             match &reply {
-                Some(reply) => self.is_refused |= reply.results.iter().any(|(_, result)| refuses(&result.decision)),
+                Some(reply) => self.is_denied |= reply.results.iter().any(|(_, result)| denies(&result.decision)),
                 None => self.local.extend(&group.indices),
             }
             group.reply = reply;
@@ -104,7 +104,7 @@ impl<'b> Batch<'b> {
         self.groups.retain(|_, group| group.reply.is_some());
     }
 
-    /// The replies of a refused batch are dropped, which gives their tokens back.
+    /// The replies of a denied batch are dropped, which gives their tokens back.
     fn conclude(mut self) -> Vec<Option<Decision>> {
         let limiter = self.driver.node().limiter();
         let now = self.driver.now();
@@ -112,13 +112,13 @@ impl<'b> Batch<'b> {
             let Some(reply) = reply else { continue };
             for (index, (request, result)) in indices.into_iter().zip(&reply.results) {
                 let mut decision = result.decision;
-                if self.is_refused {
+                if self.is_denied {
                     decision = limiter.refuse_shared(request, &reply.before, decision.reason, now);
                 }
                 limiter.note_shared(request, &decision, self.attempts[index], now);
                 self.decisions[index] = Some(decision);
             }
-            if !self.is_refused {
+            if !self.is_denied {
                 reply.keep();
             }
         }

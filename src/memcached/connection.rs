@@ -179,6 +179,7 @@ impl Connection {
             [b"\r\n", value.as_slice(), b"\r\n"].into_iter().for_each(|part| commands.extend_from_slice(part));
         }
         self.send(&commands).await?;
+
         let mut results = Vec::with_capacity(writes.len());
         for _ in writes {
             let line = self.line().await?;
@@ -216,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_beyond_30_days_is_a_date() {
+    fn an_expiry_beyond_30_days_is_sent_as_a_unix_timestamp() {
         let now = Now { wall: Nanos::from_secs(1_800_000_000).0, ..Now::at(Nanos::ZERO) };
         let expiries = [0, 29, 30, 36_500].map(|days| expiry(now.wall + Nanos::from_secs(days * 86_400).0, now));
         assert_eq!(expiries, [2, 2_505_602, 1_802_592_002, 0]);

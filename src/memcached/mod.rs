@@ -115,6 +115,7 @@ impl Memcached {
         // the node reports an invalid check
         let request = |check| limiter.shared_request(check, StoreOp::Check, driver.now()).ok().flatten();
         let sent: Vec<_> = checks.iter().map(|check| Some(self.send(vec![request(check)?], false))).collect();
+
         let mut replies = Vec::with_capacity(sent.len());
         for reply in sent {
             replies.push(match reply {
@@ -122,6 +123,7 @@ impl Memcached {
                 None => None,
             });
         }
+
         let conclude = |(reply, attempt): (Option<Reply>, &Attempt)| {
             let (request, StoreResult { decision, .. }) = reply?.keep().pop()?;
             limiter.note_shared(&request, &decision, *attempt, driver.now());

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_of_each_family_is_one_server() {
+    fn a_name_with_one_ipv4_and_one_ipv6_address_counts_as_one_server() {
         let warns = |all: [&str; 2]| warning_of_addresses(all.map(|one| one.parse().unwrap()).into()).is_some();
         assert!(!warns(["127.0.0.1:1", "[::1]:1"]));
         assert!(warns(["127.0.0.1:1", "127.0.0.2:1"]));

@@ -61,22 +61,26 @@ impl Waiting {
             Some(stored) => SharedCount::from_bytes(&stored.value)?,
             None => (limiter.known_count(&self.jobs[0].requests[0], now), &[][..]),
         };
+
         let claims = claims::read(rest, now)?;
         let place = claims.iter().position(|claim| Some(*claim) == self.claim);
         if place.is_some_and(|place| place > 0) {
             return Ok(Step::Wait(None));
         }
+
         let decided = self.decide(count, limiter, now);
         // a node with a claim writes in any case, to remove it
         if place.is_none() && !decided.has_changes() {
             return Ok(Step::Reply(decided));
         }
+
         if place.is_none() && (!claims.is_empty() || self.losses >= LOSSES_MAX) {
             self.losses = 0;
             return Ok(Step::Wait(Some(Write::Append(
                 self.claim.insert(claims::new(claims.len(), trip, now)).to_vec(),
             ))));
         }
+
         let mut value = decided.count.to_bytes();
         value.extend(claims.iter().skip(1).flatten());
         let write = Write::replacing(stored, value, decided.count.kept_until(), now);
@@ -89,9 +93,9 @@ impl Waiting {
             let before = count.clone();
             let results = job.requests.iter().map(|one| (one.clone(), limiter.carry_out_shared(one, &mut count, now)));
             let results: Vec<_> = results.collect();
-            let is_refused = results.iter().any(|(one, result)| one.op == StoreOp::Check && !result.decision.allowed);
-            // a single refusal takes nothing, but may bring a new rate
-            if job.is_trial || is_refused && results.len() > 1 {
+            let is_denied = results.iter().any(|(one, result)| one.op == StoreOp::Check && !result.decision.allowed);
+            // a single denial takes nothing, but may bring a new rate
+            if job.is_trial || is_denied && results.len() > 1 {
                 count.clone_from(&before);
             }
             let has_changed = count != before;
@@ -113,6 +117,7 @@ impl Waiting {
             unbooked,
             now,
         );
+
         for (job, (mut reply, has_changed)) in self.jobs.into_iter().zip(decided.replies) {
             reply.changed = has_changed.then(|| (job.name, queue.clone()));
             if let Some(caller) = job.caller {

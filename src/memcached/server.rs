@@ -225,6 +225,7 @@ impl Worker {
         let mut values = within(timeout, connection.read(&names)).await?;
         let trip = asked.elapsed();
         let now = self.driver.now();
+
         let mut writes = Vec::new();
         let mut decisions = Vec::new();
         for name in names {
@@ -235,6 +236,7 @@ impl Worker {
                     continue;
                 }
             };
+
             let waiting = &mut self.waiting[&name];
             if waiting.since.elapsed() > RACING_MAX + 4 * timeout {
                 self.give_up(
@@ -243,6 +245,7 @@ impl Worker {
                 );
                 continue;
             }
+
             let (decided, write) = match waiting.step(stored.as_ref(), trip, self.driver.node().limiter(), now) {
                 Ok(Step::Write(decided, write)) => (Some(decided), write),
                 Ok(Step::Wait(Some(claim))) => (None, claim),
@@ -259,6 +262,7 @@ impl Worker {
             writes.push((name, write));
             decisions.push((name, decided));
         }
+
         let results = within(timeout, connection.write(&writes)).await?;
         for ((name, decided), written) in decisions.into_iter().zip(results) {
             match (written, decided) {

@@ -35,6 +35,7 @@ impl Session {
             if !store.status().is_up {
                 self.redis.scripts.forget_stored();
             }
+
             match self.beat_once(connection).await {
                 // the node is connecting to another server
                 Ok(_) if self.connection().is_none() => {}
@@ -53,17 +54,21 @@ impl Session {
                     }
                 }
             }
+
             sleep(heartbeats.pause(store).into()).await;
         }
     }
 
     async fn beat_once(&self, connection: &Connection) -> Result<Presences, RedisError> {
-        let (scripts, caller, timeout) = (&self.redis.scripts, &self.redis.caller, self.redis.target.timeout);
+        let scripts = &self.redis.scripts;
+        let caller = &self.redis.caller;
+        let timeout = self.redis.target.timeout;
         let run = async |call| match tokio::time::timeout(timeout, connection.run(scripts.of(&call), &call)).await {
             Ok(reply) => reply,
             Err(_) => Err(RedisError::Timeout(timeout)),
         };
-        // Redis may accept heartbeats and still refuse checks; the others must not believe then that Redis decides here
+
+        // Redis may accept heartbeats and still reject checks; the others must not believe then that Redis decides here
         let trial = run(caller.trial()).await;
         let mut heartbeat = self.store().heartbeat(self.now());
         if trial.is_err() {
@@ -75,7 +80,8 @@ impl Session {
     }
 
     pub(super) async fn tick(&self) {
-        let (mut ticks, address) = (interval(TICK_EVERY.into()), self.redis.section.url.to_string());
+        let mut ticks = interval(TICK_EVERY.into());
+        let address = self.redis.section.url.to_string();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

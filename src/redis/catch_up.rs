@@ -12,8 +12,8 @@ use super::Session;
 use super::job::{Job, Waiting};
 
 /// How often the node looks whether it has something to report.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// After a search of the table, the node pauses for this many times the search's processor time.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+/// After a search of the table, the node pauses for this many times the search's CPU time.
 const PAUSE_FACTOR: u32 = 20;
 /// The most reports that wait for replies at once.
 const UNDER_WAY_MAX: usize = 128;
@@ -28,15 +28,15 @@ impl Session {
                 None => Duration::ZERO,
             };
             let until = Instant::now() + searched * PAUSE_FACTOR;
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
             // after an outage, the node asks Redis again within 2 s, whether or not it has reported
             while Instant::now() < until && self.store().returns() == returns {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_EVERY).await;
             }
         }
     }
 
-    /// Searches the table for keys to report. Returns the processor time of the search.
+    /// Searches the table for keys to report. Returns the CPU time of the search.
     async fn report_backlog(&self, mut backlog: Backlog) -> Duration {
         let mut searched = Duration::ZERO;
         loop {
@@ -59,7 +59,7 @@ impl Session {
             let Some(mut waiting) = self.start_report(rule, key) else { continue };
             reports.push(async move {
                 // a server that was replaced may never reply
-                let Ok(Ok((job, reply))) = timeout(self.redis.target.patience(), &mut waiting.0).await else {
+                let Ok(Ok((job, reply))) = timeout(self.redis.target.report_timeout(), &mut waiting.0).await else {
                     return;
                 };
                 let Some(reply) = reply.ok().and_then(|mut replies| replies.pop()) else { return job.undo_query() };

@@ -37,7 +37,8 @@ impl Renewed {
 
 impl Session {
     pub(super) async fn connect(&self) {
-        let (section, mut address) = (&self.redis.section, String::new());
+        let section = &self.redis.section;
+        let mut address = String::new();
         let mut files = Renewed { target: self.redis.target.clone(), reading: None };
         let mut finder = section.url.sentinels().cloned().map(Finder::new);
         loop {
@@ -71,6 +72,7 @@ impl Session {
                 Connection::open_with(target, target.client(&primary)?).await.inspect_err(|_| finder.pass_over())?
             }
         };
+
         tracing::info!(address, cluster = connection.is_cluster(), "connected to Redis");
         self.set_connection(Some(connection));
         self.redis.is_connected.notify_one();

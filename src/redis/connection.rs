@@ -20,7 +20,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// counted.
 const RESPONSE_LEAST: Duration = Duration::from_secs(10);
 /// The shortest time for which a report waits for its reply.
-const PATIENCE_LEAST: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The timeout for a reply, as a multiple of the time that callers wait.
 const RESPONSE_TIMEOUTS: u32 = 4;
 /// The most requests that wait for replies at once.
@@ -69,7 +69,7 @@ impl Connection {
             .set_response_timeout(Some(target.response_timeout()));
         let mut plain = match client.get_multiplexed_async_connection_with_config(&config).await {
             Ok(plain) => plain,
-            // a Sentinel refuses to select a database, and refuses a password that it does not need
+            // a Sentinel refuses to select a database, and rejects a password that it does not need
             Err(error) if !error.is_io_error() && is_sentinel(target, &client, &config).await => {
                 return Err(RedisError::IsSentinel);
             }
@@ -125,8 +125,8 @@ fn words(reply: Value) -> Result<Vec<String>, RedisError> {
 
 impl Target {
     /// How long a report waits for its reply. No request waits for a report.
-    pub(super) fn patience(&self) -> Duration {
-        self.timeout.max(PATIENCE_LEAST)
+    pub(super) fn report_timeout(&self) -> Duration {
+        self.timeout.max(REPORT_TIMEOUT_MIN)
     }
 
     /// How many queries may be under way before pipelines send no more. The others' requests need room too.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::{ErrorKind, ServerErrorKind};
 
-/// The alerts with which a server refuses a client's certificate, or its absence.
+/// The alerts with which a server rejects a client's certificate, or its absence.
 const CLIENT_CERTIFICATE_ALERTS: [&str; 5] =
     ["CertificateRequired", "UnknownCA", "DecryptError", "CertificateExpired", "BadCertificate"];
 
@@ -29,7 +29,7 @@ pub enum RedisError {
     /// The server wants a client certificate, or another one.
     #[error("asks for a client certificate that its authority has signed: {0}; see [redis] cert_file and key_file")]
     ClientCertificate(String),
-    /// Redis refused the password, the user or a command.
+    /// Redis rejected the password, the user or a command.
     #[error("does not let this node in: {0}; see [redis] url and password_file")]
     NotLetIn(String),
     /// Redis has no memory for another key.
@@ -70,16 +70,19 @@ impl From<redis::RedisError> for RedisError {
             (_, Some("OOM")) => Self::OutOfMemory(text),
             (_, Some("WRONGTYPE" | "FOREIGN")) => Self::Foreign(text),
             (ErrorKind::Server(ServerErrorKind::ReadOnly), _) => Self::ReadOnly,
+
             // the library passes on only the text of an error of TLS
             _ if text.contains("CaUsedAsEndEntity") => Self::SelfSigned,
             _ if text.contains("UnknownIssuer") => Self::UnknownAuthority(text),
             _ if CLIENT_CERTIFICATE_ALERTS.iter().any(|alert| text.contains(&format!("alert: {alert}"))) => {
                 Self::ClientCertificate(text)
             }
+
             // a script reports an error of a command that it calls under its own error code
             _ if text.contains("OOM ") => Self::OutOfMemory(text),
             _ if text.contains("READONLY ") => Self::ReadOnly,
             _ if text.contains("WRONGTYPE") => Self::Foreign(text),
+
             (
                 ErrorKind::Server(
                     ServerErrorKind::BusyLoading

@@ -46,7 +46,7 @@ impl Job {
             };
             self.session.redis.under_way.fetch_sub(self.queries.len(), Relaxed);
             let reply = reply.and_then(|words| replies(&self.queries, &words).ok_or(RedisError::Reply));
-            // the caller has another answer already, or has disconnected
+            // the caller has another response already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {
                 job.come_late(reply);
             }

@@ -69,7 +69,7 @@ pub struct View {
     pub mode: Mode,
     /// The address of Redis, without secrets.
     pub address: String,
-    /// Whether Redis answers.
+    /// Whether Redis replies.
     pub is_up: bool,
     /// Whether Redis is a Redis Cluster, or `None` if it has not been reached yet.
     pub is_cluster: Option<bool>,
@@ -119,7 +119,8 @@ impl Central {
     /// A file of `section` can't be used. The error names the file.
     pub fn attach(driver: &Driver, cluster: String, section: &RedisSection, when: When) -> anyhow::Result<Self> {
         target::warn_of_public_secrets(section);
-        let (replica, is_fallback) = (driver.node().replica().clone(), matches!(when, When::CutOff { .. }));
+        let replica = driver.node().replica().clone();
+        let is_fallback = matches!(when, When::CutOff { .. });
         let central = Self(Arc::new(Shared {
             section: section.clone(),
             caller: Caller { cluster, replica, is_fallback },
@@ -152,7 +153,8 @@ impl Central {
     /// The current state of Redis.
     #[must_use]
     pub fn view(&self, driver: &Driver) -> View {
-        let (shared, status) = (&self.0, driver.store_status());
+        let shared = &self.0;
+        let status = driver.store_status();
         View {
             mode: match (driver.decides_alone(), status.is_up) {
                 (true, _) => Mode::Local,

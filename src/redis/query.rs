@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
 use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_refused};
+use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::job::{Job, Waiting};
@@ -68,8 +69,8 @@ impl Session {
             let Some(replies) = replies.filter(|replies| self.is_final(std::slice::from_ref(query), replies)) else {
                 continue;
             };
-            let answer = (checks[*index].key, query, &replies[0]);
-            decisions[*index] = self.store().apply_check(answer, attempts[*index], true, self.now()).ok();
+            let replied = (checks[*index].key, query, &replies[0]);
+            decisions[*index] = self.store().apply_check(replied, attempts[*index], true, self.now()).ok();
         }
         Ok(decisions)
     }
@@ -86,6 +87,7 @@ impl Session {
             let job = is_one_job.then(|| self.job(batch.keys.iter().copied(), batch.queries.clone()));
             (batch, is_apart, job.and_then(|job| self.start(job)))
         };
+
         let replies =
             if is_apart { self.all_apart(&mut batch, deadline).await } else { self.wait(waiting, deadline).await };
         match replies.filter(|replies| self.is_final(&batch.queries, replies)) {
@@ -94,28 +96,41 @@ impl Session {
         }
     }
 
-    /// The queries for a batch. Blocked, unlimited and banned keys need none. If one of these refuses the batch, the
+    /// The queries for a batch. Blocked, unlimited and banned keys need none. If one of these denies the batch, the
     /// queries take nothing.
     fn batch_of<'a>(&self, checks: &[Check<'a>]) -> Result<Batch<'a>, BatchError> {
-        let (mut batch, mut is_refused) = (Batch::default(), false);
-        let mut add = |index: usize, check: &Check<'a>| {
-            if let Some(query) = self.query(check, StoreOp::Check)? {
-                batch.indices.push(index);
-                batch.keys.push(check.key);
-                batch.queries.push(query);
-            } else {
-                let decision = self.limiter().decide_without_store(check, None, self.now())?;
-                is_refused |= decision.is_some_and(|decision| !decision.allowed);
+        let mut batch = Batch::default();
+        let mut has_denial = false;
+        for (index, check) in checks.iter().enumerate() {
+            match self.add_to_batch(&mut batch, index, check) {
+                Ok(decision) => has_denial |= decision.is_some_and(|decision| !decision.allowed),
+                Err(error) => {
+                    batch.queries.iter().for_each(|query| self.limiter().undo_query(query));
+                    return Err((index, error).into());
+                }
             }
-            Ok(())
-        };
-        let added = (0..).zip(checks).try_for_each(|(i, check)| add(i, check).map_err(|e: CheckError| (i, e)));
-        if let Err(error) = added {
-            batch.queries.iter().for_each(|query| self.limiter().undo_query(query));
-            return Err(error.into());
         }
-        batch.queries.iter_mut().filter(|_| is_refused).for_each(|query| query.op = StoreOp::Try);
+
+        if has_denial {
+            batch.queries.iter_mut().for_each(|query| query.op = StoreOp::Try);
+        }
         Ok(batch)
+    }
+
+    /// Adds the query for `check` to `batch`. If the check needs none, returns the node's own decision.
+    fn add_to_batch<'a>(
+        &self,
+        batch: &mut Batch<'a>,
+        index: usize,
+        check: &Check<'a>,
+    ) -> Result<Option<Decision>, CheckError> {
+        let Some(query) = self.query(check, StoreOp::Check)? else {
+            return self.limiter().decide_without_store(check, None, self.now());
+        };
+        batch.indices.push(index);
+        batch.keys.push(check.key);
+        batch.queries.push(query);
+        Ok(None)
     }
 
     /// Applies the replies to a batch, and decides its checks that had no query.
@@ -126,26 +141,34 @@ impl Session {
         batch: &Batch<'_>,
         replies: &[StoreReply],
     ) -> StoreDecisions {
-        let (limiter, now) = (self.limiter(), self.now());
+        let now = self.now();
         let is_granted = !is_refused(&batch.queries, replies);
-        let decide = |(index, (check, attempt)): (usize, (&Check<'_>, &Attempt))| {
+
+        // every reply is applied, also after an error
+        let mut decisions = Vec::with_capacity(checks.len());
+        for (index, (check, attempt)) in checks.iter().zip(attempts).enumerate() {
             let decision = match batch.indices.binary_search(&index) {
                 Ok(i) => {
-                    let answer = (check.key, &batch.queries[i], &replies[i]);
-                    self.store().apply_check(answer, *attempt, is_granted, now)
+                    let replied = (check.key, &batch.queries[i], &replies[i]);
+                    self.store().apply_check(replied, *attempt, is_granted, now)
                 }
                 Err(_) if is_granted => self.driver.node().check(check, now, *attempt),
-                Err(_) => limiter.decide_without_store(check, Some(*attempt), now).and_then(|decision| {
-                    // the key's rule has just changed
-                    let peek = || self.driver.node().check(&Check { cost: 0, ..*check }, now, *attempt);
-                    decision.map_or_else(|| peek().map(|peek| Decision { allowed: false, ..peek }), Ok)
-                }),
+                Err(_) => self.decide_in_denied_batch(check, *attempt, now),
             };
-            decision.map(Some).map_err(|error| BatchError { index, error })
-        };
-        // every reply is applied, also after an error
-        let decisions: Vec<_> = checks.iter().zip(attempts).enumerate().map(decide).collect();
+            decisions.push(decision.map(Some).map_err(|error| BatchError { index, error }));
+        }
         decisions.into_iter().collect()
+    }
+
+    /// Decides a check that had no query, in a batch that is denied. Takes no tokens.
+    fn decide_in_denied_batch(&self, check: &Check<'_>, attempt: Attempt, now: Now) -> Result<Decision, CheckError> {
+        if let Some(decision) = self.limiter().decide_without_store(check, Some(attempt), now)? {
+            return Ok(decision);
+        }
+
+        // the key's rule has just changed
+        let peek = self.driver.node().check(&Check { cost: 0, ..*check }, now, attempt)?;
+        Ok(Decision { allowed: false, ..peek })
     }
 
     /// Decides checks whose keys are in different slots of a Redis Cluster, which no script can read together. Asks for
@@ -159,12 +182,13 @@ impl Session {
                  only if all its checks have the same key"
             );
         }
+
         let mut replies: Vec<Option<StoreReply>> = vec![None; batch.keys.len()];
         while let Some(first) = replies.iter().position(Option::is_none) {
             let group: Vec<usize> = (first..replies.len()).filter(|i| batch.keys[*i] == batch.keys[first]).collect();
             let queries: Vec<StoreQuery> = group.iter().map(|i| batch.queries[*i].clone()).collect();
             let waiting = self.start(self.job(group.iter().map(|i| batch.keys[*i]), queries.clone()));
-            let Some(heard) = self.wait(waiting, deadline).await else {
+            let Some(group_replies) = self.wait(waiting, deadline).await else {
                 // the job itself settles this group
                 for (i, (query, reply)) in batch.queries.iter().zip(&replies).enumerate() {
                     match reply {
@@ -175,11 +199,13 @@ impl Session {
                 }
                 return None;
             };
-            if is_refused(&queries, &heard) {
+
+            if is_refused(&queries, &group_replies) {
                 batch.queries.iter_mut().for_each(|query| query.op = StoreOp::Try);
             }
-            group.into_iter().zip(heard).for_each(|(i, reply)| replies[i] = Some(reply));
+            group.into_iter().zip(group_replies).for_each(|(i, reply)| replies[i] = Some(reply));
         }
+
         let mut replies: Vec<StoreReply> = replies.into_iter().flatten().collect();
         if is_refused(&batch.queries, &replies) {
             let mut granted = Vec::new();
@@ -197,8 +223,8 @@ impl Session {
 
     /// Counts the outcome of checks. Returns false if Redis has granted them, but this node's share must allow them too.
     fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
-        let refused = is_refused(queries, replies);
-        self.redis.outcomes.count(if refused { Outcome::Denied } else { Outcome::Allowed });
+        let denied = is_refused(queries, replies);
+        self.redis.outcomes.count(if denied { Outcome::Denied } else { Outcome::Allowed });
         self.store().take_replies(queries, replies, self.now())
     }
 
@@ -220,7 +246,9 @@ impl Session {
 
     /// Sends requests and returns their future replies. Returns none if Redis counts as down.
     fn start_all(&self, jobs: Vec<Job>) -> Vec<Waiting> {
-        if let Some(connection) = self.connection().filter(|_| self.store().status().is_up) {
+        if let Some(connection) = self.connection()
+            && self.store().status().is_up
+        {
             return Job::start_all(jobs, &connection);
         }
         for job in jobs {
@@ -232,7 +260,8 @@ impl Session {
 
     /// Waits for the reply until `deadline`. Returns `None` if nothing was sent, or if the reply is late or an error.
     async fn wait(&self, waiting: Option<Waiting>, deadline: Instant) -> Option<Vec<StoreReply>> {
-        let (mut waiting, timeout) = (waiting?, self.redis.target.timeout);
+        let mut waiting = waiting?;
+        let timeout = self.redis.target.timeout;
         let Ok(Ok((job, reply))) = timeout_at(deadline, &mut waiting.0).await else {
             self.redis.outcomes.count(Outcome::Timeout);
             self.note_failure(&RedisError::Timeout(timeout));

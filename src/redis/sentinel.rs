@@ -11,7 +11,7 @@ use super::target::Target;
 use crate::config::Sentinels;
 
 /// How long a Sentinel may take to accept a connection, and to reply.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SENTINEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The Sentinels, with a connection to one of them. It never contacts the primary.
 pub(super) struct Finder {
@@ -28,7 +28,8 @@ impl Finder {
 
     /// Each Sentinel with each set of credentials that it may want.
     fn candidates(&self, target: &Target) -> Vec<ConnectionInfo> {
-        let (none, of_primary) = (RedisConnectionInfo::default(), target.nodes[0].redis_settings());
+        let none = RedisConnectionInfo::default();
+        let of_primary = target.nodes[0].redis_settings();
         let credentials = match (&self.sentinels.username, &self.sentinels.password) {
             (Some(username), Some(password)) => vec![none.set_username(username).set_password(password)],
             (None, Some(password)) => vec![none.set_password(password)],
@@ -47,7 +48,8 @@ impl Finder {
     /// # Errors
     /// The most telling [`RedisError`] of all Sentinels.
     pub(super) async fn primary(&mut self, target: &Target) -> Result<ConnectionInfo, RedisError> {
-        let (candidates, mut errors) = (self.candidates(target), Vec::new());
+        let candidates = self.candidates(target);
+        let mut errors = Vec::new();
         for _ in &candidates {
             let index = self.turn % candidates.len();
             match self.ask(target, &candidates[index]).await {
@@ -56,11 +58,7 @@ impl Finder {
             }
             self.pass_over();
         }
-        let vagueness = |error: &RedisError| match error {
-            RedisError::Unreachable(_) | RedisError::Timeout(_) => 2,
-            RedisError::NotLetIn(_) => 1,
-            _ => 0,
-        };
+
         // of equal errors, always the same one, so that the log does not repeat them
         let telling = errors.into_iter().min_by_key(|(index, error)| (vagueness(error), *index));
         Err(telling.map_or(RedisError::NoSentinel, |(_, error)| error))
@@ -68,7 +66,8 @@ impl Finder {
 
     /// Turns to the next candidate. The last one may be cut off from the others, and name an old primary.
     pub(super) fn pass_over(&mut self) {
-        (self.turn, self.connection) = (self.turn.wrapping_add(1), None);
+        self.turn = self.turn.wrapping_add(1);
+        self.connection = None;
     }
 
     async fn ask(&mut self, target: &Target, sentinel: &ConnectionInfo) -> Result<ConnectionAddr, RedisError> {
@@ -76,8 +75,8 @@ impl Finder {
             Some(connection) => connection,
             none => {
                 let config = AsyncConnectionConfig::new()
-                    .set_connection_timeout(Some(PATIENCE))
-                    .set_response_timeout(Some(PATIENCE));
+                    .set_connection_timeout(Some(SENTINEL_TIMEOUT))
+                    .set_response_timeout(Some(SENTINEL_TIMEOUT));
                 none.insert(target.client(sentinel)?.get_multiplexed_async_connection_with_config(&config).await?)
             }
         };
@@ -100,4 +99,13 @@ fn working_address(fields: &HashMap<String, String>, name: &str) -> Option<(Stri
     let is_down = fields.get("flags")?.split(',').any(|flag| flag.ends_with("_down"));
     let address = (fields.get("ip")?.clone(), fields.get("port")?.parse().ok()?);
     (fields.get("name")? == name && !is_down).then_some(address)
+}
+
+/// How little an error tells about its cause.
+fn vagueness(error: &RedisError) -> u8 {
+    match error {
+        RedisError::Unreachable(_) | RedisError::Timeout(_) => 2,
+        RedisError::NotLetIn(_) => 1,
+        _ => 0,
+    }
 }

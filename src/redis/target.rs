@@ -25,20 +25,12 @@ impl Target {
     /// A file can't be read, or has the wrong contents. The error names the file.
     pub(super) fn read(section: &RedisSection) -> anyhow::Result<Self> {
         let password = section.password_file.as_deref().map(read_text).transpose()?;
-        let with_password = |node: ConnectionInfo| {
-            // a user with the documented permissions may not name the library
-            let mut settings = node.redis_settings().clone().set_skip_set_lib_name();
-            if let Some(password) = &password {
-                settings = settings.set_password(password.trim());
-            }
-            node.set_redis_settings(settings)
-        };
         let root_cert = section.ca_file.as_deref().map(read_text).transpose()?.map(String::into_bytes);
         let identity = section.client_certificate.as_ref().map(read_client_certificate).transpose()?;
         let client_tls =
             identity.map(|Identity { client_cert, client_key, .. }| ClientTlsConfig { client_cert, client_key });
         let tls = (root_cert.is_some() || client_tls.is_some()).then_some(TlsCertificates { client_tls, root_cert });
-        let nodes = section.url.nodes().into_iter().map(with_password).collect();
+        let nodes = section.url.nodes().into_iter().map(|node| with_password(node, password.as_deref())).collect();
         Ok(Self { nodes, tls, timeout: section.timeout.into() })
     }
 
@@ -58,4 +50,13 @@ pub(super) fn warn_of_public_secrets(section: &RedisSection) {
     if let Some(files) = &section.client_certificate {
         warn_if_public(&files.key_file, "the private key of the client certificate for Redis");
     }
+}
+
+fn with_password(node: ConnectionInfo, password: Option<&str>) -> ConnectionInfo {
+    // a user with the documented permissions may not name the library
+    let mut settings = node.redis_settings().clone().set_skip_set_lib_name();
+    if let Some(password) = password {
+        settings = settings.set_password(password.trim());
+    }
+    node.set_redis_settings(settings)
 }

@@ -163,22 +163,22 @@ pub struct KeySettings {
 }
 
 impl KeySettings {
-    /// The members of these settings after a `patch`, in which `null` removes a member. A plan replaces the key's own rate,
-    /// and the other way round. The result is empty if nothing is left that could expire.
+    /// The fields of these settings after a `patch`, in which `null` removes a field. A plan replaces the key's own
+    /// rate, and the other way round. The result is empty if nothing is left that could expire.
     #[must_use]
     pub fn patched(self, patch: Map<String, Value>) -> Map<String, Value> {
-        let Value::Object(mut members) = json!(Self { key: String::new(), ..self }) else { return patch };
-        let sets = |member: &str| patch.get(member).is_some_and(|value| !value.is_null());
+        let Value::Object(mut fields) = json!(Self { key: String::new(), ..self }) else { return patch };
+        let sets = |field: &str| patch.get(field).is_some_and(|value| !value.is_null());
         if sets("plan") || sets("rate") || sets("concurrency") {
-            members.retain(|member, _| !["plan", "rate", "burst", "concurrency"].contains(&member.as_str()));
+            fields.retain(|field, _| !["plan", "rate", "burst", "concurrency"].contains(&field.as_str()));
         }
         let sets_end = sets("expires_at");
-        members.extend(patch);
-        members.retain(|_, value| !value.is_null());
-        if !sets_end && members.keys().all(|member| member == "expires_at" || member == "key") {
-            members.remove("expires_at");
+        fields.extend(patch);
+        fields.retain(|_, value| !value.is_null());
+        if !sets_end && fields.keys().all(|field| field == "expires_at" || field == "key") {
+            fields.remove("expires_at");
         }
-        members
+        fields
     }
 }
 

@@ -1,7 +1,7 @@
 //! The responses of the HTTP API. The daemon writes them, the commands and the doctor read them, and the OpenAPI
 //! document is derived from them.
 //!
-//! A command also talks to daemons of other versions. It ignores members that it doesn't know, and takes the default
+//! A command also talks to daemons of other versions. It ignores fields that it doesn't know, and takes the default
 //! for those that a daemon lacks. States are strings for the same reason: a later version may have more of them.
 
 mod checks;

@@ -26,15 +26,16 @@ pub(super) fn files_set_aside(directory: &Path) -> Vec<String> {
 /// The path under which a file that can't be used is kept: `NAME.REASON`, or `NAME.REASON.2` and so on if another file has
 /// been kept under that name.
 pub(super) fn path_aside(file: &Path, reason: &str) -> PathBuf {
-    let content = file.is_file().then(|| fs::read(file).ok()).flatten();
-    let numbered = |number: u32| {
-        let suffix = if number == 1 { String::new() } else { format!(".{number}") };
-        let mut name = file.as_os_str().to_owned();
-        name.push(format!(".{reason}{suffix}"));
-        PathBuf::from(name)
-    };
+    let content = if file.is_file() { fs::read(file).ok() } else { None };
     let is_free = |aside: &PathBuf| !aside.exists() || content.is_some() && fs::read(aside).ok() == content;
-    (1..).map(numbered).find(is_free).unwrap_or_default()
+    (1..).map(|number| numbered_path(file, reason, number)).find(is_free).unwrap_or_default()
+}
+
+fn numbered_path(file: &Path, reason: &str, number: u32) -> PathBuf {
+    let suffix = if number == 1 { String::new() } else { format!(".{number}") };
+    let mut name = file.as_os_str().to_owned();
+    name.push(format!(".{reason}{suffix}"));
+    PathBuf::from(name)
 }
 
 /// Copies `file` to its [`path_aside`], and returns that path. A copy that fails leaves nothing behind.

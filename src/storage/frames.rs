@@ -23,20 +23,21 @@ pub(super) fn write_frame(file: &mut impl Write, content: &[u8]) -> io::Result<(
 /// its earlier length, so that the next start doesn't take it for damaged.
 pub(super) fn append_frames(file: &File, contents: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
     let length = file.metadata()?.len();
-    let append = || {
-        let mut writer = io::BufWriter::new(file);
-        for content in contents {
-            write_frame(&mut writer, content.as_ref())?;
-        }
-        writer.flush()?;
-        file.sync_data()
-    };
-    let appended = append();
+    let appended = write_and_sync(file, contents);
     if appended.is_err() {
         // the first error is the one to report
         let _ = file.set_len(length);
     }
     appended
+}
+
+fn write_and_sync(file: &File, contents: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
+    let mut writer = io::BufWriter::new(file);
+    for content in contents {
+        write_frame(&mut writer, content.as_ref())?;
+    }
+    writer.flush()?;
+    file.sync_data()
 }
 
 pub(super) fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {

@@ -42,17 +42,20 @@ impl LegacyFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
             bytes => bytes.map_err(|error| leave(error.to_string())).ok()?,
         };
+
         let content = serde_json::from_slice::<Content>(&bytes).map_err(|error| error.to_string());
         if let Ok(content) = &content {
             check_owner(content.cluster.as_deref(), cluster).map_err(leave).ok()?;
         }
+
         // takes the valid changes even if others are invalid
         let taken = content.and_then(|content| {
             content.changes.into_iter().map(|change| take(change.into_record()?)).fold(Ok(()), Result::and)
         });
         let file = Self { path, is_usable: taken.is_ok() };
         if let Err(why) = taken {
-            let (path, kept_as) = (file.path.display(), path_aside(&file.path, UNUSABLE).display().to_string());
+            let path = file.path.display();
+            let kept_as = path_aside(&file.path, UNUSABLE).display().to_string();
             tracing::error!(why, %path, kept_as, "the limits set by callers can't be used");
         }
         Some(file)

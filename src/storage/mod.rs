@@ -20,5 +20,8 @@ fn open_file(path: &Path) -> io::Result<File> {
 /// Checks that a file which names the cluster `owner` is of this node's cluster. `None` stands for a single node,
 /// whose data any node may use.
 fn check_owner(owner: Option<&str>, own: Option<&str>) -> Result<(), String> {
-    owner.filter(|_| owner != own).map_or(Ok(()), |name| Err(format!("they belong to cluster {name:?}")))
+    match owner {
+        Some(name) if owner != own => Err(format!("they belong to cluster {name:?}")),
+        _ => Ok(()),
+    }
 }

@@ -54,7 +54,8 @@ impl RecordLog {
     /// The file in `directory` for a node of `cluster`. Nothing is written before [`Self::read`] has succeeded.
     #[must_use]
     pub fn new(directory: &Path, cluster: Option<&str>) -> Self {
-        let (directory, cluster) = (directory.to_owned(), cluster.map(str::to_owned));
+        let directory = directory.to_owned();
+        let cluster = cluster.map(str::to_owned);
         Self { directory, cluster, written: None, legacy: None, unkept: Some(Unkept::Unread) }
     }
 
@@ -75,7 +76,9 @@ impl RecordLog {
 
     /// Notes that the directory is not the one that was read.
     pub fn note_new_directory(&mut self) {
-        (self.written, self.legacy, self.unkept) = (None, None, Some(Unkept::Unread));
+        self.written = None;
+        self.legacy = None;
+        self.unkept = Some(Unkept::Unread);
     }
 
     /// Whether [`Self::read`] is due.
@@ -123,7 +126,10 @@ impl RecordLog {
             }
         };
         match open_file(&self.path()).and_then(|file| self.read_frames(BufReader::new(file), take)) {
-            Ok(records) => (self.written, self.unkept) = (records, None),
+            Ok(records) => {
+                self.written = records;
+                self.unkept = None;
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.unkept = None,
             Err(error) => {
                 let is_unread = error.raw_os_error().is_some() || !self.path().is_file();
@@ -141,7 +147,8 @@ impl RecordLog {
         let path = self.path();
         match open_file(&path).and_then(|_| copy_aside(&path, UNUSABLE)) {
             Ok(aside) => {
-                let (path, kept_as) = (path.display(), aside.display());
+                let path = path.display();
+                let kept_as = aside.display();
                 tracing::error!(error = why, %path, %kept_as, "some limits, settings or bans can't be read");
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -159,10 +166,12 @@ impl RecordLog {
         }
         let cluster: Option<String> = decode(&read_frame(&mut file)?.unwrap_or_default()).map_err(io::Error::other)?;
         check_owner(cluster.as_deref(), self.cluster.as_deref()).map_err(io::Error::other)?;
+
         let mut result = Ok(0);
         loop {
             match read_frame(&mut file) {
-                Ok(None) => return result.map(|count| Some(count).filter(|_| cluster == self.cluster)),
+                Ok(None) if cluster == self.cluster => return result.map(Some),
+                Ok(None) => return result.map(|_| None),
                 Ok(Some(content)) => {
                     let records: Vec<Record> = decode(&content).map_err(io::Error::other)?;
                     result = result.map(|count| count + records.len());
@@ -189,11 +198,14 @@ impl RecordLog {
             Some(Unkept::Uncopied) => self.keep_copy("it could not be copied when it was read")?,
             None => {}
         }
+
         let is_complete = || self.written.is_some() && self.path().exists() || all.counts().records == 0;
         if changes.is_empty() && self.legacy.is_none() && is_complete() {
             return Ok(());
         }
-        let written = self.written.take().filter(|_| self.legacy.is_none());
+
+        let written = self.written.take();
+        let written = if self.legacy.is_none() { written } else { None };
         let written = written.map(|written| written + changes.iter().map(Vec::len).sum::<usize>());
         let file = OpenOptions::new().append(true).open(self.path());
         self.written = Some(match (written, file) {
@@ -203,7 +215,9 @@ impl RecordLog {
             }
             _ => replace_file(&self.directory, NAME, |file| self.write_all(BufWriter::new(file), all))?,
         });
-        self.legacy.take().into_iter().for_each(LegacyFile::retire);
+        if let Some(legacy) = self.legacy.take() {
+            legacy.retire();
+        }
         Ok(())
     }
 
@@ -280,9 +294,11 @@ mod tests {
             |name, limit| json!({"name": name, "version": 9, "node": "a", "at": 8, "by": "ann", "limit": limit});
         let (set, deleted) = (change("set", Some(r#"{"rate":"5/s"}"#)), change("deleted", None));
         let names = |node: Node| node.records().limit_changes().into_iter().map(|c| c.name).collect::<Vec<_>>();
+
         let (node, mut log) = restarted(directory.path(), "c");
         ban(&node, &mut log, "k");
         fs::write(&old, json!({"cluster": "c", "changes": [set, deleted]}).to_string()).unwrap();
+
         let (node, mut log) = restarted(directory.path(), "c");
         let obstacle = directory.path().join("spillgate.keys.tmp");
         fs::create_dir(&obstacle).unwrap();
@@ -292,6 +308,7 @@ mod tests {
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
         let node = restarted(directory.path(), "c").0;
         assert_eq!((node.records().counts().bans, names(node)), (1, vec!["deleted".into(), "set".into()]));
+
         for (text, limits) in [
             ("{".to_owned(), 2),
             (json!({"cluster": "c", "changes": [change("wrong", Some("{}")), change("right", None)]}).to_string(), 3),

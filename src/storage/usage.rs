@@ -80,6 +80,7 @@ impl UsageLog {
             begun => begun.map_err(|error| self.set_aside(UNUSABLE, &error.to_string())).ok()?,
         };
         head.check_usable_by(own).map_err(|whose| self.set_aside("foreign", &format!("it is of {whose}"))).ok()?;
+
         let size = file.get_ref().metadata().map_or(u64::MAX, |metadata| metadata.len());
         match read_parts(file, bytes, size, take) {
             // the file stays in place until it is replaced, because a part of it is used
@@ -140,7 +141,8 @@ impl UsageLog {
 
     /// Stops appending, because the node has another table or a write has failed. The file must be written anew.
     pub fn abandon(&mut self) {
-        (self.bytes, self.next) = (None, None);
+        self.bytes = None;
+        self.next = None;
     }
 
     /// Adds changes, and waits until they are on disk.
@@ -148,7 +150,9 @@ impl UsageLog {
     /// # Errors
     /// The system's error. [`Self::abandon`] must follow.
     pub fn append(&mut self, parts: &[Vec<u8>]) -> io::Result<()> {
-        if let Some(bytes) = self.bytes.filter(|_| !parts.is_empty()) {
+        if let Some(bytes) = self.bytes
+            && !parts.is_empty()
+        {
             append_frames(&OpenOptions::new().append(true).open(self.path())?, parts)?;
             self.bytes = Some(bytes + parts.iter().map(|part| (HEAD_BYTES + part.len()) as u64).sum::<u64>());
         }
@@ -197,7 +201,8 @@ impl UsageLog {
         let path = self.path();
         self.unread.set_aside(&path, || begin(&path).ok().map(|(_, head, _)| head.incarnation))?;
         next.finish()?;
-        (self.bytes, self.needed_bytes) = (Some(bytes), bytes);
+        self.bytes = Some(bytes);
+        self.needed_bytes = bytes;
         Ok(())
     }
 }
@@ -290,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_is_taken_for_a_cut_write() {
+    fn a_flipped_bit_counts_as_damage_and_never_as_a_truncated_write() {
         let intact = tempfile::tempdir().unwrap();
         let whole = fs::read(written(intact.path()).path()).unwrap();
         for byte in 0..whole.len() {

@@ -39,7 +39,8 @@ impl Rates {
     /// The rates between two readings of the counts that are `time` apart.
     #[must_use]
     pub fn between(before: &Tally, after: &Tally, time: Duration) -> Self {
-        let (before, after) = (counts(before), counts(after));
+        let before = counts(before);
+        let after = counts(after);
         let seconds = time.as_secs_f64().max(1e-3);
         // counts can decrease: a request that is allowed after a wait is removed from the denied ones
         let rate = |i: usize| (after[i].saturating_sub(before[i]) as f64 / seconds * 100.0).round() / 100.0;
@@ -160,16 +161,20 @@ impl Report {
     #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
         let (interval, limits) = text.split_once('\n').unwrap_or((text, ""));
-        let limit = |line: &str| {
-            let (name, numbers) = line.split_once(' ')?;
-            let is_rate = |rate: &f32| rate.is_finite() && *rate >= 0.0;
-            let rates: Option<Vec<f32>> = numbers.split(' ').map(|n| n.parse().ok().filter(is_rate)).collect();
-            // another version may know fewer or more series
-            let mut rates = rates.filter(|rates| rates.len() >= SERIES_MIN)?;
-            rates.resize(SERIES, 0.0);
-            Some((name.to_owned(), Rates(rates.try_into().ok()?)))
-        };
-        Some(Self { interval: interval.parse().ok()?, limits: limits.lines().map(limit).collect::<Option<_>>()? })
+        let interval = interval.parse().ok()?;
+        let limits = limits.lines().map(Self::decode_limit).collect::<Option<_>>()?;
+        Some(Self { interval, limits })
+    }
+
+    /// Decodes a line with the name of a limit and its rates.
+    fn decode_limit(line: &str) -> Option<(String, Rates)> {
+        let (name, numbers) = line.split_once(' ')?;
+        let is_rate = |rate: &f32| rate.is_finite() && *rate >= 0.0;
+        let rates: Option<Vec<f32>> = numbers.split(' ').map(|n| n.parse().ok().filter(is_rate)).collect();
+        // another version may know fewer or more series
+        let mut rates = rates.filter(|rates| rates.len() >= SERIES_MIN)?;
+        rates.resize(SERIES, 0.0);
+        Some((name.to_owned(), Rates(rates.try_into().ok()?)))
     }
 }
 

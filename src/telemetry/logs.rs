@@ -52,12 +52,14 @@ pub fn start() -> Log {
         // tracing-subscriber prints its own errors with `eprintln!`, which panics if standard error can't be written,
         // for example because the disk is full or the pipe is closed
         .log_internal_errors(false);
+
     // in a file, colour codes between a field and its value would hide it from grep; on a terminal, NO_COLOR turns
     // colours off
     let logs = if std::io::stderr().is_terminal() { logs } else { logs.with_ansi(false) };
     let json = std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format == "json");
     // fails only if logging has been started already, which only tests do
     let _ = if json { logs.json().try_init() } else { logs.try_init() };
+
     if bad {
         let levels = "error, warn, info, debug, trace, or several such as info,quinn=debug";
         tracing::warn!(
@@ -73,5 +75,5 @@ fn parse(asked: &str) -> Option<EnvFilter> {
     let is_known = |part: &str| part.contains(['=', '[']) || part.trim().parse::<LevelFilter>().is_ok();
     // `EnvFilter` accepts an empty text, but then logs nothing
     let known = !asked.trim().is_empty() && asked.split(',').all(is_known);
-    known.then(|| EnvFilter::try_new(asked).ok()).flatten()
+    if known { EnvFilter::try_new(asked).ok() } else { None }
 }

@@ -85,13 +85,13 @@ pub struct Sample<'a> {
     pub certificate: Option<Validity>,
     /// The validity of the certificate of `[http.tls]`.
     pub api_certificate: Option<Validity>,
-    /// Whether the node refuses all checks.
+    /// Whether the node denies all checks.
     pub is_draining: bool,
-    /// Whether a changed file has a mistake, so that an earlier one stays in force.
+    /// Whether a changed file has an error, so that an earlier one stays in force.
     pub is_configuration_refused: bool,
     /// How many peers vanished without leaving, and have neither returned nor been replaced.
     pub members_away: usize,
-    /// At how many addresses of seeds a node answers that is not of this cluster.
+    /// At how many addresses of seeds a node responds that is not of this cluster.
     pub seeds_refusing: usize,
     /// The version that `build_info` shows.
     pub version: &'static str,
@@ -205,6 +205,7 @@ fn limits(sample: &Sample<'_>) {
         "spillgate_evictions_total",
         "Keys removed to stay below max_keys although some of their tokens were used"
     );
+
     for (limit, tally, bound) in &sample.tallies {
         let outcome = |outcome: &'static str, n: u64| {
             counter!("spillgate_checks_total", "limit" => limit.clone(), "outcome" => outcome).absolute(n);
@@ -214,6 +215,7 @@ fn limits(sample: &Sample<'_>) {
         for reason in Reason::ALL {
             outcome(reason.as_str(), tally.denied[reason as usize]);
         }
+
         let labels = || vec![Label::new("limit", limit.clone())];
         let unconfirmed = tally.denied[Reason::Unconfirmed as usize];
         counter!("spillgate_unconfirmed_denials_total", labels()).absolute(unconfirmed);
@@ -225,6 +227,7 @@ fn limits(sample: &Sample<'_>) {
         }
         gauge!("spillgate_keys", labels()).set(tally.keys as f64);
     }
+
     counter!("spillgate_evictions_total").absolute(sample.evictions);
     describe_counter!("spillgate_idempotency_keys_forgotten_total", "Idempotency keys forgotten before their time");
     counter!("spillgate_idempotency_keys_forgotten_total").absolute(sample.forgotten_idempotency_keys);
@@ -232,6 +235,7 @@ fn limits(sample: &Sample<'_>) {
     for (limit, tokens) in &sample.forgotten {
         gauge!("spillgate_usage_forgotten_tokens", "limit" => limit.clone()).set(*tokens as f64);
     }
+
     describe_gauge!("spillgate_key_settings", "Keys that have settings of their own");
     gauge!("spillgate_key_settings").set(sample.records.settings as f64);
     describe_gauge!("spillgate_bans", "Keys that are banned");
@@ -310,6 +314,7 @@ fn enforcement(sample: &Sample<'_>) {
 fn gossip(sample: &Sample<'_>) {
     describe_gauge!("spillgate_began_alone", "1 if the node began alone although its seeds name others, and still is");
     gauge!("spillgate_began_alone").set(u8::from(sample.began_alone));
+
     describe_counter!("spillgate_gossip_frames_total", "Frames by peer and direction");
     describe_counter!("spillgate_gossip_bytes_total", "Bytes of frames by direction");
     describe_counter!(
@@ -324,6 +329,7 @@ fn gossip(sample: &Sample<'_>) {
     describe_gauge!("spillgate_gossip_round_trip_seconds", "The shortest recent round trip to the peer");
     describe_gauge!("spillgate_clock_offset_seconds", "The peer's wall clock minus this node's, estimated");
     describe_gauge!("spillgate_members", "Peers by state, without this node");
+
     for peer in &sample.peers {
         let name = peer.replica.node.to_string();
         let frames = |direction: &'static str, n: u64| {
@@ -331,6 +337,7 @@ fn gossip(sample: &Sample<'_>) {
         };
         frames("sent", peer.frames_sent);
         frames("received", peer.frames_received);
+
         let labels = || vec![Label::new("peer", name.clone())];
         counter!("spillgate_gossip_lost_frames_total", labels()).absolute(peer.frames_lost);
         if let Some(age) = peer.news_age {
@@ -343,6 +350,7 @@ fn gossip(sample: &Sample<'_>) {
             gauge!("spillgate_clock_offset_seconds", labels()).set(offset);
         }
     }
+
     counter!("spillgate_gossip_bytes_total", "direction" => "sent").absolute(sample.bytes.0);
     counter!("spillgate_gossip_bytes_total", "direction" => "received").absolute(sample.bytes.1);
     counter!("spillgate_gossip_refused_frames_total").absolute(sample.frames_refused);

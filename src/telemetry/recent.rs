@@ -1,11 +1,11 @@
-//! Remembers which mistakes have occurred lately, for `spillgate doctor`, and limits how often the log names each.
+//! Remembers which errors have occurred lately, for `spillgate doctor`, and limits how often the log names each.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a mistake is reported after it has occurred, and the least time between two log lines about it.
+/// How long an error is reported after it has occurred, and the least time between two log lines about it.
 const PERIOD: Duration = Duration::from_secs(300);
 /// The most names that are kept. Callers may choose the names, so their number needs a bound.
 const NAMES_MAX: usize = 32;
@@ -15,7 +15,7 @@ const NAMES_MAX: usize = 32;
 pub struct RecentMistakes(Mutex<BTreeMap<String, (Instant, Instant)>>);
 
 impl RecentMistakes {
-    /// Records a mistake. Returns whether it is time to log it. While too many names are recent, a new one is ignored.
+    /// Records an error. Returns whether it is time to log it. While too many names are recent, a new one is ignored.
     pub fn note(&self, name: &str, now: Instant) -> bool {
         let mut names = self.0.lock();
         match names.get_mut(name).filter(|(logged, _)| now.duration_since(*logged) < PERIOD) {
@@ -34,7 +34,7 @@ impl RecentMistakes {
         }
     }
 
-    /// The names of the mistakes that have occurred lately.
+    /// The names of the errors that have occurred lately.
     pub fn names(&self, now: Instant) -> Vec<String> {
         let mut names = self.0.lock();
         names.retain(|_, (_, seen)| now.duration_since(*seen) < PERIOD);
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_is_logged_once_a_period_and_reported_for_one() {
+    fn an_error_is_logged_once_per_period_and_reported_for_one_period() {
         let (recent, start) = (RecentMistakes::default(), Instant::now());
         let logged = [0, 1, 2, 3].map(|halves| recent.note("web", start + PERIOD / 2 * halves));
         assert_eq!(logged, [true, false, true, false]);

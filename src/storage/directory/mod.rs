@@ -21,7 +21,7 @@ use lock::Lock;
 pub use start::InUse;
 pub use writer::{Pauses, Writer};
 
-/// A disk that has not answered for this long counts as hanging.
+/// A disk that has not responded for this long counts as hanging.
 pub const HANGS_AFTER: Duration = Duration::from_secs(5);
 /// The file that shows whether the directory can be written.
 const PROBE: &str = "spillgate.tmp";
@@ -127,13 +127,16 @@ impl DataDir {
             let is_new = std::mem::take(&mut self.state(part).lock().is_new);
             job(is_new)
         });
+
         let mut state = self.state(part).lock();
         let has_failed_before = state.error.is_some();
         state.waits_since = None;
         state.error = outcome.as_ref().err().map(io::Error::to_string);
         state.failures += u64::from(outcome.is_err());
         drop(state);
-        let ((fails, works), directory) = (part.messages(), self.path.display());
+
+        let (fails, works) = part.messages();
+        let directory = self.path.display();
         match &outcome {
             Err(error) if !has_failed_before => {
                 tracing::error!(%directory, %error, "{fails}; the node goes on, and tries again");
@@ -154,14 +157,15 @@ impl DataDir {
         self.state(part).lock().waits_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// For how long the disk has not answered, if that is at least [`HANGS_AFTER`].
+    /// For how long the disk has not responded, if that is at least [`HANGS_AFTER`].
     fn hanging_for(&self) -> Option<Duration> {
         Part::ALL.into_iter().map(|part| self.waited(part)).max().filter(|waited| *waited >= HANGS_AFTER)
     }
 
     /// Logs when the disk begins to hang, and when that is over. Call this about every second.
     pub fn log_hanging(&self) {
-        let (is_hanging, directory) = (self.hanging_for().is_some(), self.path.display());
+        let is_hanging = self.hanging_for().is_some();
+        let directory = self.path.display();
         match (self.was_hanging.swap(is_hanging, Relaxed), is_hanging) {
             (false, true) => {
                 tracing::error!(%directory, "the disk has not answered for some seconds; the node goes on without it")

@@ -21,7 +21,7 @@ pub enum InUse {
     /// Another process uses the directory.
     #[error("data_dir {0:?} is in use by another process: give each node a directory of its own")]
     Taken(PathBuf),
-    /// The directory can't be created or opened, or its disk does not answer.
+    /// The directory can't be created or opened, or its disk does not respond.
     #[error("data_dir {path:?} can't be used: {source}; make a directory that this user may write to")]
     Unusable {
         /// The path of the directory.

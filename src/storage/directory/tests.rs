@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 use super::*;
 
 const NEVER: Pauses = Pauses { usual: Duration::from_secs(3600), after_failure: Duration::from_secs(3600) };
-const PATIENT: Duration = Duration::from_secs(30);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn open(path: &Path) -> Result<Arc<DataDir>, InUse> {
     let directory = Arc::new(DataDir::new(path));
@@ -12,7 +12,7 @@ async fn open(path: &Path) -> Result<Arc<DataDir>, InUse> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_directory_is_one_process_s() {
+async fn only_one_process_can_lock_a_data_directory() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data/a");
     let first = open(&directory).await.unwrap();
@@ -58,7 +58,7 @@ async fn nothing_is_written_to_a_directory_that_another_process_has_taken_meanwh
 }
 
 #[tokio::test]
-async fn a_caller_gives_up_on_a_round_that_hangs_and_gets_the_result_of_a_later_one() {
+async fn a_hanging_write_times_out_and_a_later_write_returns_its_own_result() {
     let parent = tempfile::tempdir().unwrap();
     let directory = open(parent.path()).await.unwrap();
     let (results, next) = mpsc::channel();
@@ -67,7 +67,7 @@ async fn a_caller_gives_up_on_a_round_that_hangs_and_gets_the_result_of_a_later_
     // the first result ends the round that hangs, which has begun too early for the next caller
     results.send(Ok(())).unwrap();
     results.send(Err(io::Error::other("full"))).unwrap();
-    assert!(!writer.write(PATIENT) && directory.is_failing(Part::Records));
+    assert!(!writer.write(LONG_TIMEOUT) && directory.is_failing(Part::Records));
     results.send(Ok(())).unwrap();
-    assert!(writer.write(PATIENT) && !directory.is_failing(Part::Records));
+    assert!(writer.write(LONG_TIMEOUT) && !directory.is_failing(Part::Records));
 }

@@ -56,7 +56,8 @@ impl Writer {
         pauses: Pauses,
         job: impl FnMut(bool) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {
-        let (directory, rounds) = (Arc::clone(directory), Mutex::default());
+        let directory = Arc::clone(directory);
+        let rounds = Mutex::default();
         let shared = Arc::new(Shared { directory, part, rounds, asked: Condvar::new(), ended: Condvar::new() });
         let writer = Self(Arc::clone(&shared));
         thread::Builder::new().name("disk".to_owned()).spawn(move || shared.run(pauses, job))?;
@@ -73,14 +74,14 @@ impl Writer {
     }
 
     /// Waits for a round that begins after this call, and returns whether it has succeeded. Returns false as soon as the
-    /// writer has been waiting for the disk for `patience`. So nobody waits once the disk hangs.
-    pub fn write(&self, patience: Duration) -> bool {
+    /// writer has been waiting for the disk for `timeout`. So nobody waits once the disk hangs.
+    pub fn write(&self, timeout: Duration) -> bool {
         let mut rounds = self.0.rounds.lock();
         let wanted = rounds.begun + 1;
         rounds.is_asked = true;
         self.0.asked.notify_one();
         while rounds.ended < wanted {
-            if self.0.directory.waited(self.0.part) >= patience {
+            if self.0.directory.waited(self.0.part) >= timeout {
                 return false;
             }
             self.0.ended.wait_for(&mut rounds, LOOK_EVERY);

@@ -135,10 +135,12 @@ impl Found {
         mut self,
         mut take: impl FnMut(&[u8]) -> Result<(usize, usize), String>,
     ) -> Result<(usize, usize), Unusable> {
-        let (mut keys, mut dropped) = (0, 0);
+        let mut keys = 0;
+        let mut dropped = 0;
         while let Some(slice) = next_slice(&mut self.reader)? {
-            let taken = take(&slice).map_err(Unusable::Torn)?;
-            (keys, dropped) = (keys + taken.0, dropped + taken.1);
+            let (slice_keys, slice_dropped) = take(&slice).map_err(Unusable::Torn)?;
+            keys += slice_keys;
+            dropped += slice_dropped;
         }
         Ok((keys, dropped))
     }
@@ -207,6 +209,7 @@ pub(super) fn write_slices(
     let mut writer = Checksummed::new(BufWriter::new(&mut *file));
     writeln!(writer, "{MAGIC}{VERSION}")?;
     writeln!(writer, "{}", serde_json::to_string(identity)?)?;
+
     let mut bytes = 2 * LINE_BYTES_MAX;
     let mut whole = true;
     for slice in slices {
@@ -219,6 +222,7 @@ pub(super) fn write_slices(
         writer.write_all(&length.to_le_bytes())?;
         writer.write_all(&slice)?;
     }
+
     writer.write_all(&0u32.to_le_bytes())?;
     let sum = writer.sum();
     writer.write_all(sum.as_ref())?;

@@ -36,7 +36,8 @@ impl Identity {
     #[must_use]
     pub fn new(node: &str, cluster: Option<&str>, incarnation: u64, hash_key: &[u8; 16]) -> Self {
         let key = if cluster.is_some() { fingerprint(hash_key) } else { hex(hash_key) };
-        let (node, cluster) = (node.to_owned(), cluster.map(ToOwned::to_owned));
+        let node = node.to_owned();
+        let cluster = cluster.map(ToOwned::to_owned);
         Self { node, cluster, incarnation, key, hash_key: None, lineage: None, saved: None }
     }
 
@@ -44,7 +45,7 @@ impl Identity {
     #[must_use]
     pub fn with_origin(&self, origin: &TableOrigin, saved: u64, keyring: &Keyring) -> Self {
         Self {
-            hash_key: self.cluster.as_ref().and_then(|_| keyring.keep(&origin.hash_key)),
+            hash_key: if self.cluster.is_some() { keyring.keep(&origin.hash_key) } else { None },
             lineage: Some((origin.lineage.cluster, origin.lineage.ancestors.clone())),
             saved: Some(saved),
             ..Self::new(&self.node, self.cluster.as_deref(), self.incarnation, &origin.hash_key)
@@ -72,9 +73,10 @@ impl Identity {
     }
 
     fn fingerprint(&self) -> String {
-        parse_key(&self.key)
-            .filter(|_| self.cluster.is_none())
-            .map_or_else(|| self.key.clone(), |key| fingerprint(&key))
+        match parse_key(&self.key) {
+            Some(key) if self.cluster.is_none() => fingerprint(&key),
+            _ => self.key.clone(),
+        }
     }
 
     /// Whether a node of `cluster` may use the data. The node's id does not matter.

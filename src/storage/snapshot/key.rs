@@ -30,7 +30,8 @@ impl Keyring {
     /// Returns `None` if the system provides no random numbers.
     pub(super) fn keep(&self, hash_key: &[u8; 16]) -> Option<KeptKey> {
         let Some(seal) = self.seals.first() else { return Some(KeptKey::Plain(hex(hash_key))) };
-        let (mut nonce, mut sealed) = ([0; NONCE_LEN], hash_key.to_vec());
+        let mut nonce = [0; NONCE_LEN];
+        let mut sealed = hash_key.to_vec();
         SystemRandom::new().fill(&mut nonce).ok()?;
         cipher(seal)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut sealed).ok()?;
         Some(KeptKey::Sealed(hex(&nonce) + &hex(&sealed)))
@@ -49,7 +50,8 @@ impl Keyring {
         };
         let (nonce, sealed) = bytes.split_first_chunk()?;
         self.seals.iter().find_map(|seal| {
-            let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let mut sealed = sealed.to_vec();
             (&*cipher(seal)?.open_in_place(nonce, Aad::empty(), &mut sealed).ok()?).try_into().ok()
         })
     }
@@ -82,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_secret_seals_and_either_opens() {
+    fn the_first_secret_encrypts_the_hash_key_and_either_secret_decrypts_it() {
         let kept = keyring(&[1, 2]).keep(&KEY).unwrap();
         assert!(!format!("{kept:?}").contains(&hex(&KEY)));
         let found = |secrets: &[u8]| keyring(secrets).find(Some(&kept), &fingerprint(&KEY));
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_key_opens_nothing() {
+    fn a_damaged_stored_hash_key_is_rejected() {
         for text in ["", "0", "zz", "aé0", &"00".repeat(12), &"00".repeat(16), &"00".repeat(44)] {
             for kept in [KeptKey::Plain(text.to_owned()), KeptKey::Sealed(text.to_owned())] {
                 assert_eq!(keyring(&[1]).find(Some(&kept), &fingerprint(&KEY)), None, "{kept:?}");

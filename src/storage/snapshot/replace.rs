@@ -23,8 +23,12 @@ impl Replacement {
     pub fn begin(directory: &Path, name: &str) -> io::Result<Self> {
         // the directory may have been removed since the start
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        let file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(beside(directory, name))?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(temporary_path(directory, name))?;
         Ok(Self { file, directory: directory.to_owned(), name: name.to_owned() })
     }
 
@@ -34,7 +38,7 @@ impl Replacement {
     /// The system's error.
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
-        fs::rename(beside(&self.directory, &self.name), self.directory.join(&self.name))?;
+        fs::rename(temporary_path(&self.directory, &self.name), self.directory.join(&self.name))?;
         // the directory entry must reach the disk, too
         File::open(&self.directory)?.sync_all()
     }
@@ -43,11 +47,11 @@ impl Replacement {
 impl Drop for Replacement {
     fn drop(&mut self) {
         // frees the disk space; a finished file is no longer there
-        let _ = fs::remove_file(beside(&self.directory, &self.name));
+        let _ = fs::remove_file(temporary_path(&self.directory, &self.name));
     }
 }
 
-fn beside(directory: &Path, name: &str) -> PathBuf {
+fn temporary_path(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!("{name}.tmp"))
 }
 

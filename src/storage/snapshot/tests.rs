@@ -39,7 +39,7 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn what_was_written_is_found_and_nobody_else_may_read_it() {
+fn a_snapshot_is_restored_as_written_and_only_its_owner_may_read_it() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     for _ in 0..2 {
@@ -60,6 +60,7 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
     write(&snapshots, slices().into_iter());
     let path = directory.path().join(FILE);
     let whole = fs::read(&path).unwrap();
+
     let mut spoilt: Vec<Vec<u8>> = (0..whole.len()).step_by(97).map(|cut| whole[..cut].to_vec()).collect();
     spoilt.push(whole[..whole.len() - 1].to_vec());
     spoilt.push([&whole[..], b"x"].concat());
@@ -68,6 +69,7 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
         bytes[at] ^= 0x10;
         spoilt.push(bytes);
     }
+
     for (i, bytes) in spoilt.into_iter().enumerate() {
         fs::write(&path, &bytes).unwrap();
         assert_eq!(found(&snapshots), Vec::<Vec<u8>>::new(), "case {i}");
@@ -75,6 +77,7 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
         assert!(names.len() == 1 && names[0] != FILE, "case {i}: {names:?}");
         fs::remove_file(directory.path().join(&names[0])).unwrap();
     }
+
     // the next snapshot can still be written
     write(&snapshots, slices().into_iter());
     assert_eq!(found(&snapshots), slices());
@@ -103,7 +106,7 @@ fn a_snapshot_of_another_node_or_of_a_single_node_is_used() {
 }
 
 #[test]
-fn a_snapshot_of_which_nothing_counts_any_more_is_stale() {
+fn a_snapshot_whose_keys_are_all_dropped_is_stale() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     write(&snapshots, slices().into_iter());
@@ -125,7 +128,7 @@ fn a_directory_that_was_removed_is_made_anew() {
 }
 
 #[test]
-fn what_is_no_file_is_set_aside_and_not_waited_for() {
+fn a_snapshot_that_is_no_regular_file_is_set_aside_without_blocking() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(FILE);
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
@@ -166,7 +169,7 @@ fn a_snapshot_grows_no_larger_than_its_bound() {
 }
 
 #[test]
-fn the_last_run_is_told_of_before_the_node_is_made() {
+fn the_identity_of_the_last_run_can_be_read_before_the_node_exists() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(peek(directory.path(), None), None);
     write(&SnapshotFile::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000), std::iter::empty());
@@ -179,7 +182,7 @@ fn the_last_run_is_told_of_before_the_node_is_made() {
 }
 
 #[test]
-fn the_longest_origin_comes_back() {
+fn a_table_origin_of_maximum_length_is_restored() {
     let directory = tempfile::tempdir().unwrap();
     let lineage = Lineage { cluster: u64::MAX, ancestors: vec![(u64::MAX, u64::MAX); ANCESTORS_MAX] };
     let origin = TableOrigin { hash_key: [2; 16], lineage: lineage.clone(), run: 1 };
