@@ -84,8 +84,8 @@ async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = client.delete(&path(which)).await?;
-    output.print_text(&answer, &format!("{} is not banned now", printable(&which.key)))?;
+    let response = client.delete(&path(which)).await?;
+    output.print_text(&response, &format!("{} is not banned now", printable(&which.key)))?;
     if which.key.contains('/') && network_in(&which.key).is_some() {
         warn_if_still_banned(client, which).await;
     } else {
@@ -116,12 +116,13 @@ async fn list(
 ) -> Result<Exit, ClientError> {
     let limit = limit.map(|limit| format!("&limit={}", escape(limit))).unwrap_or_default();
     let page = client.get(&format!("/v1/bans?{}{limit}", page.query())).await?;
-    let row = |ban: &Ban| {
-        let key = printable(&ban.key) + if ban.network { " (network)" } else { "" };
-        vec![printable(&ban.limit), key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
-    };
     output.print(&page, |page: &BansPage| {
-        table(&["LIMIT", "KEY", "UNTIL", "LEFT"], page.bans.iter().map(row).collect()) + &more(page.next.as_deref())
+        table(&["LIMIT", "KEY", "UNTIL", "LEFT"], page.bans.iter().map(ban_row).collect()) + &more(page.next.as_deref())
     })?;
     Ok(Exit::Ok)
+}
+
+fn ban_row(ban: &Ban) -> Vec<String> {
+    let key = printable(&ban.key) + if ban.network { " (network)" } else { "" };
+    vec![printable(&ban.limit), key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
 }

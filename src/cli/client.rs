@@ -111,7 +111,7 @@ pub enum ClientError {
         /// What happened.
         reason: String,
     },
-    /// The daemon refused the request.
+    /// The daemon rejected the request.
     #[error("{detail} (status {status})")]
     Refused {
         /// The status of the response.
@@ -123,7 +123,7 @@ pub enum ClientError {
         /// The index of the item at fault, if the request has a list.
         index: Option<usize>,
     },
-    /// The response is JSON, but lacks a member or has one of another type.
+    /// The response is JSON, but lacks a field or has one of another type.
     #[error("the node does not answer as spillgate does: {0}")]
     Unreadable(serde_json::Error),
     /// The token file can't be read or contains no valid token.
@@ -199,7 +199,7 @@ impl Client {
     /// Sends `GET path`. The path must begin with a slash and be percent-encoded.
     ///
     /// # Errors
-    /// [`ClientError`], also if the daemon refuses the request.
+    /// [`ClientError`], also if the daemon rejects the request.
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.ask(Method::GET, path, Vec::new(), Duration::ZERO).await
     }
@@ -225,7 +225,7 @@ impl Client {
         limits.find(name).cloned().ok_or_else(unknown)
     }
 
-    /// Like [`Client::read`], but returns `None` if the daemon refuses the request, for example because it knows no
+    /// Like [`Client::read`], but returns `None` if the daemon rejects the request, for example because it knows no
     /// such item or route.
     pub(super) async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ClientError> {
         match self.read(path).await {
@@ -237,7 +237,7 @@ impl Client {
     /// Sends `POST path` with `body` as JSON. The response may take `wait` longer than usual.
     ///
     /// # Errors
-    /// [`ClientError`], also if the daemon refuses the request.
+    /// [`ClientError`], also if the daemon rejects the request.
     pub async fn post(&self, path: &str, body: &Value, wait: Duration) -> Result<Value, ClientError> {
         self.ask(Method::POST, path, body.to_string().into(), wait).await
     }
@@ -245,7 +245,7 @@ impl Client {
     /// Sends `PUT path` with `body` as JSON.
     ///
     /// # Errors
-    /// [`ClientError`], also if the daemon refuses the request.
+    /// [`ClientError`], also if the daemon rejects the request.
     pub async fn put(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
         self.ask(Method::PUT, path, body.to_string().into(), Duration::ZERO).await
     }
@@ -253,7 +253,7 @@ impl Client {
     /// Sends `DELETE path`.
     ///
     /// # Errors
-    /// [`ClientError`], also if the daemon refuses the request.
+    /// [`ClientError`], also if the daemon rejects the request.
     pub async fn delete(&self, path: &str) -> Result<Value, ClientError> {
         self.ask(Method::DELETE, path, Vec::new(), Duration::ZERO).await
     }
@@ -266,9 +266,9 @@ impl Client {
     /// Words an error of [`Client::inner`] for the user.
     pub(super) fn explain(&self, error: spillgate_client::Error) -> anyhow::Error {
         if let spillgate_client::Error::Refused { status, detail } = &error
-            && let Err(refusal) = self.interpret::<Value>(*status, detail.as_bytes())
+            && let Err(rejection) = self.interpret::<Value>(*status, detail.as_bytes())
         {
-            return refusal.into();
+            return rejection.into();
         }
         anyhow::Error::from(error).context(self.address.to_string())
     }
@@ -362,11 +362,11 @@ mod tests {
             let token = headers.get(AUTHORIZATION).map(|v| v.to_str().unwrap_or_default().to_owned());
             json!({"token": token}).to_string()
         };
-        let refuse = async || (StatusCode::NOT_FOUND, json!({"detail": "unknown limit"}).to_string());
+        let reject = async || (StatusCode::NOT_FOUND, json!({"detail": "unknown limit"}).to_string());
         let echo = async |body: String| body;
         Router::new()
             .route("/hello", get(hello))
-            .route("/refuse", get(refuse))
+            .route("/refuse", get(reject))
             .route("/echo", post(echo))
             .route("/text", get(async || "no JSON"))
     }
@@ -386,8 +386,8 @@ mod tests {
             assert_eq!(client.get("/hello").await.unwrap()["token"], "Bearer s3cret");
             let body = json!({"key": "ü"});
             assert_eq!(client.post("/echo", &body, Duration::ZERO).await.unwrap(), body);
-            let refused = client.get("/refuse").await.unwrap_err();
-            assert_eq!(refused.to_string(), "unknown limit (status 404 Not Found)");
+            let rejected = client.get("/refuse").await.unwrap_err();
+            assert_eq!(rejected.to_string(), "unknown limit (status 404 Not Found)");
             let other = client.get("/text").await.unwrap_err().to_string();
             assert!(other.contains("does not answer as spillgate does"), "{other}");
         }

@@ -78,7 +78,8 @@ pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exi
         ConfigCommand::Explain(args) => explain(args)?,
         ConfigCommand::Schema => format!("{:#}\n", json_schema()),
         ConfigCommand::Import { files } => {
-            let (mut import, mut comments) = (Import::default(), String::new());
+            let mut import = Import::default();
+            let mut comments = String::new();
             for file in files {
                 let warnings = read_ratelimit_file(file, |text| import.add(text)).map_err(anyhow::Error::msg)?;
                 comments.extend(warnings.iter().map(|text| format!("# {}\n", text.replace(char::is_control, " "))));
@@ -132,6 +133,7 @@ mod tests {
         ";
         fs::write(&file, text).unwrap();
         fs::write(directory.path().join("secret"), "a secret").unwrap();
+
         let shown = check(file).unwrap();
         let secret = directory.path().join("secret");
         let secret = secret.display();
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn imported_rules_make_a_good_file() {
+    fn imported_envoy_rules_are_a_valid_configuration() {
         let directory = tempfile::tempdir().unwrap();
         let (from, to) = (directory.path().join("edge.yaml"), directory.path().join("spillgate.toml"));
         let descriptor = |what: &str, limit: &str| format!("  - {{ {what}, rate_limit: {{ {limit} }} }}\n");
@@ -164,6 +166,7 @@ mod tests {
             descriptor("key: method, value: A B", "unit: day, requests_per_unit: 1"),
         ];
         fs::write(&from, "domain: a b\ndescriptors:\n".to_owned() + &descriptors.concat()).unwrap();
+
         let import = |file: &PathBuf| {
             let mut out = Vec::new();
             let args = ConfigArgs { command: ConfigCommand::Import { files: vec![file.clone()] } };
@@ -174,6 +177,7 @@ mod tests {
         for (line, times) in [("limit    a_b:", 8), ("rule     a_b", 4), (" 0/h", 1), (" unlimited", 1)] {
             assert_eq!(shown.matches(line).count(), times, "{line} in {shown}");
         }
+
         fs::write(&from, "domain: a\ndescriptors: 5").unwrap();
         let error = import(&from).unwrap_err();
         assert_eq!(Exit::after(&error).code(), 2);
@@ -181,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_cannot_match_is_a_mistake() {
+    fn a_pattern_that_cannot_match_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("spillgate.toml");
         fs::write(&file, "[[rule]]\nname = 'web'\nlimits = [{ limit = 'api', path = '/a?b' }]\n").unwrap();

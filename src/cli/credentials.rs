@@ -38,18 +38,20 @@ impl CredentialArgs {
     /// Creates a client of the node at `address`.
     pub(super) fn client(&self, address: &str) -> Result<Client, ClientError> {
         let address = address.parse()?;
-        let tls = matches!(address, Address::Tls { .. }).then(|| self.tls()).transpose()?;
+        let tls = if matches!(address, Address::Tls { .. }) { Some(self.tls()?) } else { None };
         Client::with_tls(address, self.token_file().as_deref(), tls.as_ref())
     }
 
     fn tls(&self) -> Result<Tls, ClientError> {
-        let read = |path: Option<&Path>| {
-            let unreadable = |path: &Path, error| ClientError::Tls(format!("cannot read {path:?}: {error}"));
-            path.map(|path| std::fs::read(path).map_err(|error| unreadable(path, error))).transpose()
-        };
-        let (ca, cert) = (read(self.ca_file.as_deref())?, read(self.cert_file.as_deref())?);
-        let key = read(self.key_file.as_deref().or(self.cert_file.as_deref()))?;
+        let ca = read_file(self.ca_file.as_deref())?;
+        let cert = read_file(self.cert_file.as_deref())?;
+        let key = read_file(self.key_file.as_deref().or(self.cert_file.as_deref()))?;
         Tls::new(ca.as_deref(), cert.as_deref().zip(key.as_deref()))
             .map_err(|error| ClientError::Tls(format!("{error}; see --ca-file, --cert-file and --key-file")))
     }
+}
+
+fn read_file(path: Option<&Path>) -> Result<Option<Vec<u8>>, ClientError> {
+    let Some(path) = path else { return Ok(None) };
+    std::fs::read(path).map(Some).map_err(|error| ClientError::Tls(format!("cannot read {path:?}: {error}")))
 }

@@ -1,4 +1,4 @@
-//! The program's exit codes, and which errors lead to them.
+//! The binary's exit codes, and which errors lead to them.
 
 use std::process::ExitCode;
 

@@ -73,6 +73,7 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
         let known: Vec<_> = rules.keys().map(String::as_str).collect();
         anyhow::bail!("unknown rule {name:?}; known are {}", known.join(", "));
     }
+
     let headers = args.headers()?;
     let mut lines = Vec::new();
     for (name, rule) in rules.iter().filter(|(name, _)| args.rule.as_ref().is_none_or(|only| only == *name)) {
@@ -90,6 +91,7 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
             lines.push(format!("  {number}. {}: {result}", entry.limit));
         }
     }
+
     Ok(lines.iter().map(|line| escaped(line) + "\n").collect())
 }
 

@@ -133,12 +133,14 @@ fn change_row(row: &ChangeRow) -> Vec<String> {
 
 /// Shows two values without the settings that both have, except for the first.
 fn difference(before: &str, after: &str) -> String {
-    let only_in = |own: &str, other: &str| {
-        let settings =
-            own.split(", ").enumerate().filter(|(index, one)| *index == 0 || other.split(", ").all(|its| its != *one));
-        Vec::from_iter(settings.map(|(_, one)| one)).join(", ")
-    };
     format!("{} -> {}", only_in(before, after), only_in(after, before))
+}
+
+/// The first setting of `own`, and those that `other` lacks.
+fn only_in(own: &str, other: &str) -> String {
+    let settings =
+        own.split(", ").enumerate().filter(|(index, one)| *index == 0 || other.split(", ").all(|its| its != *one));
+    Vec::from_iter(settings.map(|(_, one)| one)).join(", ")
 }
 
 /// Says what a list lacks.

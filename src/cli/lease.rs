@@ -49,15 +49,16 @@ pub(super) fn run(args: &LeaseArgs) -> anyhow::Result<Exit> {
 }
 
 async fn list(client: &Client, path: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let row = |lease: &Lease| {
-        let [limit, key, node, id] = [&lease.limit, &lease.key, &lease.node, &lease.lease].map(|text| printable(text));
-        let [held, expires] = [lease.age_ms, lease.expires_in_ms].map(|ms| format_millis(ms as f64));
-        vec![limit, key, printable_or_dash(lease.holder.as_deref()), lease.cost.to_string(), held, expires, node, id]
-    };
     output.print(&client.get(path).await?, |Leases { leases, total }| {
         let names = ["LIMIT", "KEY", "HOLDER", "TOKENS", "HELD", "EXPIRES", "NODE", "LEASE"];
         let more = (*total > leases.len()).then(|| format!("\nthese are the oldest {} of {total}", leases.len()));
-        table(&names, leases.iter().map(row).collect()) + &more.unwrap_or_default()
+        table(&names, leases.iter().map(lease_row).collect()) + &more.unwrap_or_default()
     })?;
     Ok(Exit::Ok)
+}
+
+fn lease_row(lease: &Lease) -> Vec<String> {
+    let [limit, key, node, id] = [&lease.limit, &lease.key, &lease.node, &lease.lease].map(|text| printable(text));
+    let [held, expires] = [lease.age_ms, lease.expires_in_ms].map(|ms| format_millis(ms as f64));
+    vec![limit, key, printable_or_dash(lease.holder.as_deref()), lease.cost.to_string(), held, expires, node, id]
 }

@@ -164,7 +164,7 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
     }
 }
 
-/// Formats `error` for the terminal, with the program's name before each line. A cause that the text before it already
+/// Formats `error` for the terminal, with the binary's name before each line. A cause that the text before it already
 /// contains is left out.
 #[must_use]
 pub fn explain(error: &anyhow::Error) -> String {
@@ -197,12 +197,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_command_line_definition_passes_the_checks_of_clap() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn every_flag_and_every_command_is_explained() {
+    fn every_flag_and_every_command_has_help() {
         fn see(command: &clap::Command) {
             assert!(command.get_about().is_some(), "{} has no about", command.get_name());
             for arg in command.get_arguments() {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_an_error_begins_with_the_name() {
+    fn every_line_of_an_error_begins_with_the_name_of_the_binary() {
         assert_eq!(
             explain(&anyhow::anyhow!("a.toml:1: x\na.toml:2: y")),
             "spillgate: a.toml:1: x\nspillgate: a.toml:2: y\n"

@@ -14,7 +14,7 @@ pub(super) async fn warn_if_other_key(client: &Client, limit: &str, key: &str) {
     }
 }
 
-/// Prints the node's warnings about `key`. The command goes on without them if the node does not answer.
+/// Prints the node's warnings about `key`. The command goes on without them if the node does not respond.
 pub(super) async fn warn_of_key(client: &Client, limit: &str, key: &str) {
     if let Ok(state) = client.read::<Key>(&format!("/v1/keys/{}/{}", escape(limit), escape(key))).await {
         warn(&state.warnings);

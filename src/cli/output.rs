@@ -18,7 +18,7 @@ pub struct Output<'a> {
 }
 
 impl Output<'_> {
-    /// Prints a response as text, or as JSON. The JSON is the daemon's own, also with members that `T` doesn't have.
+    /// Prints a response as text, or as JSON. The JSON is the daemon's own, also with fields that `T` doesn't have.
     pub(crate) fn print<T: DeserializeOwned>(
         &mut self,
         response: &Value,

@@ -120,7 +120,7 @@ impl ServeArgs {
     /// Loads the configuration file, applies the flags, and checks that every file named in it is readable.
     ///
     /// # Errors
-    /// [`ConfigError`], with all mistakes.
+    /// [`ConfigError`], with all errors.
     pub fn load(&self) -> Result<Config, ConfigError> {
         Config::check(self.config.as_deref(), &self.overrides())
     }
@@ -165,7 +165,8 @@ pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(CouldNotStart)?;
     let ended = runtime.block_on(async {
-        let (file, stop_delay) = (args.config.clone(), args.stop_delay.unwrap_or_default());
+        let file = args.config.clone();
+        let stop_delay = args.stop_delay.unwrap_or_default();
         let daemon = Daemon::bind(config, file, Arc::new(move || load_and_warn(&args))).await?;
         daemon.run(stop_delay).await
     });
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flag_has_its_variable() {
+    fn every_flag_has_an_environment_variable() {
         let command = Cli::command();
         let serve = command.find_subcommand("serve").unwrap();
         let mut seen = 0;

@@ -134,11 +134,13 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     if let Some(dir) = &args.out {
         fs::create_dir_all(dir).with_context(|| format!("cannot make the directory {}", dir.display()))?;
     }
+
     let mut all = run_all(&plans, args.trace.as_deref())?;
     for (result, plan) in all.iter_mut().zip(plans.iter().flat_map(|plan| std::iter::repeat_n(plan, plan.runs()))) {
         let command = plan.command(result);
         result.violations.iter_mut().for_each(|violation| violation.replay.clone_from(&command));
     }
+
     let mut wrong = Vec::new();
     let mut outcomes = Vec::new();
     let mut rest = all.as_slice();
@@ -148,6 +150,7 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
         results.iter().for_each(|result| wrong.extend(complaints(plan, result)));
         outcomes.push(Outcome { scenario: &plan.scenario, results });
     }
+
     let mut text = if args.all { report::terminal(&all) } else { report::brief(&all) };
     let swarms = outcomes.iter().filter(|outcome| outcome.scenario.swarm.is_some());
     text.extend(swarms.map(|swarm| report::coverage_table(swarm.results)));
@@ -162,6 +165,7 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     };
     text.push_str(&format!("{} of {}: {verdict}\n", counted(all.len(), "run"), counted(plans.len(), "scenario")));
     out.write_all(text.as_bytes()).context("cannot print")?;
+
     if let Some(dir) = &args.out {
         outcome::write(dir, &all)?;
     }

@@ -14,14 +14,16 @@ pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
         cells.chain([header[i].chars().count()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
-    let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let padded: Vec<String> = cells.zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        padded.join("  ").trim_end().to_owned()
-    };
-    let mut lines = vec![line(&mut header.iter().copied())];
-    lines.extend(rows.iter().map(|r| line(&mut r.iter().map(String::as_str))));
+
+    let mut lines = vec![padded_line(header.iter().copied(), &widths)];
+    lines.extend(rows.iter().map(|row| padded_line(row.iter().map(String::as_str), &widths)));
     if rows.is_empty() {
         lines.push("(none)".to_owned());
     }
     lines.join("\n")
+}
+
+fn padded_line<'c>(cells: impl Iterator<Item = &'c str>, widths: &[usize]) -> String {
+    let padded: Vec<String> = cells.zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+    padded.join("  ").trim_end().to_owned()
 }

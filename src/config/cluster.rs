@@ -24,7 +24,7 @@ pub const STALE_AFTER_DEFAULT: Nanos = Nanos::from_millis(200);
 pub const FORGET_AFTER_DEFAULT: Nanos = Nanos::from_secs(60);
 /// The default time for which a starting node waits for the cluster.
 pub const JOIN_TIMEOUT_DEFAULT: Nanos = Nanos::from_secs(5);
-/// The default time for which it waits if its seeds name nodes that don't answer. Name servers cache the addresses of
+/// The default time for which it waits if its seeds name nodes that don't respond. Name servers cache the addresses of
 /// nodes that were replaced, usually for 30 s.
 const SEEDS_TIMEOUT_DEFAULT: Nanos = Nanos::from_secs(60);
 /// How often a node sends a message even if it has nothing to report.
@@ -54,7 +54,7 @@ pub struct ClusterSection {
     pub forget_after: Nanos,
     /// How long a starting node waits for the cluster before it is ready without it. May be zero.
     pub join_timeout: Nanos,
-    /// How long it waits if its seeds name nodes that don't answer. The key `join_timeout` sets both times.
+    /// How long it waits if its seeds name nodes that don't respond. The key `join_timeout` sets both times.
     pub seeds_timeout: Nanos,
 }
 
@@ -74,7 +74,7 @@ pub enum CredentialFiles {
     },
 }
 
-/// Reads `[cluster]`. Returns `None` for a single node, and after reporting a mistake in the credentials.
+/// Reads `[cluster]`. Returns `None` for a single node, and after reporting an error in the credentials.
 pub(super) fn read_cluster(
     section: &Section<'_>,
     overrides: &Overrides,
@@ -83,6 +83,7 @@ pub(super) fn read_cluster(
     if !section.is_present() && overrides.cluster_flag().is_none() {
         return None;
     }
+
     let credentials = read_credentials(section, overrides, files);
     let name = section.name("name").map_or_else(|| CLUSTER_NAME_DEFAULT.to_owned(), |n| n.value);
     let listen = or_file(overrides.cluster_listen, CLUSTER_LISTEN_FLAG, section.address("listen"));
@@ -92,11 +93,13 @@ pub(super) fn read_cluster(
     {
         section.report(*place, &format!("advertise {value} must be one address and port that other nodes can dial"));
     }
+
     let given = section.seeds("seeds").map(|s| s.value);
     let seeds = if overrides.seeds.is_empty() { given.unwrap_or_default() } else { overrides.seeds.clone() };
     for error in overrides.seeds.iter().filter_map(|s| super::values::checked_seed(s).err()) {
         section.report(Place::Flag(SEED_FLAG), &error.to_string());
     }
+
     let times = read_times(section);
     let join_timeout = section.duration("join_timeout").map(|t| t.value);
     Some(ClusterSection {
@@ -132,6 +135,7 @@ fn read_times(section: &Section<'_>) -> Times {
     let gossip = read("gossip_interval", GOSSIP_INTERVAL_DEFAULT);
     let stale = read("stale_after", STALE_AFTER_DEFAULT);
     let forget = read("forget_after", FORGET_AFTER_DEFAULT);
+
     // Returns where to report a conflict: at the key that the file contains, or at `dependent` if it contains both or
     // none.
     let blamed = |dependent: &'static str, other: &'static str| {
@@ -148,6 +152,7 @@ fn read_times(section: &Section<'_>) -> Times {
             section.report(blamed("stale_after", "gossip_interval"), &text);
         }
     }
+
     if let (Some(stale), Some(forget)) = (stale, forget)
         && forget < stale.times(2)
     {
@@ -158,6 +163,7 @@ fn read_times(section: &Section<'_>) -> Times {
         );
         section.report(blamed("forget_after", "stale_after"), &text);
     }
+
     Times {
         gossip_interval: gossip.unwrap_or(GOSSIP_INTERVAL_DEFAULT),
         stale_after: stale.unwrap_or(STALE_AFTER_DEFAULT),
@@ -173,6 +179,7 @@ fn read_credentials(
     let secret = section.path("secret_file");
     let tls = section.table("tls");
     let tls_paths = tls.is_present().then(|| (tls.path("ca"), tls.path("cert"), tls.path("key")));
+
     if let Some(secret) = &overrides.secret_file {
         files.push(NamedFile::of(section, "secret_file", &Placed::by_flag(secret.clone(), SECRET_FILE_FLAG)));
         return Some(CredentialFiles::Secret(secret.clone()));
@@ -182,17 +189,21 @@ fn read_credentials(
         section.report(section.place(known!("tls")), text);
         return None;
     }
+
     if let Some(secret) = secret {
         files.push(NamedFile::of(section, "secret_file", &secret));
         return Some(CredentialFiles::Secret(secret.value));
     }
     if let Some((ca, cert, key)) = tls_paths {
-        let (ca, cert, key) = (ca?, cert?, key?);
+        let ca = ca?;
+        let cert = cert?;
+        let key = key?;
         for (name, file) in [("ca", &ca), ("cert", &cert), ("key", &key)] {
             files.push(NamedFile::of(&tls, name, file));
         }
         return Some(CredentialFiles::Tls { ca: ca.value, cert: cert.value, key: key.value });
     }
+
     if !section.has("secret_file") && !section.has("tls") {
         let place = match overrides.cluster_flag() {
             Some(flag) if !section.is_present() => Place::Flag(flag),

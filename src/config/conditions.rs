@@ -56,7 +56,7 @@ impl Reader<'_, '_> {
         for (key, value) in table {
             let place = self.section.place_of(value);
             let part = key.get_ref().parse().ok().filter(|part| !matches!(part, Part::Text(_)));
-            let mistake = match (part, texts(value.get_ref())) {
+            let error = match (part, texts(value.get_ref())) {
                 (Some(part), Some(patterns)) => {
                     clauses.extend(self.clause(part, patterns, place));
                     continue;
@@ -64,7 +64,7 @@ impl Reader<'_, '_> {
                 (None, _) => format!("is no part of a request: write {PARTS}"),
                 (_, None) => "must be a pattern in quotes or a list of them; \"*\" means that it is there".to_owned(),
             };
-            self.section.report(place, &format!("{name}: {:?} {mistake}", shorten(key.get_ref())));
+            self.section.report(place, &format!("{name}: {:?} {error}", shorten(key.get_ref())));
         }
         Condition(clauses)
     }
@@ -87,7 +87,7 @@ impl Reader<'_, '_> {
     fn note_if_dead(&mut self, part: &Part, text: &str, place: Place) {
         let has_port = || text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let is_expression = || text.starts_with(['^', '~']) || text.starts_with(".*") || text.starts_with("(?");
-        let mistake = match part {
+        let error = match part {
             _ if text.is_empty() => Some("for requests that lack a part, write \"*\" under unless"),
             Part::Path => PathPattern::mistake(text),
             Part::Method => RuleLimit::method_mistake(text),
@@ -95,13 +95,13 @@ impl Reader<'_, '_> {
             _ if is_expression() => Some("it is not a regular expression; write * for any text"),
             _ => None,
         };
-        if mistake.is_none() && !matches!(part, Part::Path | Part::Address) && may_be_expression(text) {
+        if error.is_none() && !matches!(part, Part::Path | Part::Address) && may_be_expression(text) {
             let advice = "it is not a regular expression; write * for any text, and a list like [\"*a*\", \"*b*\"]";
             self.notes.warnings.push(Problem::new(place, format!("{part} {text:?} is matched literally: {advice}")));
         }
         self.notes
             .dead
-            .extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
+            .extend(error.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
     }
 }
 
@@ -120,7 +120,7 @@ fn texts(value: &DeValue<'_>) -> Option<Vec<String>> {
     one_or_many(value, |item| item.as_str().map(str::to_owned))
 }
 
-/// Reads one item, or a list of items. `None` if `read` refuses one.
+/// Reads one item, or a list of items. `None` if `read` rejects one.
 pub(super) fn one_or_many<'v, 'd, T>(
     value: &'v DeValue<'d>,
     read: impl Fn(&'v DeValue<'d>) -> Option<T>,

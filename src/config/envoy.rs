@@ -17,7 +17,8 @@ const WARNINGS_MAX: usize = 10;
 pub(super) fn read_envoy(section: &Section<'_>) -> Gateways {
     let paths = section.paths("rules").unwrap_or_default();
     let paths: Vec<_> = paths.into_iter().map(|path| if path.is_dir() { path.join("*") } else { path }).collect();
-    let (mut domains, mut warnings) = (Domains::new(section.parsed("calendar").map(|zone| zone.value)), Vec::new());
+    let mut domains = Domains::new(section.parsed("calendar").map(|zone| zone.value));
+    let mut warnings = Vec::new();
     let report = |text: String| section.report(section.place(known!("rules")), &format!("rules: {text}"));
     for path in &paths {
         let found = files(path).inspect_err(|error| report(format!("{}: {error}", path.display())));

@@ -19,7 +19,7 @@ pub enum ConfigError {
         /// The error of the system.
         error: io::Error,
     },
-    /// The file contains mistakes.
+    /// The file contains errors.
     #[error(transparent)]
     Invalid(#[from] Problems),
 }

@@ -11,15 +11,15 @@ use super::limit_json::limit_of_json;
 /// Returns the limit that a change sets, or `None` for a deletion.
 ///
 /// # Errors
-/// All mistakes in the limit.
+/// All errors in the limit.
 pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
     let LimitChange { name, limit: Some(text), is_secret, protects_usage, at, .. } = change else { return Ok(None) };
     if text.len() > LIMIT_BYTES_MAX {
         let bytes = text.len();
         return Err(format!("limit {name:?} takes {bytes} bytes as JSON, at most {LIMIT_BYTES_MAX} are allowed here"));
     }
-    let members: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let limit = limit_of_json(name, &members)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
+    let fields: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let limit = limit_of_json(name, &fields)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
     Ok(Some(limit.with_changed_at(Nanos::from_millis(*at).0)))
 }
 
@@ -38,10 +38,11 @@ impl LegacyChange {
     /// The record of this change.
     ///
     /// # Errors
-    /// All mistakes in its limit.
+    /// All errors in its limit.
     pub fn into_record(self) -> Result<Record, String> {
         let Self { name, version, node, at, by, limit } = self;
         let change = LimitChange { name, version, node, limit, at, by, ..LimitChange::default() };
-        limit_of_change(&change).map(|_| change.record())
+        limit_of_change(&change)?;
+        Ok(change.record())
     }
 }

@@ -21,7 +21,7 @@ pub struct LimitFlag {
     pub warnings: Vec<String>,
 }
 
-/// Why the value of `--limit` was refused.
+/// Why the value of `--limit` was rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LimitFlagError {
     /// The text doesn't have the form of a limit.
@@ -100,7 +100,8 @@ fn pairs(text: &str) -> Option<Vec<(&str, &str)>> {
     while let Some((before, after)) = rest.split_once('=') {
         let (value, next) = before.rsplit_once(',')?;
         pairs.push((name.trim(), value.trim()));
-        (name, rest) = (next, after);
+        name = next;
+        rest = after;
     }
     pairs.push((name.trim(), rest.trim()));
     Some(pairs)
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn commas_part_limits_options_and_thousands() {
+    fn commas_separate_limits_options_and_thousands() {
         let text = "api=10,000/s:20,000,accuracy=strict,2fa=5 per 15 minutes, accuracy=7/s,daily=1,000/d,algorithm=fixed-window";
         let limits = parse_limits(text).unwrap().limits;
         let read: Vec<_> =

@@ -13,21 +13,21 @@ use super::Overrides;
 use super::limits::read_limits;
 use super::section::Section;
 
-/// How many mistakes an error lists.
-const MISTAKES_MAX: usize = 10;
+/// How many errors one message lists at most.
+const ERRORS_MAX: usize = 10;
 
-/// Reads the limit `name`, whose keys are `members`. A key with the value `null` counts as absent.
+/// Reads the limit `name`, whose keys are `fields`. A key with the value `null` counts as absent.
 ///
 /// # Errors
-/// All mistakes, each with its key, the value and what is allowed.
-pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, String> {
+/// All errors, each with its key, the value and what is allowed.
+pub fn limit_of_json(name: &str, fields: &Map<String, Value>) -> Result<Limit, String> {
     let name_value = Value::from(name);
-    let members = members.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
-    let members = [("name", &name_value)].into_iter().chain(members);
+    let fields = fields.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
+    let fields = [("name", &name_value)].into_iter().chain(fields);
     // Messages quote values from this text, and are sorted by its lines.
-    let text: String = members.clone().map(|(_, value)| quoted(value) + "\n").collect();
+    let text: String = fields.clone().map(|(_, value)| quoted(value) + "\n").collect();
     let mut start = 0;
-    let limit = members.map(|(key, value)| {
+    let limit = fields.map(|(key, value)| {
         let value = convert(value, &text, start);
         start = value.span().end + 1;
         (Spanned::new(value.span(), key.into()), value)
@@ -37,9 +37,9 @@ pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, 
     let document = Document::new(&text);
     let limits = read_limits(&Section::root(&document, &root, Path::new("")), &Overrides::default(), &mut Vec::new());
     let problems = Problems::new(None, document.into_problems());
-    let mistakes: Vec<_> = problems.all().iter().take(MISTAKES_MAX).map(|problem| problem.text()).collect();
-    if !mistakes.is_empty() {
-        return Err(mistakes.join("; "));
+    let errors: Vec<_> = problems.all().iter().take(ERRORS_MAX).map(|problem| problem.text()).collect();
+    if !errors.is_empty() {
+        return Err(errors.join("; "));
     }
     limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
 }
@@ -52,25 +52,26 @@ fn quoted(value: &Value) -> String {
 /// Converts a value whose JSON begins at the byte `start` of `text`.
 fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue<'a>> {
     let span = start..start + quoted(value).len();
-    // each item or member follows a bracket or a comma
+    // each item or field follows a bracket or a comma
     let mut end = start;
     let mut next = |value: &'a Value, key_bytes: usize| {
         let converted = convert(value, text, end + 1 + key_bytes);
         end = converted.span().end;
         converted
     };
+
     let converted = match value {
         Value::Bool(flag) => DeValue::Boolean(*flag),
         Value::String(string) => DeValue::String(string.into()),
         Value::Array(items) => DeValue::Array(items.iter().map(|item| next(item, 0)).collect()),
-        Value::Object(members) => {
-            let member = |(key, value): (&'a String, &'a Value)| {
+        Value::Object(fields) => {
+            let field = |(key, value): (&'a String, &'a Value)| {
                 let converted = next(value, quoted(&key.as_str().into()).len() + ":".len());
                 (!value.is_null()).then(|| (Spanned::new(converted.span(), key.into()), converted))
             };
-            DeValue::Table(members.iter().filter_map(member).collect())
+            DeValue::Table(fields.iter().filter_map(field).collect())
         }
-        // Only its parser can make a number of `toml`. `null` is no value there, and is a mistake in a list.
+        // Only its parser can make a number of `toml`. `null` is no value there, and is an error in a list.
         Value::Number(_) | Value::Null => {
             let digits = &text[span.clone()];
             DeValue::parse(digits).map_or(DeValue::String(digits.into()), Spanned::into_inner)
@@ -87,12 +88,12 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    fn read(members: &Value) -> Result<Limit, String> {
-        limit_of_json("api", members.as_object().unwrap())
+    fn read(fields: &Value) -> Result<Limit, String> {
+        limit_of_json("api", fields.as_object().unwrap())
     }
 
     #[test]
-    fn a_limit_says_the_same_as_in_the_file() {
+    fn a_limit_in_json_equals_the_same_limit_in_toml() {
         let json = json!({
             "rate": "100/s", "burst": 200, "algorithm": "leaky-bucket", "max_overshoot": 0.1, "confirm_wait": "20ms",
             "on_partition": "deny", "enforce": false, "max_delay": "1s", "reserve": {"low": 0.2}, "accuracy": null,
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_key() {
+    fn an_error_names_its_key() {
         for (json, part) in [
             (json!({}), "rate is missing"),
             (json!({"rate": "5/s", "burst": ["\u{7f}", null]}), r#"burst ["\u007f",null] must"#),
@@ -143,9 +144,9 @@ mod tests {
     proptest! {
         /// Text in a string can't add keys or tables.
         #[test]
-        fn any_text_is_a_value_and_nothing_else(name: String, key: String, text: String) {
-            let members = json!({"rate": "5/s", key: text, "override": [{"key": text, "burst": 9}]});
-            let read = limit_of_json(&name, members.as_object().unwrap());
+        fn no_text_in_json_can_inject_settings(name: String, key: String, text: String) {
+            let fields = json!({"rate": "5/s", key: text, "override": [{"key": text, "burst": 9}]});
+            let read = limit_of_json(&name, fields.as_object().unwrap());
             if let Ok(limit) = read {
                 prop_assert_eq!(limit.overrides().len(), 1);
                 prop_assert_eq!(&limit.overrides()[0].0, &text);

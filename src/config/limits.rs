@@ -64,21 +64,25 @@ pub(super) fn report_repeated(sections: &[Section<'_>], values: &[Option<Placed<
     }
 }
 
-/// Reads a limit completely before it returns, so that all mistakes are reported at once.
+/// Reads a limit completely before it returns, so that all errors are reported at once.
 fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut Vec<Problem>) -> Option<Limit> {
     let spec = read_rule(section, warnings);
     let algorithm = spec.as_ref().map(|spec| spec.algorithm);
     let mut rate_of = |section: &Section<'_>| read_rate(section, algorithm, warnings);
+
     let sections = section.tables("override", "key");
     let keys: Vec<_> = sections.iter().map(|s| s.text("key")).collect();
     report_repeated(&sections, &keys, "key");
     let overrides: Vec<_> =
         sections.iter().zip(&keys).map(|(s, key)| read_override(s, key.as_ref(), rate_of(s))).collect();
+
     let plan_sections = section.tables("plan", "name");
     let plans: Vec<_> = plan_sections.iter().map(|s| read_plan(s, rate_of(s))).collect();
     let has_secret_keys = section.flag("secret").is_some_and(|flag| flag.value);
     let protects_usage = section.flag("protect_usage").is_some_and(|flag| flag.value);
-    let (name, spec) = (name?.value, spec?);
+
+    let name = name?.value;
+    let spec = spec?;
     // checks the limit without its overrides first, so that later errors belong to the overrides
     if let Err(error) = Rule::new(name, Origin::Configured, spec.clone()) {
         section.report(section.place(key_at_fault(&error)), &error.to_string());
@@ -91,6 +95,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut
             section.report(section.place(key_at_fault(&error)), &error.to_string());
         }
     }
+
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
     let limit = Limit::new(name, spec, &overrides).ok()?;
@@ -112,16 +117,20 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     } else if section.has("concurrency") && section.has("algorithm") {
         section.report(section.place(known!("algorithm")), "algorithm has no meaning for a concurrency: leave it out");
     }
+
     let lease_ttl = section.duration("lease_ttl");
     let algorithm = algorithm.or(rate.map(Algorithm::default_for));
-    let (anchor, ban) = (read_anchor(section, algorithm), read_ban(&section.table("ban")));
-    let (burst, history) = (section.count("burst"), section.count("history"));
+    let anchor = read_anchor(section, algorithm);
+    let ban = read_ban(&section.table("ban"));
+    let burst = section.count("burst");
+    let history = section.count("history");
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
     let on_partition = word(section, "on_partition", ON_PARTITIONS, OnPartition::as_str);
     let enforce = section.flag("enforce");
     let max_delay = section.duration("max_delay");
     let reserve = read_reserve(section);
+
     let mut spec = RuleSpec { anchor, ban, ..RuleSpec::new(algorithm?, rate?) };
     spec.lease_ttl = lease_ttl.map_or(spec.lease_ttl, |t| t.value);
     spec.burst = burst.map(|b| b.value);
@@ -131,14 +140,15 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     spec.on_partition = on_partition.unwrap_or(spec.on_partition);
     spec.enforce = enforce.map_or(spec.enforce, |e| e.value);
     // the key may remain in the file when the algorithm changes, but only a leaky bucket delays requests
-    spec.max_delay = max_delay.map(|t| t.value).filter(|_| spec.algorithm == Algorithm::LeakyBucket);
+    spec.max_delay = if spec.algorithm == Algorithm::LeakyBucket { max_delay.map(|t| t.value) } else { None };
     spec.reserve = reserve;
     Some(spec)
 }
 
 /// Reads `rate` or `concurrency`.
 fn read_rate(section: &Section<'_>, algorithm: Option<Algorithm>, warnings: &mut Vec<Problem>) -> Option<Rate> {
-    let (rate, concurrency) = (section.rate("rate"), section.count("concurrency"));
+    let rate = section.rate("rate");
+    let concurrency = section.count("concurrency");
     if section.has("rate") && section.has("concurrency") {
         let text = "concurrency and rate exclude each other: make two limits if you need both";
         section.report(section.place(known!("concurrency")), text);
@@ -158,7 +168,8 @@ fn read_anchor(section: &Section<'_>, algorithm: Option<Algorithm>) -> Anchor {
         let text = format!("{key} has no meaning for {}: set algorithm = \"calendar-window\"", other.as_str());
         section.report(section.place(key), &text);
     }
-    let (zone, starts) = (section.parsed("timezone"), section.parsed("starts"));
+    let zone = section.parsed("timezone");
+    let starts = section.parsed("starts");
     Anchor {
         zone: zone.map(|zone| zone.value).unwrap_or_default(),
         starts: starts.map(|s| s.value).unwrap_or_default(),
@@ -228,11 +239,12 @@ fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>, rate: Option
 
 /// A plan without a rate is a name for the limit's own.
 fn read_plan(section: &Section<'_>, rate: Option<Rate>) -> Option<PlanSpec> {
-    let (name, burst) = (section.text("name"), section.count("burst"));
+    let name = section.text("name");
+    let burst = section.count("burst");
     Some(PlanSpec { name: name?.value.to_owned(), rate, burst: burst.map(|b| b.value) })
 }
 
-/// Returns the key whose value the core refused.
+/// Returns the key whose value the core rejected.
 const fn key_at_fault(error: &LimitError) -> &'static str {
     match error {
         LimitError::Name(_) | LimitError::Duplicate(_) | LimitError::PlanName(_) => known!("name"),

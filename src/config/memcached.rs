@@ -22,7 +22,7 @@ pub struct MemcachedSection {
     pub servers: Vec<String>,
     /// How long a server may take for a response.
     pub timeout: Nanos,
-    /// `None` for plain TCP.
+    /// `None` for TCP without TLS.
     pub tls: Option<MemcachedTls>,
 }
 
@@ -50,6 +50,7 @@ pub(super) fn read_memcached(root: &Section<'_>, files: &mut Vec<NamedFile>) -> 
     if root.has("redis") {
         root.report(root.place(known!("memcached")), "[memcached] and [redis] exclude each other: remove one of them");
     }
+
     let timeout = section.duration("timeout").map_or(TIMEOUT_DEFAULT, |timeout| timeout.value);
     let tls = MemcachedTls {
         ca_file: named(section, "ca_file", files),
@@ -59,6 +60,7 @@ pub(super) fn read_memcached(root: &Section<'_>, files: &mut Vec<NamedFile>) -> 
     if let Some(key) = ["ca_file", "cert_file"].into_iter().find(|key| section.has(key) && !has_tls) {
         section.report(section.place(key), &format!("{key} is only for TLS: add tls = true"));
     }
+
     let listed =
         section.list("servers", "one host and its port, like \"cache-1:11211\"", |item| server(item.as_str()?))?;
     let mut servers = listed.value;

@@ -160,7 +160,7 @@ impl Config {
     /// Of the files that the configuration names, only those with rules are opened.
     ///
     /// # Errors
-    /// [`ConfigError`] with all mistakes, each with its line, its key, the value and what is allowed.
+    /// [`ConfigError`] with all errors, each with its line, its key, the value and what is allowed.
     pub fn load(path: Option<&Path>, overrides: &Overrides) -> Result<Self, ConfigError> {
         Self::read(path, overrides, |_| Ok(()))
     }
@@ -202,12 +202,14 @@ impl Config {
         let document = Document::new(text);
         let values = document.parse().map_err(|problem| Problems::new(path, vec![problem]))?;
         let root = Section::root(&document, &values, directory);
+
         let mut files = Vec::new();
         let node = node::read_node(&root.table("node"), overrides);
         let (http, is_guarded) = node::read_http(&root.table("http"), overrides, &mut files);
         let resp = node::read_resp(&root.table("resp"), overrides, is_guarded);
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);
+
         let lines = |problems| Problems::new(path, problems).to_string().lines().map(str::to_owned).collect();
         let mut warnings = Vec::new();
         let limits = limits::read_limits(&root, overrides, &mut warnings);
@@ -217,12 +219,14 @@ impl Config {
         if redis.is_some() && cluster.is_none() {
             limits::report_unshared(&root, &limits);
         }
+
         let mut gateways = envoy::read_envoy(&root.table("envoy"));
         let limits = envoy::with_limits_of(limits, &gateways.domains);
         let memcached = memcached::read_memcached(&root, &mut files);
         if memcached.is_some() && cluster.is_none() {
             memcached::warn_of_unshared(&root, &limits, &mut warnings);
         }
+
         let mut notes = conditions::Notes::default();
         gateways.rules = rules::read_rules(&root, &limits, &mut notes);
         let counted = gateways.rules.values().flat_map(|rule| &rule.limits);
@@ -232,6 +236,7 @@ impl Config {
         gateways.dead_patterns = lines(notes.dead);
         gateways.warnings.append(&mut lines(notes.warnings));
         gateways.warnings.extend(rules::missed_overrides(&gateways, &limits));
+
         for file in &files {
             if let Err(error) = probe(file) {
                 let hint = if file.key.ends_with("secret_file") { "; `spillgate secret` makes one" } else { "" };
@@ -239,6 +244,7 @@ impl Config {
                 document.report(file.place, text);
             }
         }
+
         let problems = document.into_problems();
         if problems.is_empty() {
             Ok(Self { node, http, resp, cluster, redis, memcached, limits, gateways, limit_warnings: lines(warnings) })

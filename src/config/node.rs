@@ -40,6 +40,7 @@ pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides) -> NodeCon
         let text = format!("id {:?} ({origin}set by {NODE_ID_FLAG} or [node] id) must be {allowed}", id.value);
         section.report(id.place, &text);
     }
+
     let max_keys = section.count("max_keys").and_then(|n| usize::try_from(n.value).ok());
     let max_idempotency_keys = section.count("max_idempotency_keys").and_then(|n| usize::try_from(n.value).ok());
     let data_dir = section.path("data_dir").map(|p| p.value);
@@ -75,6 +76,7 @@ pub(super) fn read_http(
         None if section.has("listen") || section.has("unix") => given,
         None => Some(Placed::by_default(HTTP_LISTEN_DEFAULT)),
     };
+
     let mut token_file = |key: &str, flag: &'static str, by_flag: &Option<PathBuf>| {
         let given = section.path(key);
         let file = by_flag.clone().map(|path| Placed::by_flag(path, flag)).or(given)?;
@@ -84,6 +86,7 @@ pub(super) fn read_http(
     let application = token_file("token_file", TOKEN_FILE_FLAG, &overrides.token_file);
     let admin = token_file("admin_token_file", "--admin-token-file", &overrides.admin_token_file);
     let read = token_file("read_token_file", "--read-token-file", &overrides.read_token_file);
+
     let tls = section.table("tls");
     // a key with a bad value has been reported already
     let is_named = section.has("token_file") || section.has("admin_token_file") || tls.has("client_ca");
@@ -98,12 +101,16 @@ pub(super) fn read_http(
         (None, Some(listen)) => check_loopback(section, listen, "token_file"),
         (None, None) => {}
     }
+
     let mut named = |key: &str| {
         let file = tls.path(key)?;
         files.push(NamedFile::of(&tls, key, &file));
         Some(file.value)
     };
-    let (cert, key, client_ca) = (named("cert"), named("key"), named("client_ca"));
+    let cert = named("cert");
+    let key = named("key");
+    let client_ca = named("client_ca");
+
     let hosts =
         section.list("hosts", "a host name without a port, like \"limits.example\"", |item| host(item.as_str()?));
     let http = HttpConfig {
@@ -144,7 +151,8 @@ fn check_loopback(section: &Section<'_>, listen: &Placed<SocketAddr>, token_file
     if listen.value.ip().to_canonical().is_loopback() {
         return;
     }
-    let (address, port) = (listen.value, listen.value.port());
+    let address = listen.value;
+    let port = listen.value.port();
     let text = format!(
         "listen {address} can be reached from other machines and needs {token_file} ({TOKEN_FILE_FLAG}); \
          or listen on 127.0.0.1:{port}"

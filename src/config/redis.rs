@@ -88,7 +88,7 @@ pub struct Sentinels {
 /// The port of a Sentinel whose address has none.
 const SENTINEL_PORT: u16 = 26379;
 
-/// Why a URL was refused. Doesn't contain the URL, because that may include a password.
+/// Why a URL was rejected. Doesn't contain the URL, because that may include a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RedisUrlError {
     /// A part of the text isn't a Redis URL.
@@ -123,7 +123,7 @@ impl RedisUrl {
     /// Reads the text from the configuration file.
     ///
     /// # Errors
-    /// [`RedisUrlError`], if any of the URLs is refused.
+    /// [`RedisUrlError`], if any of the URLs is rejected.
     pub fn parse(text: &str) -> Result<Self, RedisUrlError> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
         let url = match scheme.to_ascii_lowercase().as_str() {
@@ -145,6 +145,7 @@ impl RedisUrl {
         if text.ends_with("#insecure") {
             return Err(RedisUrlError::Insecure);
         }
+
         let (text, parameters) = text.split_once('?').unwrap_or((text, ""));
         let (credentials, text) = text.split_at(text.rfind('@').map_or(0, |at| at + 1));
         // as in `:word@a,:word@b`
@@ -155,6 +156,7 @@ impl RedisUrl {
         {
             return Err(RedisUrlError::RepeatedCredentials);
         }
+
         let (hosts, path) = text.split_once('/').ok_or(RedisUrlError::SentinelForm)?;
         let (primary, database) = path.split_once('/').unwrap_or((path, ""));
         let decoded = |text: &str| percent_decode_str(text).decode_utf8().map(String::from).ok();
@@ -167,6 +169,7 @@ impl RedisUrl {
                 _ => return Err(RedisUrlError::SentinelForm),
             }
         }
+
         let node = |host: &str| {
             let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
             let port = if has_port { String::new() } else { format!(":{SENTINEL_PORT}") };
@@ -225,11 +228,12 @@ impl fmt::Debug for RedisUrl {
     }
 }
 
-/// Reads `[redis]`. Returns `None` if it is absent, and after reporting a mistake in its URL.
+/// Reads `[redis]`. Returns `None` if it is absent, and after reporting an error in its URL.
 pub(super) fn read_redis(section: &Section<'_>, files: &mut Vec<NamedFile>) -> Option<RedisSection> {
     if !section.is_present() {
         return None;
     }
+
     let mode = match section.choice("mode").map(|m| m.value) {
         Some("always") => RedisMode::Always,
         _ => RedisMode::Fallback,
@@ -239,6 +243,7 @@ pub(super) fn read_redis(section: &Section<'_>, files: &mut Vec<NamedFile>) -> O
     let password_file = named(section, "password_file", files);
     let ca_file = named(section, "ca_file", files);
     let client_certificate = read_client_certificate(section, files);
+
     let Placed { value: text, place } = section.text("url")?;
     match RedisUrl::parse(text) {
         Ok(url) if client_certificate.is_some() && !url.has_tls() => {
@@ -279,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_shows_where_and_never_the_password() {
+    fn a_url_is_displayed_without_its_password() {
         let url = RedisUrl::parse("redis://:hunter2@10.0.0.1:7000, rediss://user:hunter2@b:7001/3").unwrap();
         assert_eq!(url.to_string(), "10.0.0.1:7000,b:7001");
         assert_eq!(format!("{url:?}"), "RedisUrl(10.0.0.1:7000,b:7001)");
@@ -311,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_that_could_never_connect_is_refused() {
+    fn a_url_that_could_never_connect_is_rejected() {
         for url in [
             "rediss://a:1/#insecure",
             "rediss+sentinel://a/m#insecure",

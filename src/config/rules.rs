@@ -140,12 +140,13 @@ fn read_addresses(section: &Section<'_>) -> AddressLists {
 
 fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, notes: &mut Notes) -> Option<RuleLimit> {
     let limit = section.text("limit");
-    let key = section.has("key").then(|| section.list("key", PARTS, parts)).flatten();
+    let key = if section.has("key") { section.list("key", PARTS, parts) } else { None };
     let plan = section.parsed::<Part>("plan");
     let priority = section.parsed::<Part>("priority");
     let prefixes = read_prefixes(section, prefixes);
     let cost = section.count("cost");
     let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
+
     let mut reader = Reader { section, notes };
     let scope = reader.scope();
     let when = reader.conditions("when");
@@ -153,6 +154,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
     for list in ["key", "method"].into_iter().filter(|list| section.is_empty(list)) {
         section.report(section.place(list), &format!("{list} is empty: leave it out for its default"));
     }
+
     let limit = limit?.value.to_owned();
     if limits.find(&limit).is_some_and(|known| known.rule().is_concurrency()) {
         let text = format!("limit {limit:?} limits concurrency, but a gateway does not say when a request has ended");
@@ -166,6 +168,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
             format!("cost {} is above the capacity {capacity} of limit {limit:?}: all would be refused", cost.value);
         section.report(cost.place, &text);
     }
+
     Some(RuleLimit {
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),

@@ -44,8 +44,8 @@ impl<'a> Section<'a> {
         Self { table, keys, directory }
     }
 
-    /// Returns the definition of the key. A name that the table doesn't have is a mistake in the source. It would look
-    /// like a key that is absent, so it fails the tests instead.
+    /// Returns the definition of the key. A name that the table doesn't have is a bug. It would look like a key
+    /// that is absent, so it fails the tests instead.
     fn find(&self, name: &str) -> Option<&'static Key> {
         let key = self.keys.iter().find(|key| key.name == name);
         debug_assert!(key.is_some(), "{} is no key of the configuration", self.table.path_of(name));
@@ -236,7 +236,8 @@ impl<'a> Section<'a> {
             match values::fraction(value.get_ref()) {
                 Some(value) => parts.push((key.get_ref().as_ref(), Placed { value, place })),
                 None => {
-                    let (key, found) = (shorten(key.get_ref()), self.table.excerpt(value));
+                    let key = shorten(key.get_ref());
+                    let found = self.table.excerpt(value);
                     self.report(place, &format!("{name}.{key} {found} must be {}", values::FRACTION));
                 }
             }

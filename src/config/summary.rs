@@ -24,6 +24,7 @@ impl fmt::Display for Config {
                 if self.http.token_files().next().is_some() { "AUTH with an access token" } else { "no access token" };
             writeln!(f, "resp     {}, {token}", resp.listen)?;
         }
+
         match &self.cluster {
             None => writeln!(f, "cluster  none, a single node")?,
             Some(cluster) => writeln!(f, "cluster  {}", ClusterLine(cluster))?,
@@ -41,6 +42,7 @@ impl fmt::Display for Config {
             let tls = if memcached.tls.is_some() { ", TLS" } else { "" };
             writeln!(f, "memcached {}, timeout {}{tls}", memcached.servers.join(", "), memcached.timeout)?;
         }
+
         if self.limits.is_empty() {
             writeln!(f, "limit    none")?;
         }
@@ -53,6 +55,7 @@ impl fmt::Display for Config {
         if self.gateways.shadow_mode {
             writeln!(f, "envoy    shadow mode: all requests are allowed")?;
         }
+
         for warning in self.warnings() {
             writeln!(f, "warning  {warning}")?;
         }
@@ -61,6 +64,7 @@ impl fmt::Display for Config {
             let hint = similar.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
             writeln!(f, "warning  the rule {rule} names the limit {limit:?}, which is not in this file{hint}")?;
         }
+
         for (name, rule) in &self.gateways.rules {
             let named = rule.limits.iter().map(|c| match self.limits.find(&c.limit) {
                 Some(_) => c.limit.clone(),
@@ -174,6 +178,7 @@ impl fmt::Display for LimitLine<'_> {
             true if DAY.0.is_multiple_of(spec.rate.period().0) => f.write_str(", windows aligned to UTC")?,
             true => f.write_str(", windows counted from Thursday 1970-01-01 00:00 UTC")?,
         }
+
         write!(f, ", {}", spec.accuracy.as_str())?;
         if let Accuracy::Bounded { max_overshoot } = spec.accuracy {
             write!(f, " {}%", percent(max_overshoot))?;
@@ -185,6 +190,7 @@ impl fmt::Display for LimitLine<'_> {
         if let Some(ban) = spec.ban {
             write!(f, ", ban for {} after {} refusal{}", ban.time, ban.after, if ban.after == 1 { "" } else { "s" })?;
         }
+
         self.0.plans().try_for_each(|(name, plan)| write!(f, ", plan {name} {}", plan.rate()))?;
         if !spec.enforce {
             f.write_str(", dry run")?;

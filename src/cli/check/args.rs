@@ -174,7 +174,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[test]
-    fn a_check_takes_one_token_and_waits_for_none() {
+    fn a_check_defaults_to_one_token_and_no_wait() {
         let Command::Check(args) = Cli::try_parse_from(["spillgate", "check", "api", "user:42"]).unwrap().command
         else {
             panic!("not a check");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cost_out_of_range_is_refused() {
+    fn a_cost_out_of_range_is_rejected() {
         for args in [
             ["spillgate", "check", "api", "k", "--cost=1000000001"],
             ["spillgate", "check", "api", "k", "--cost=-1"],

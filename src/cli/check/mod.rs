@@ -28,7 +28,7 @@ pub struct Whose<'a> {
 }
 
 impl Whose<'_> {
-    /// The body of a check. It has `plan` only if there is one, because older nodes refuse that member.
+    /// The body of a check. It has `plan` only if there is one, because older nodes reject that field.
     fn check(self, cost: u64) -> Value {
         let mut body = json!({"limit": self.limit, "key": self.key, "cost": cost});
         if let Some(plan) = self.plan {
@@ -54,10 +54,10 @@ pub async fn check(
     let mut body = whose.check(cost);
     body["wait_ms"] = wait_ms.into();
     body["priority"] = priority.into();
-    // the daemon refuses a `wait_ms` above 60 s at once
-    let answer = client.post("/v1/check", &body, wait.min(Duration::from_secs(60))).await?;
-    output.print(&answer, check_text)?;
-    Ok(if parse::<Decision>(&answer)?.allowed { Exit::Ok } else { Exit::Negative })
+    // the daemon rejects a `wait_ms` above 60 s at once
+    let response = client.post("/v1/check", &body, wait.min(Duration::from_secs(60))).await?;
+    output.print(&response, check_text)?;
+    Ok(if parse::<Decision>(&response)?.allowed { Exit::Ok } else { Exit::Negative })
 }
 
 /// Shows how many tokens are left without taking any, or that the key is banned. Exits with 0.
@@ -66,8 +66,8 @@ pub async fn check(
 /// [`ClientError`], with exit code 2.
 pub async fn peek(client: &Client, whose: Whose<'_>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     // with this query, a wrong access token is not reported as that of an application
-    let answer = client.post("/v1/check?lookup", &whose.check(0), Duration::ZERO).await?;
-    output.print(&answer, peek_text)?;
+    let response = client.post("/v1/check?lookup", &whose.check(0), Duration::ZERO).await?;
+    output.print(&response, peek_text)?;
     warn_of_key(client, whose.limit, whose.key).await;
     Ok(Exit::Ok)
 }
@@ -82,8 +82,8 @@ pub async fn charge(
     cost: u64,
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
-    let answer = client.post("/v1/charge", &whose.check(cost), Duration::ZERO).await?;
-    output.print(&answer, |decision: &Decision| format!("charged {}: {}", decision.cost, left_text(decision)))?;
+    let response = client.post("/v1/charge", &whose.check(cost), Duration::ZERO).await?;
+    output.print(&response, |decision: &Decision| format!("charged {}: {}", decision.cost, left_text(decision)))?;
     warn_if_other_key(client, whose.limit, whose.key).await;
     Ok(Exit::Ok)
 }
@@ -100,9 +100,9 @@ pub async fn refund(
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
     let body = json!({"limit": limit, "key": key, "cost": cost});
-    let answer = client.post("/v1/refund", &body, Duration::ZERO).await?;
-    output.print(&answer, refund_text)?;
-    warn(&parse::<Refunded>(&answer)?.warnings);
+    let response = client.post("/v1/refund", &body, Duration::ZERO).await?;
+    output.print(&response, refund_text)?;
+    warn(&parse::<Refunded>(&response)?.warnings);
     Ok(Exit::Ok)
 }
 
@@ -111,14 +111,15 @@ pub async fn refund(
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = client.post("/v1/reset", &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
-    output.print(&answer, refund_text)?;
-    warn(&parse::<Refunded>(&answer)?.warnings);
+    let response = client.post("/v1/reset", &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
+    output.print(&response, refund_text)?;
+    warn(&parse::<Refunded>(&response)?.warnings);
     Ok(Exit::Ok)
 }
 
 fn check_text(decision: &Decision) -> String {
-    let (left, reason) = (left_text(decision), decision.reason.as_deref());
+    let left = left_text(decision);
+    let reason = decision.reason.as_deref();
     if decision.allowed {
         let delay = Some(decision.delay_ms).filter(|ms| *ms > 0);
         let delay = delay.map(|ms| format!(", go on in {}", format_millis(ms as f64))).unwrap_or_default();
@@ -164,23 +165,23 @@ mod tests {
 
     use crate::api::serve_tcp;
 
-    fn answer(allowed: bool, reason: Value) -> Value {
+    fn response(allowed: bool, reason: Value) -> Value {
         json!({"allowed": allowed, "remaining": 157, "capacity": 200, "retry_after_ms": 1500, "reset_after_ms": 430,
             "delay_ms": 0, "reason": reason})
     }
 
     #[test]
-    fn an_answer_is_one_line_for_people() {
-        let check_text = |answer: &Value| check_text(&parse(answer).unwrap());
-        assert_eq!(check_text(&answer(true, Value::Null)), "allowed: 157 of 200 left, all of it again in 430 ms");
-        let denied = check_text(&answer(false, json!("unconfirmed")));
+    fn a_decision_is_printed_as_one_line() {
+        let check_text = |response: &Value| check_text(&parse(response).unwrap());
+        assert_eq!(check_text(&response(true, Value::Null)), "allowed: 157 of 200 left, all of it again in 430 ms");
+        let denied = check_text(&response(false, json!("unconfirmed")));
         assert_eq!(denied, "denied (unconfirmed), retry in 1.5 s: 157 of 200 left, all of it again in 430 ms");
-        let mut never = answer(false, json!("too_large"));
+        let mut never = response(false, json!("too_large"));
         never["retry_after_ms"] = Value::Null;
         assert!(check_text(&never).starts_with("denied (too_large), never granted: 157"));
-        let dry_run = check_text(&answer(true, json!("over_limit")));
+        let dry_run = check_text(&response(true, json!("over_limit")));
         assert!(dry_run.starts_with("allowed (dry run, else denied: over_limit): 157"), "{dry_run}");
-        let mut delayed = answer(true, Value::Null);
+        let mut delayed = response(true, Value::Null);
         delayed["delay_ms"] = json!(20);
         assert!(check_text(&delayed).starts_with("allowed, go on in 20 ms: "));
         let held = json!({"allowed": true, "remaining": 0, "capacity": 1, "reset_after_ms": 0});
@@ -191,7 +192,7 @@ mod tests {
     async fn the_exit_code_is_the_decision() {
         let decide = async |body: String| {
             let asked: Value = serde_json::from_str(&body).unwrap();
-            answer(asked["cost"].as_u64() <= Some(157), Value::Null).to_string()
+            response(asked["cost"].as_u64() <= Some(157), Value::Null).to_string()
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

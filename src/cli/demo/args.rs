@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn values_out_of_range_are_refused() {
+    fn values_out_of_range_are_rejected() {
         for flags in [
             ["--nodes", "0"],
             ["--nodes", "101"],

@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 256;
 /// How often the requests that have become due are sent.
 const STEP: Duration = Duration::from_millis(1);
 /// How long to wait for the last responses.
-const LAST_ANSWERS: Duration = Duration::from_secs(5);
+const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The part of the load that each node gets. The first node gets the most, and the i-th node 1/i of that.
 #[must_use]
@@ -104,7 +104,7 @@ impl Load {
     /// # Errors
     /// The same as for [`Load::collect`].
     pub async fn finish(&mut self, measure: &mut Measure) -> anyhow::Result<()> {
-        self.collect(Instant::now() + LAST_ANSWERS, measure).await
+        self.collect(Instant::now() + LAST_RESPONSES_TIMEOUT, measure).await
     }
 }
 
@@ -211,7 +211,7 @@ async fn ask(sender: &mut SendRequest<Full<Bytes>>, address: SocketAddr) -> anyh
     let response = sender.send_request(request).await?;
     let status = response.status();
     let body = response.into_body().collect().await?.to_bytes();
-    let answer: Allowed = serde_json::from_slice(&body)
+    let decision: Allowed = serde_json::from_slice(&body)
         .with_context(|| format!("{address} answered {status}: {}", String::from_utf8_lossy(&body)))?;
-    Ok(answer.allowed)
+    Ok(decision.allowed)
 }

@@ -153,6 +153,7 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
             }
         )?;
     }
+
     let per_cent = 100.0 * verdict.overshoot / plan.burst as f64;
     writeln!(
         out,

@@ -188,12 +188,13 @@ async fn spawn(
     file: &Path,
     ended: mpsc::UnboundedSender<String>,
 ) -> anyhow::Result<(Node, Option<SocketAddr>)> {
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
-    let mut command = Command::new(program);
+    let binary = std::env::current_exe().context("cannot find this program's own file")?;
+    let mut command = Command::new(binary);
     // the user's variables are meant for another daemon
     for (variable, _) in std::env::vars_os().filter(|(v, _)| v.to_string_lossy().starts_with("SPILLGATE_")) {
         command.env_remove(variable);
     }
+
     let mut child = command
         .args(["serve", "--config"])
         .arg(file)
@@ -205,12 +206,14 @@ async fn spawn(
         .kill_on_drop(true)
         .spawn()
         .context("cannot start a daemon")?;
+
     let stderr = child.stderr.take().context("a daemon has no standard error")?;
     let (listening, mut addresses) = mpsc::channel(1);
     let log_reader = tokio::spawn(read_log(name.clone(), BufReader::new(stderr), listening, ended));
     let start = timeout(START_TIMEOUT, addresses.recv()).await;
     let fields = start.with_context(|| format!("daemon {name} did not start in time"))?;
     let Some(fields) = fields else { bail!("daemon {name} could not start: see its message above") };
+
     let address = |field: &str| fields[field].as_str().and_then(|a| a.parse().ok());
     let http = address("http").with_context(|| format!("daemon {name} does not log its address"))?;
     Ok((Node { child, http, config: file.to_owned(), log_reader }, address("cluster")))
@@ -242,6 +245,7 @@ async fn read_log(
             }
         }
     }
+
     // fails only after the demonstration has ended
     let _ = ended.send(format!("{name}: {last}"));
 }

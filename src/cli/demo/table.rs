@@ -16,7 +16,8 @@ pub(super) fn introduction(plan: &Plan) -> String {
     let Plan { nodes, rate, burst, accuracy, load, .. } = plan;
     let offered = plan.offered_per_second();
     let offered = if offered > load * rate.per_second() { format!("{offered:.0}/s") } else { format!("{load} x that") };
-    let (share, first) = (100.0 * load::shares(*nodes)[0], node_name(0));
+    let share = 100.0 * load::shares(*nodes)[0];
+    let first = node_name(0);
     let mut text = format!(
         "{nodes} daemons hold {rate} together (burst {burst}, accuracy {accuracy}); {offered} is offered over HTTP, \
          {share:.0} % of it to {first}"

@@ -53,7 +53,7 @@ pub(in crate::cli) fn run(args: &DoctorArgs) -> anyhow::Result<Exit> {
         json: args.json,
     };
     let file = config.as_ref().map(|(path, config)| (*path, config));
-    // a file with mistakes does not tell the node's address
+    // a file with errors does not tell the node's address
     let is_known = args.addr.is_some() || !matches!(config, Some((_, Err(_))));
     client.ask(async |client, output| super::run(is_known.then_some(client), file, args.verbose, output).await)
 }
@@ -69,7 +69,8 @@ fn address(http: &HttpConfig) -> Option<String> {
                 IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
                 ip => ip,
             };
-            let (host, port) = (ip.to_string(), listen.port());
+            let host = ip.to_string();
+            let port = listen.port();
             if http.tls.is_some() { Address::Tls { host, port } } else { Address::Tcp { host, port } }
         }
         (_, Some(unix)) => Address::Unix(unix.clone()),

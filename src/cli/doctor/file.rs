@@ -56,7 +56,7 @@ fn secrets(path: &Path, config: &Config) -> Check {
         CredentialFiles::Tls { key, .. } => key,
     });
     let redis = config.redis.as_ref();
-    let with_password = redis.filter(|redis| redis.url.has_password()).map(|_| path);
+    let with_password = redis.is_some_and(|redis| redis.url.has_password()).then_some(path);
     let password = redis.and_then(|redis| redis.password_file.as_deref());
     let of_memcached = || config.memcached.as_ref()?.tls.as_ref()?.client_certificate.as_ref();
     let of_store =
@@ -99,6 +99,7 @@ pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check 
     if facts.cluster.state == "joining" {
         return Check::new("limits in force", "not checked while the node joins", []);
     }
+
     let differs = |(name, limit): &(&str, &Limit)| match facts.limits.find(name) {
         // a limit that was set while the cluster runs overrides the file's
         Some(running) => running.source != "api" && !is_same(running, limit),

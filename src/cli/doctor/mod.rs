@@ -60,7 +60,7 @@ async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
 /// node's address is unknown. Exits with 0 if nothing is found, and with 1 if there is something to do.
 ///
 /// # Errors
-/// [`ClientError`], with exit code 2, if the node refuses the requests.
+/// [`ClientError`], with exit code 2, if the node rejects the requests.
 pub async fn run(
     client: Option<&Client>,
     file: Option<(&Path, &Result<Config, ConfigError>)>,
@@ -74,6 +74,7 @@ pub async fn run(
         checks.push(Check::new("node", "", [Finding::new(cause, remedy)]));
         return report(&checks, verbose, output);
     };
+
     // the peers come first, so that one that does not respond counts as silent in the facts
     let asked = async { Ok((other_nodes(client).await?, facts(client).await?)) };
     match asked.await {
@@ -88,8 +89,9 @@ pub async fn run(
             let remedy = "Start the node with `spillgate serve`, or name its address with --addr.";
             checks.push(Check::new("node", "", [Finding::new(error.to_string(), remedy)]));
         }
-        Err(refused) => return Err(refused),
+        Err(rejected) => return Err(rejected),
     }
+
     report(&checks, verbose, output)
 }
 

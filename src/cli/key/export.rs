@@ -25,12 +25,13 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
 }
 
 fn write_row(key: &KeySettings, csv: &mut String) {
-    let cell = |text: &str| {
-        let mut cell = String::new();
-        write_cell(text, &mut cell);
-        cell
-    };
     write_cell(&key.key, csv);
-    values(key, cell).iter().for_each(|cell| csv.extend([",", cell.as_deref().unwrap_or_default()]));
+    values(key, csv_cell).iter().for_each(|cell| csv.extend([",", cell.as_deref().unwrap_or_default()]));
     csv.push('\n');
+}
+
+fn csv_cell(text: &str) -> String {
+    let mut cell = String::new();
+    write_cell(text, &mut cell);
+    cell
 }

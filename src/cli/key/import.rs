@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, ensure};
 use serde_json::json;
-use spillgate_core::limit::format_instant;
+use spillgate_core::limit::{Zone, format_instant};
 
 use super::args::ImportArgs;
 use super::settings::SETTINGS;
@@ -17,19 +17,23 @@ use crate::responses::{KeySettings, KeysSet, Limit, Warning};
 const LAYOUT: Layout = Layout { columns: &SETTINGS, dates: &["starts", "expires_at"], required: None };
 
 pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
-    let (path, sheet) = (format!("/v1/limits/{}/keys", escape(&args.limit)), &args.sheet);
+    let path = format!("/v1/limits/{}/keys", escape(&args.limit));
+    let sheet = &args.sheet;
     let (batches, empty) = read(args, &client.limit(&args.limit).await?)?;
-    // older nodes refuse that member
+    // older nodes reject that field
     let remove_empty = if empty > 0 { r#""remove_empty":true,"# } else { "" };
-    let members = |dry_run: bool| format!(r#""dry_run":{dry_run},{remove_empty}"keys":"#);
+    let fields = |dry_run: bool| format!(r#""dry_run":{dry_run},{remove_empty}"keys":"#);
     let total = batches.len();
 
-    let (mut progress, mut new, mut removed, mut warnings) =
-        (Progress::new("keys checked", Some(total)), 0, 0, Vec::new());
+    let mut progress = Progress::new("keys checked", Some(total));
+    let mut new = 0;
+    let mut removed = 0;
+    let mut warnings = Vec::new();
     for batch in batches.each() {
-        let checked = batch.post(client, &path, &members(true)).await;
+        let checked = batch.post(client, &path, &fields(true)).await;
         let checked: KeysSet = checked.map_err(|error| anyhow!("{}\n{UNCHANGED}", sheet.refusal(&error, &batch)))?;
-        (new, removed) = (new + checked.new, removed + checked.removed.unwrap_or(0));
+        new += checked.new;
+        removed += checked.removed.unwrap_or(0);
         let room = checked.room;
         ensure!(new <= room, "the file has more new keys than the {room} for which the node has room\n{UNCHANGED}");
         for warning in checked.warnings {
@@ -40,12 +44,18 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     }
     drop(progress);
 
-    let (mut progress, mut last) = (Progress::new("keys set", Some(total)), KeysSet::default());
-    for batch in batches.each().filter(|_| !sheet.dry_run) {
-        last = batch.post(client, &path, &members(false)).await.map_err(|error| {
-            anyhow!("{error}\nat least {} of {total} keys were set: run the import again to set all", progress.done())
-        })?;
-        progress.add(batch.len());
+    let mut progress = Progress::new("keys set", Some(total));
+    let mut last = KeysSet::default();
+    if !sheet.dry_run {
+        for batch in batches.each() {
+            last = batch.post(client, &path, &fields(false)).await.map_err(|error| {
+                anyhow!(
+                    "{error}\nat least {} of {total} keys were set: run the import again to set all",
+                    progress.done()
+                )
+            })?;
+            progress.add(batch.len());
+        }
     }
     drop(progress);
 
@@ -59,6 +69,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
         &json!({ "set": total - empty, "new": new, "removed": removed, "dry_run": sheet.dry_run }),
         &text,
     )?;
+
     for Warning { detail, items, .. } in warnings {
         let more = items.filter(|items| *items > 1).map(|items| format!(" (and {})", counted(items - 1, "more row")));
         note(&(detail + &more.unwrap_or_default()));
@@ -69,9 +80,11 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
 
 /// Reads all keys, and counts those without settings. A key may be repeated only with the same settings.
 fn read(args: &ImportArgs, limit: &Limit) -> anyhow::Result<(Batches<String>, usize)> {
-    let (mut batches, mut empty) = (Batches::default(), 0);
+    let mut batches = Batches::default();
+    let mut empty = 0;
     args.sheet.read(&LAYOUT, |row| {
-        let (settings, before) = (settings_in(row, limit)?, batches.len());
+        let settings = settings_in(row, limit)?;
+        let before = batches.len();
         let key = || printable(row.key);
         if !SETTINGS.iter().any(|column| row.reaches(column)) {
             return Err(format!("the key {:?} has no settings: add one or an empty cell, or remove the row", key()));
@@ -92,8 +105,10 @@ fn settings_in(row: &Row<'_>, limit: &Limit) -> Result<KeySettings, String> {
     let text = |column| row.text(column).map(str::to_owned);
     // billing systems write the last day of the year 9999 for no end
     let is_endless = row.text("expires_at").is_some_and(|text| text.starts_with("9999-") || text.contains("/9999"));
-    let (starts, expires_at) = (row.time("starts")?, if is_endless { None } else { row.time("expires_at")? });
-    let zone = starts.or(expires_at).map(|_| zone_of(row.text("timezone"), limit)).transpose()?.unwrap_or_default();
+    let starts = row.time("starts")?;
+    let expires_at = if is_endless { None } else { row.time("expires_at")? };
+    let has_times = starts.is_some() || expires_at.is_some();
+    let zone = if has_times { zone_of(row.text("timezone"), limit)? } else { Zone::default() };
     Ok(KeySettings {
         key: row.key.to_owned(),
         plan: plan_in(row, limit).map(str::to_owned),

@@ -48,20 +48,23 @@ async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, 
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = match client
+    let response = match client
         .ask(Method::PATCH, &path(&args.which), json!(patch(args)).to_string().into(), Duration::ZERO)
         .await
     {
         Err(ClientError::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
-        answer => answer?,
+        response => response?,
     };
-    let settings: KeySettings = parse::<Option<_>>(&answer)?.unwrap_or_default();
+    let settings: KeySettings = parse::<Option<_>>(&response)?.unwrap_or_default();
     if settings::values(&settings, printable).iter().all(Option::is_none) {
         return print_deleted(&args.which, output);
     }
-    output.print(&answer, settings_text)?;
+    output.print(&response, settings_text)?;
     let is_new_grant = args.plan.is_some() || args.rate.is_some() || args.concurrency.is_some();
-    if let Some(end) = settings.expires_at.filter(|_| is_new_grant && args.expires_at.is_none()) {
+    if is_new_grant
+        && args.expires_at.is_none()
+        && let Some(end) = settings.expires_at
+    {
         note(&format!("the key keeps its expires_at, so this ends at {end}; to make it last, add --unset expires_at"));
     }
     warn(&settings.warnings);
@@ -82,8 +85,8 @@ fn patch(args: &SetArgs) -> Map<String, Value> {
 async fn replace(client: &Client, args: &SetArgs) -> Result<Value, ClientError> {
     let known: Option<KeySettings> = find(client, &args.which).await?.ok().as_ref().map(parse).transpose()?;
     match known.unwrap_or_default().patched(patch(args)) {
-        members if members.is_empty() => client.delete(&path(&args.which)).await,
-        members => client.put(&path(&args.which), &Value::Object(members)).await,
+        fields if fields.is_empty() => client.delete(&path(&args.which)).await,
+        fields => client.put(&path(&args.which), &Value::Object(fields)).await,
     }
 }
 

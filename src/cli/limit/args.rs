@@ -103,7 +103,8 @@ pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
             let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
             anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
             let burst = burst.map(|burst| burst.to_string());
-            let (accuracy, algorithm) = (accuracy.map(AccuracyName::as_str), algorithm.as_deref());
+            let accuracy = accuracy.map(AccuracyName::as_str);
+            let algorithm = algorithm.as_deref();
             let change = super::LimitChange { name, rate, burst: burst.as_deref().or(said), accuracy, algorithm };
             common
                 .client

@@ -42,9 +42,9 @@ pub async fn set_limit(
     let mut limits = client.get("/v1/limits").await?;
     let known = parse::<Limits>(&limits)?.limits.iter().position(|limit| limit.name == change.name);
     let limit = changed(known.map(|index| limits["limits"][index].take()), change);
-    let answer = client.put(&path(change.name, "", by), &limit).await?;
-    output.print(&answer, |answer| set_text(answer, known.is_none()))?;
-    warn(&parse::<SetLimit>(&answer)?.warnings);
+    let response = client.put(&path(change.name, "", by), &limit).await?;
+    output.print(&response, |response| set_text(response, known.is_none()))?;
+    warn(&parse::<SetLimit>(&response)?.warnings);
     Ok(Exit::Ok)
 }
 
@@ -58,9 +58,9 @@ pub async fn delete_limit(
     by: Option<&str>,
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
-    let answer = client.delete(&path(name, "", by)).await?;
-    output.print(&answer, deleted_text)?;
-    warn(&parse::<DeletedLimit>(&answer)?.warnings);
+    let response = client.delete(&path(name, "", by)).await?;
+    output.print(&response, deleted_text)?;
+    warn(&parse::<DeletedLimit>(&response)?.warnings);
     Ok(Exit::Ok)
 }
 
@@ -85,38 +85,40 @@ fn print_switch(response: Result<Value, ClientError>, output: &mut Output<'_>) -
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn list_limits(client: &Client, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = client.get("/v1/limits").await?;
+    let response = client.get("/v1/limits").await?;
     let inline: InlineLimits = client.find("/v1/inline-limits").await?.unwrap_or_default();
-    output.print(&answer, |all: &Limits| limits_text(&all.limits, &inline.limits, &all.off))?;
+    output.print(&response, |all: &Limits| limits_text(&all.limits, &inline.limits, &all.off))?;
     Ok(Exit::Ok)
 }
 
 /// Formats the limits as a table.
 pub(super) fn limits_text(limits: &[Limit], inline: &[InlineLimit], off: &[OffLimit]) -> String {
-    let name = |name: &str, is_inline| {
-        let is_off = off.iter().any(|off| off.limit == name && off.inline == is_inline);
-        escaped(name) + if is_off { " (off)" } else { "" }
-    };
     let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "OVERRIDES", "SOURCE"];
-    let row = |limit: &Limit| {
-        let overshoot = limit.max_overshoot.map(|part| format!(" {}%", (part * 1e6).round() / 1e4));
-        let author = limit.changed_by.as_deref().map(|by| format!(", by {}", printable(by)));
-        vec![
-            name(&limit.name, false) + if limit.enforce { "" } else { " (dry run)" },
-            printable(&limit.algorithm),
-            printable(&limit.rate),
-            limit.capacity.to_string(),
-            printable(&limit.accuracy) + &overshoot.unwrap_or_default(),
-            limit.overrides.len().to_string(),
-            printable(&limit.source) + &author.unwrap_or_default(),
-        ]
-    };
-
     let inline_rows = inline.iter().map(|limit| {
         let others = [&limit.algorithm, &limit.rate, "-", &limit.accuracy, "-", "requests"].map(printable);
-        [name(&limit.name, true)].into_iter().chain(others).collect()
+        [name_cell(&limit.name, true, off)].into_iter().chain(others).collect()
     });
-    table(&header, limits.iter().map(row).chain(inline_rows).collect())
+    table(&header, limits.iter().map(|limit| limit_row(limit, off)).chain(inline_rows).collect())
+}
+
+/// The name of a limit, with a mark if it is switched off.
+fn name_cell(name: &str, is_inline: bool, off: &[OffLimit]) -> String {
+    let is_off = off.iter().any(|off| off.limit == name && off.inline == is_inline);
+    escaped(name) + if is_off { " (off)" } else { "" }
+}
+
+fn limit_row(limit: &Limit, off: &[OffLimit]) -> Vec<String> {
+    let overshoot = limit.max_overshoot.map(|part| format!(" {}%", (part * 1e6).round() / 1e4));
+    let author = limit.changed_by.as_deref().map(|by| format!(", by {}", printable(by)));
+    vec![
+        name_cell(&limit.name, false, off) + if limit.enforce { "" } else { " (dry run)" },
+        printable(&limit.algorithm),
+        printable(&limit.rate),
+        limit.capacity.to_string(),
+        printable(&limit.accuracy) + &overshoot.unwrap_or_default(),
+        limit.overrides.len().to_string(),
+        printable(&limit.source) + &author.unwrap_or_default(),
+    ]
 }
 
 fn path(name: &str, rest: &str, by: Option<&str>) -> String {
@@ -126,51 +128,58 @@ fn path(name: &str, rest: &str, by: Option<&str>) -> String {
 
 /// Applies `change` to the limit that the daemon has, if any.
 ///
-/// This edits the daemon's own JSON. A [`Limit`] would drop the members of a newer daemon, and would add some that an
-/// older one refuses.
+/// This edits the daemon's own JSON. A [`Limit`] would drop the fields of a newer daemon, and would add some that an
+/// older one rejects.
 fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
     let mut limit = match known {
-        Some(Value::Object(members)) => members,
+        Some(Value::Object(fields)) => fields,
         _ => Map::new(),
     };
+
     let was_concurrency = limit.remove("concurrency").is_some_and(|concurrency| !concurrency.is_null());
     let is_concurrency = change.rate.ends_with("at once");
     // a concurrency implies its algorithm, and has another default for the wait
-    limit.retain(|member, _| match member.as_str() {
+    limit.retain(|field, _| match field.as_str() {
         "algorithm" => !was_concurrency && !is_concurrency,
         "confirm_wait_ms" => was_concurrency == is_concurrency,
         _ => true,
     });
+
     limit.insert("rate".to_owned(), change.rate.into());
     limit.insert("burst".to_owned(), change.burst.into());
     if let Some(accuracy) = change.accuracy {
         limit.insert("accuracy".to_owned(), accuracy.into());
         limit.remove("max_overshoot");
     }
+
     let calendar = Algorithm::CalendarWindow.as_str();
     let implied = change.rate.parse::<Rate>().is_ok_and(|rate| rate.months() > 0).then_some(calendar);
     if let Some(algorithm) = change.algorithm.or(implied) {
-        limit.retain(|member, _| algorithm == calendar || !["timezone", "starts"].contains(&member.as_str()));
+        limit.retain(|field, _| algorithm == calendar || !["timezone", "starts"].contains(&field.as_str()));
         limit.insert("algorithm".to_owned(), algorithm.into());
         // a window has no burst of its own: its capacity is that of the rate
         let windowed = Algorithm::ALL.iter().any(|known| known.as_str() == algorithm && known.windowed());
         for list in ["overrides", "plans"] {
-            let all = limit.get_mut(list).and_then(Value::as_array_mut).filter(|_| windowed);
-            all.into_iter().flatten().for_each(|one| one["burst"] = Value::Null);
+            if windowed && let Some(all) = limit.get_mut(list).and_then(Value::as_array_mut) {
+                for one in all {
+                    one["burst"] = Value::Null;
+                }
+            }
         }
     }
+
     json!(limit)
 }
 
-fn set_text(answer: &SetLimit, is_new: bool) -> String {
+fn set_text(response: &SetLimit, is_new: bool) -> String {
     // point out a new limit, because its name may be misspelled
     let is = if is_new { "is a new limit:" } else { "is now" };
-    let kept = if answer.persistent {
+    let kept = if response.persistent {
         ""
     } else {
         "\nit is kept in memory only: set data_dir, or repair its disk, to have it survive a restart of all nodes"
     };
-    let limit = answer.limit.clone().unwrap_or_default();
+    let limit = response.limit.clone().unwrap_or_default();
     format!("{} {is} {}{}{kept}", printable(&limit.name), limit_text(&limit), unchanged_text(&limit))
 }
 
@@ -194,9 +203,9 @@ fn unchanged_text(limit: &Limit) -> String {
     format!("\nthese keep their rates: {}; `spillgate limit off` reaches all keys", escaped(&all.join(", ")))
 }
 
-fn deleted_text(answer: &DeletedLimit) -> String {
-    let name = printable(&answer.deleted);
-    match &answer.limit {
+fn deleted_text(response: &DeletedLimit) -> String {
+    let name = printable(&response.deleted);
+    match &response.limit {
         None => format!("{name} is deleted"),
         Some(limit) => format!("{name} is as configured again: {}", limit_text(limit)),
     }

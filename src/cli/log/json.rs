@@ -1,4 +1,4 @@
-//! Splits logs with one JSON object on each line. The name of a nested member is its path, like `request.uri`.
+//! Splits logs with one JSON object on each line. The name of a nested field is its path, like `request.uri`.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -10,9 +10,9 @@ use serde_json::value::RawValue;
 
 use super::fields::{Field, Meaning, Names, Values};
 
-/// Members that are nested more deeply are ignored.
+/// Fields that are nested more deeply are ignored.
 const DEPTH_MAX: usize = 8;
-/// So are members with a longer path, in bytes.
+/// So are fields with a longer path, in bytes.
 const PATH_BYTES_MAX: usize = 256;
 /// How many paths are remembered. Clients choose the names of their headers, so there may be any number.
 const PATHS_MAX: usize = 10_000;
@@ -68,7 +68,7 @@ impl JsonLines {
 #[derive(Deserialize)]
 struct Text<'t>(#[serde(borrow)] Cow<'t, str>);
 
-/// Visits the members of the object at the current path.
+/// Visits the fields of the object at the current path.
 struct Object<'o> {
     lines: &'o mut JsonLines,
     names: &'o Names,
@@ -83,7 +83,7 @@ impl Object<'_> {
         parser.end()
     }
 
-    fn read_member(&mut self, value: &str) -> serde_json::Result<()> {
+    fn read_field(&mut self, value: &str) -> serde_json::Result<()> {
         if self.depth == DEPTH_MAX || self.lines.path.len() > PATH_BYTES_MAX {
             return Ok(());
         }
@@ -125,12 +125,12 @@ impl<'de> Visitor<'de> for Object<'_> {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
         let parent_bytes = self.lines.path.len();
-        while let Some((Text(name), value)) = members.next_entry::<Text<'de>, &RawValue>()? {
+        while let Some((Text(name), value)) = object.next_entry::<Text<'de>, &RawValue>()? {
             self.lines.path.truncate(parent_bytes);
             self.lines.path.extend([".", &name]);
-            self.read_member(value.get()).map_err(serde::de::Error::custom)?;
+            self.read_field(value.get()).map_err(serde::de::Error::custom)?;
         }
         Ok(())
     }

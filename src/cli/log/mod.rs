@@ -106,7 +106,10 @@ impl<'r> Request<'r> {
 
 /// Reads a whole number like `2E+03`.
 fn with_exponent(text: &str) -> Option<u64> {
-    text.parse::<f64>().ok().filter(|_| text.contains(['e', 'E']))?.to_string().parse().ok()
+    if !text.contains(['e', 'E']) {
+        return None;
+    }
+    text.parse::<f64>().ok()?.to_string().parse().ok()
 }
 
 /// Takes a request, or says why its line is of no use.
@@ -228,6 +231,7 @@ impl<'o> Reader<'o> {
             self.requests += 1;
             return Ok(());
         };
+
         let line = line.trim();
         let is_filler = line.starts_with('#') || line.chars().all(|c| ",;|\t\"[] \u{1a}\u{feff}".contains(c));
         if is_filler {
@@ -237,6 +241,7 @@ impl<'o> Reader<'o> {
         if cause.ends_with(NEEDS_DATE_ORDER) {
             bail!("{}:{number}: {cause}", self.file);
         }
+
         self.skipped += 1;
         if self.first_skipped.is_none() {
             let start: String = line.chars().take(LINE_CHARS_SHOWN).collect();
@@ -300,7 +305,9 @@ impl<'o> Reader<'o> {
     /// Fails if the logs have lines, but none was of use, or none has a field that a flag names.
     pub fn require_usable(&self) -> anyhow::Result<()> {
         let lacking = self.options.args.named().find(|(field, ..)| !self.has_seen(*field));
-        if let Some((_, flag, name)) = lacking.filter(|_| self.has_seen(Field::Time) || self.requests > 0) {
+        if let Some((_, flag, name)) = lacking
+            && (self.has_seen(Field::Time) || self.requests > 0)
+        {
             bail!("no line has a value in the field {:?}, which {flag} names", printable(name));
         }
         match &self.first_skipped {

@@ -104,6 +104,7 @@ impl Table {
                 columns.0.resize_with(columns.0.len().max(width), Vec::new);
             }
         }
+
         // a first column like `id` must not pass for the time
         let begins_with_time = header.as_ref().is_none_or(|names| names[0].to_lowercase().starts_with("time"));
         let has_any_names = reader.options.is_trace && begins_with_time && width <= USUAL_COLUMNS.len();
@@ -121,6 +122,7 @@ impl Table {
                 }
             }
         }
+
         let exact = [Field::Time, Field::Key].into_iter().filter_map(|field| columns.find(field)).collect();
         Self { separator, header, columns, exact }
     }
@@ -143,6 +145,7 @@ impl Table {
                 }
                 continue;
             }
+
             let may_continue = rows.end() == text.len() && rest.len() < BLOCK_BYTES && !source.is_at_end();
             if may_continue {
                 return Ok(source.block().len() - rest.len());

@@ -156,7 +156,7 @@ fn flags_name_the_fields() {
 }
 
 #[test]
-fn the_form_of_a_file_changes_nothing_also_between_blocks() {
+fn the_encoding_of_a_log_does_not_change_its_requests_across_blocks() {
     let filler = "x".repeat(1000);
     let rows: String = (0..3300).map(|n| format!("{n},ä{n},\"\n{filler}\"\n")).collect();
     let text = format!("time,key,remark\n{rows}broken\n");
@@ -178,7 +178,7 @@ fn the_form_of_a_file_changes_nothing_also_between_blocks() {
 }
 
 #[test]
-fn a_bad_line_costs_only_itself() {
+fn a_bad_line_is_skipped_and_the_others_are_read() {
     let long = format!("2,{}", "k".repeat(5 << 20));
     for (line, cause) in [("2,\"b", "a quote"), ("2,b,-1", "the cost"), ("2,", "no key"), (&long, "the key has")] {
         let all = read(format!("1,a\n{line}\n3,\"c\"\n4,d\n")).unwrap();

@@ -59,7 +59,8 @@ fn with_bracketed_time(line: &str) -> Option<Line<'_>> {
     };
     let start = line.match_indices('[').map(|(at, _)| at).find(is_date)?;
     let (time, after) = line[start + 1..].split_once(']')?;
-    let (before, after) = (line[..start].trim_end(), after.trim_start());
+    let before = line[..start].trim_end();
+    let after = after.trim_start();
     let line = if after.starts_with('"') {
         let (request, rest) = quoted(after)?;
         Line { request, ..envoy(time, rest).or_else(|| common(before, rest))? }
@@ -211,13 +212,14 @@ fn haproxy<'l>(before: &'l str, after: &'l str) -> Option<Line<'l>> {
 /// The next text in quotes, and what follows it.
 fn quoted(text: &str) -> Option<(&str, &str)> {
     let (_, text) = text.split_once('"')?;
-    let is_end = |at: &usize| {
-        let backslashes = text[..*at].bytes().rev().take_while(|byte| *byte == b'\\').count();
-        // some servers don't escape the quotes that a client has sent
-        backslashes.is_multiple_of(2) && text.as_bytes().get(at + 1).is_none_or(u8::is_ascii_whitespace)
-    };
-    let end = text.match_indices('"').map(|(at, _)| at).find(is_end)?;
+    let end = text.match_indices('"').map(|(at, _)| at).find(|at| is_closing_quote(text, *at))?;
     Some((&text[..end], &text[end + 1..]))
+}
+
+fn is_closing_quote(text: &str, at: usize) -> bool {
+    let backslashes = text[..at].bytes().rev().take_while(|byte| *byte == b'\\').count();
+    // some servers don't escape the quotes that a client has sent
+    backslashes.is_multiple_of(2) && text.as_bytes().get(at + 1).is_none_or(u8::is_ascii_whitespace)
 }
 
 /// The next `N` texts in quotes, and what follows them. If there are fewer, the others are empty and nothing follows.

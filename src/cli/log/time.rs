@@ -89,16 +89,20 @@ fn is_compact_date(text: &str) -> bool {
 /// Splits a time around its seconds, which may have a fraction.
 fn split_seconds(text: &str) -> Option<(&str, Nanos, &str)> {
     let bytes = text.as_bytes();
-    let has_minutes_at = |at: &usize| match bytes[*at..] {
+    let (before, rest) = text.split_at((0..bytes.len()).find(|at| starts_with_minutes(&bytes[*at..]))? + 4);
+    let length = rest.find(|c: char| !c.is_ascii_digit() && !".,".contains(c)).unwrap_or(rest.len());
+    let (seconds, after) = rest.split_at(length);
+    Some((before, number(seconds).filter(|seconds| *seconds < Nanos::from_secs(61))?, after))
+}
+
+/// Whether `bytes` begins with the `:MM:SS` of a time.
+fn starts_with_minutes(bytes: &[u8]) -> bool {
+    match bytes {
         // the common log format also has a colon between the year and the hour
         [b':', _, _, b':', _, _, b':', ..] => false,
         [b':', b'0'..=b'9', b'0'..=b'9', b':', b'0'..=b'9', b'0'..=b'9', ..] => true,
         _ => false,
-    };
-    let (before, rest) = text.split_at((0..bytes.len()).find(has_minutes_at)? + 4);
-    let length = rest.find(|c: char| !c.is_ascii_digit() && !".,".contains(c)).unwrap_or(rest.len());
-    let (seconds, after) = rest.split_at(length);
-    Some((before, number(seconds).filter(|seconds| *seconds < Nanos::from_secs(61))?, after))
+    }
 }
 
 /// Reads seconds. A number that is too large for that is in milliseconds, microseconds or nanoseconds.

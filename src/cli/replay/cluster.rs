@@ -135,16 +135,19 @@ pub(super) fn simulate(
         let logged = counted(routed.nodes.len(), "node");
         results.notes.push(format!("The log names {logged}, and the simulated cluster has {nodes}."));
     }
+
     for ((limit, sample), limit_results) in limits.iter().zip(samples).zip(&mut results.limits) {
         if sample.checks.is_empty() {
             continue;
         }
+
         let scenario = scenario(setup, limit, &sample, &routed.nodes)?;
         let seconds = scenario.duration.0.div_ceil(Nanos::SECOND.0);
         if scenario.events.iter().any(|event| event.at >= scenario.duration) {
             let name = &limit_results.name;
             results.notes.push(format!("Some events come after the {seconds} s that are simulated for {name}."));
         }
+
         let runs = run_all(&scenario, progress);
         let central = runs[0].measures.central.count;
         limit_results.cluster = Some(ClusterResults {

@@ -23,7 +23,7 @@ use super::route::{Names, Routed, RoutedLimit};
 use super::sorted::LoggedCheck;
 use super::timeline::{Busiest, Counts, Timeline};
 
-/// How many of the most refused keys are named.
+/// How many of the most denied keys are named.
 const NAMED_KEYS: usize = 10;
 /// The node gets one tick for so many checks. A tick drops several times as many idle keys.
 const CHECKS_PER_TICK: usize = 2048;
@@ -60,6 +60,7 @@ pub(super) fn replay(node: &Node, routed: &mut Routed, progress: &ProgressBar) -
     let mut limits: Vec<_> = limits.drain(..).map(|limit| Replayed::new(limit, Timeline::new(*first, *last))).collect();
     // a log without dates begins when simulations do
     let epoch = if *last < UNIX_TIME_MIN { WALL_AT_START } else { 0 };
+
     let mut batch = Vec::new();
     let mut since_sweep = 0;
     checks.for_each(|check| {
@@ -69,6 +70,7 @@ pub(super) fn replay(node: &Node, routed: &mut Routed, progress: &ProgressBar) -
             decide(node, &batch, &mut limits, plans, now);
             batch.clear();
         }
+
         since_sweep += 1;
         if since_sweep % CHECKS_PER_TICK == 0 {
             progress.inc(CHECKS_PER_TICK as u64);

@@ -1,4 +1,4 @@
-//! The files of `--out`: the HTML report, the results as JSON, and the refused keys as CSV.
+//! The files of `--out`: the HTML report, the results as JSON, and the denied keys as CSV.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use crate::cli::terminal_text::escaped;
 
 /// The most labels on the axis of time.
 const TICKS_MAX: u64 = 4;
-/// How many round capacities the plot of refused keys has at most.
+/// How many round capacities the plot of denied keys has at most.
 const CAPACITIES_MAX: usize = 10;
 
 pub(super) fn write(dir: &Path, results: &Results, limits: &[Replayed]) -> anyhow::Result<()> {
@@ -58,7 +58,7 @@ fn html(results: &Results, limits: &[Replayed]) -> String {
         if limit.requests > 0 {
             out += "<div class=\"plots\">";
             plot_over_time(&mut out, &replayed.timeline);
-            plot_refused_keys(&mut out, replayed, limit);
+            plot_denied_keys(&mut out, replayed, limit);
             out += "</div>";
         }
         out.extend(words::answers(limit).iter().map(section));
@@ -129,7 +129,7 @@ fn time_axis(start: u64, seconds: u64) -> Axis {
     }
 }
 
-fn plot_refused_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults) {
+fn plot_denied_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults) {
     let needed = replayed.needs.capacities(limit.rule.rate(), replayed.usual_keys());
     let Some(&largest) = needed.last() else { return };
     let own = limit.rule.capacity();
@@ -140,8 +140,8 @@ fn plot_refused_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults
     capacities.dedup();
     let name = words::capacity_name(limit);
     let bar = |capacity: u64| {
-        let refused = needed.len() - needed.partition_point(|need| *need <= capacity);
-        (format!("{}{name} {capacity}", if capacity == own { "your " } else { "" }), refused as f64)
+        let denied = needed.len() - needed.partition_point(|need| *need <= capacity);
+        (format!("{}{name} {capacity}", if capacity == own { "your " } else { "" }), denied as f64)
     };
     let title = format!("Refused keys against the {name}");
     let plot = bars(&title, "", "overbar", &capacities.into_iter().map(bar).collect::<Vec<_>>());

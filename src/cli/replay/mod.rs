@@ -46,9 +46,11 @@ pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exi
     if let Some(dir) = &args.out {
         std::fs::create_dir_all(dir).with_context(|| format!("cannot make the directory {}", dir.display()))?;
     }
+
     let mut results = Results { notes: config.warnings().cloned().collect(), ..Results::default() };
     let node = single_node(&config, &mut results.notes);
     let mut routed = read(args, &config, &node, &mut results)?;
+
     let progress = bar("replaying {wide_bar} {percent} %", routed.checks.len());
     let replayed = decide::replay(&node, &mut routed, &progress).context(sorted::FAILURE)?;
     drop(progress);
@@ -60,11 +62,13 @@ pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exi
     }
     drop(node);
     results.limits = replayed.iter().map(decide::Replayed::results).collect();
+
     let setup = cluster::setup(args, &config, scenario, routed.nodes.len())?;
     if let Some(setup) = &setup {
         let progress = bar("simulating {wide_bar} {pos} of {len} runs, {elapsed}", 0);
         cluster::simulate(setup, &mut routed, &replayed, &mut results, &progress)?;
     }
+
     let mut text = words::for_terminal(&results);
     if setup.is_none() {
         text += "\nThis is what one node does. To see what a cluster would change, add --nodes 3 --latency 1ms.\n";
@@ -73,6 +77,7 @@ pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exi
         files::write(dir, &results, &replayed)?;
         text += &format!("\nThe report is in {}.\n", dir.join("report.html").display());
     }
+
     let text = if args.json { serde_json::to_string(&results)? + "\n" } else { text };
     out.write_all(text.as_bytes()).context("cannot print")?;
     Ok(Exit::Ok)
@@ -99,6 +104,7 @@ fn single_node(config: &Config, notes: &mut Vec<String>) -> Node {
         },
     };
     let node = Node::new(settings, config.limits.clone());
+
     let Some(directory) = &config.node.data_dir else { return node };
     let today = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Now { wall: Nanos::from_secs(today.as_secs()).0, ..Now::at(Nanos::ZERO) };
@@ -109,12 +115,14 @@ fn single_node(config: &Config, notes: &mut Vec<String>) -> Node {
         records.retain(|record| record.is_limit() || is_settings(record));
         node.merge(records, Source::Copy, now);
     });
+
     let directory = directory.display();
     match (read, node.records().counts().settings) {
         (Err(error), _) => notes.push(format!("The settings of keys in {directory} can't be read: {error}.")),
         (Ok(()), 0) => {}
         (Ok(()), keys) => notes.push(format!("The settings of {} in {directory} apply.", counted(keys, "key"))),
     }
+
     let changes = node.records().set_limits().into_iter().filter(|change| config.limits.find(&change.name).is_none());
     let stored = changes.filter_map(|change| limit_of_change(&change).ok().flatten());
     let limits = Limits::new(config.limits.iter().map(|(_, limit)| limit.clone()).chain(stored));
@@ -128,6 +136,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     let headers = router.headers().to_vec();
     let has_secrets = !config.gateways.secret_limits.is_empty() || router.has_secrets();
     let mut reader = Reader::new(Options { args: &args.reading, headers: &headers, has_secrets, is_trace: false });
+
     let bytes = args.logs.iter().filter_map(|log| log.metadata().ok()).map(|file| file.len()).sum();
     let progress =
         bar(if bytes == 0 { "reading {bytes}" } else { "reading {wide_bar} {bytes} of {total_bytes}" }, bytes);
@@ -136,6 +145,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     }
     reader.require_usable()?;
     ensure!(reader.requests > 0, "the log has no request");
+
     results.requests = reader.requests;
     results.fields = reader.sources.clone();
     results.skipped = reader.skipped;
@@ -144,6 +154,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
         let text = "The log has whole seconds, so the requests of one second arrive together, at its start.";
         results.notes.push(text.to_owned());
     }
+
     let routed = router.finish(&reader, &mut results.notes);
     // the years 2009 to 2064, as a spreadsheet numbers its days
     if routed.first >= Nanos::from_secs(40_000) && routed.last < Nanos::from_secs(60_000) {

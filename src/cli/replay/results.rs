@@ -1,4 +1,4 @@
-//! The results of a replay, as `--json` prints them. `docs/reference/logs.md` explains the members.
+//! The results of a replay, as `--json` prints them. `docs/reference/logs.md` explains the fields.
 
 use std::sync::Arc;
 

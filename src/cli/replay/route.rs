@@ -86,20 +86,32 @@ fn select_rules<'r>(
             if known.is_empty() { "none".to_owned() } else { known.join(", ") }
         );
     }
+
     let mut rules: Vec<RoutedRule<'_>> = Vec::new();
     for (name, rule) in gateways.rules.iter().filter(|(name, _)| wanted.is_empty() || wanted.contains(name)) {
         let sharing = rules.iter().find(|other| rule.limits.iter().any(|entry| other.counts(&entry.limit)));
-        match sharing.filter(|_| wanted.is_empty()) {
-            Some(RoutedRule { name: other, .. }) => {
-                notes.push(format!("The rule {name} is left out, because it shares a limit with the rule {other}."));
-            }
-            None => rules.push(RoutedRule { name, rule, passed: 0, denied: 0, clients: Clients::default() }),
+        if wanted.is_empty()
+            && let Some(RoutedRule { name: other, .. }) = sharing
+        {
+            notes.push(format!("The rule {name} is left out, because it shares a limit with the rule {other}."));
+        } else {
+            rules.push(RoutedRule { name, rule, passed: 0, denied: 0, clients: Clients::default() });
         }
     }
+
     if wanted.is_empty() && gateways.rules.len() > 1 {
         notes.push("Each rule gets all requests of the log. --rule selects the one that its gateway uses.".to_owned());
     }
     Ok(rules)
+}
+
+/// The host of an absolute URI.
+fn host_in(uri: &str) -> Option<&str> {
+    if uri.starts_with('/') {
+        return None;
+    }
+    let (_, rest) = uri.split_once("://")?;
+    rest.split(['/', '?']).next()
 }
 
 impl RoutedRule<'_> {
@@ -146,6 +158,7 @@ impl<'r> Router<'r> {
     ) -> anyhow::Result<Self> {
         let rules = select_rules(&args.rule, gateways, notes)?;
         let all: Arc<Limits> = node.limits();
+
         let mut limits = Vec::new();
         for (name, limit) in all.iter() {
             let counts_all = !rules.iter().any(|rule| rule.counts(name));
@@ -168,6 +181,7 @@ impl<'r> Router<'r> {
         if limits.iter().any(|limit| limit.counts_all && limit.is_secret) {
             limits.iter_mut().for_each(|limit| limit.is_secret |= limit.counts_all);
         }
+
         let missing = gateways.missing_limits(&all);
         notes.extend(missing.map(|(rule, limit)| format!("The rule {rule} names the unknown limit {limit}.")));
         ensure!(
@@ -175,11 +189,13 @@ impl<'r> Router<'r> {
             "there is no limit to replay: give one like --limit api=60/m, or a file with --config\n{}",
             notes.join("\n")
         );
+
         let mut headers: IndexSet<_> = rules.iter().flat_map(|rule| rule.rule.parts()).filter_map(header_of).collect();
         if rules.iter().any(|rule| rule.rule.allows_preflights) {
             headers.extend(["origin", "access-control-request-method"].map(HeaderName::from_static));
         }
         headers.extend(rules.iter().filter_map(|rule| rule.rule.addressing.client_header.clone()));
+
         let routed = Routed {
             shown: shown(&limits, &rules),
             checks: SortedChecks::new(RUN_CHECKS),
@@ -244,8 +260,7 @@ impl<'r> Router<'r> {
         let identity = request.get(Field::Key).or_else(host_name);
         let method = request.get(Field::Method).and_then(|method| method.parse().ok()).unwrap_or(Method::GET);
         let uri = request.get(Field::Uri).unwrap_or("/");
-        let host_in_uri = || uri.split_once("://").filter(|_| !uri.starts_with('/'))?.1.split(['/', '?']).next();
-        let host = request.get(Field::Host).or_else(host_in_uri);
+        let host = request.get(Field::Host).or_else(|| host_in(uri));
         self.has_seen_host |= host.is_some();
         for RoutedRule { rule, passed, denied, clients, .. } in &mut self.rules {
             let client =
@@ -348,6 +363,7 @@ impl Routed {
         if let Some(listed) = rule.listed(client) {
             return (listed == Listed::Exempt).then_some(batch);
         }
+
         for entry in rule.limits.iter().filter(|entry| entry.applies(client)) {
             let Some(index) = self.limits.iter().position(|one| one.limit.rule().limit() == entry.limit) else {
                 continue;
@@ -358,6 +374,7 @@ impl Routed {
                 Err(_) if limit.rule().spec().enforce => return None,
                 Err(_) => continue,
             };
+
             let plan = entry.plan_of(limit, client);
             let priority = entry.priority_of(limit, client).and_then(|index| index.try_into().ok());
             for key in keys {

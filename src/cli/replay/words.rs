@@ -54,10 +54,10 @@ pub(super) fn capacity_name(limit: &LimitResults) -> &'static str {
 }
 
 pub(super) fn answers(limit: &LimitResults) -> Vec<Answer> {
-    [Some(refusals(limit)), advice(limit), cluster(limit)].into_iter().flatten().collect()
+    [Some(denials(limit)), advice(limit), cluster(limit)].into_iter().flatten().collect()
 }
 
-fn refusals(limit: &LimitResults) -> Answer {
+fn denials(limit: &LimitResults) -> Answer {
     let requests = part_of(limit.denied, limit.requests, "requests");
     let mut text = format!("{requests}, from {}.", part_of(limit.denied_keys, limit.keys, "keys"));
     if limit.requests == 0 {
@@ -119,6 +119,7 @@ fn advice(limit: &LimitResults) -> Option<Answer> {
     if limit.rule.spec().max_delay.is_some() {
         text += " max_delay must also be long enough for the burst to drain.";
     }
+
     let rows = limit.smallest.iter().map(|smallest| {
         let capacities = [smallest.p99, smallest.p999, smallest.all].map(|capacity| capacity.to_string());
         [smallest.rate.clone()].into_iter().chain(capacities).collect()
@@ -143,6 +144,7 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
         }
         seconds => format!("only the busiest {seconds} s from {}, with full limits at first", cluster.from),
     };
+
     let without_bans = if limit.rule.spec().ban.is_some() { " Bans are left out." } else { "" };
     let mut text = format!(
         "Simulated on {}: {part}.{without_bans} One node would refuse {}. The overshoot is the most tokens that a key \
@@ -162,19 +164,20 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
     if let Some(undecided @ 1..) = cluster.accuracies.iter().map(|run| run.undecided).max() {
         text += &format!(" Up to {} of the requests got no decision.", grouped(undecided));
     }
-    let row = |run: &AccuracyResults| {
-        let mark = if run.accuracy == limit.rule.spec().accuracy.as_str() { " (yours)" } else { "" };
-        let counts =
-            [run.accuracy.clone() + mark, grouped(run.denied), short(run.overshoot), grouped(run.wrong_refusals)];
-        counts.into_iter().chain([run.wait_median_ms, run.wait_p99_ms, run.wait_max_ms].map(format_millis)).collect()
-    };
+
     let header = vec!["accuracy", "refused", "overshoot", "wrong refusals", "median wait", "p99 wait", "longest wait"];
     Some(Answer {
         question: "What would a cluster change?",
         text,
         header,
-        rows: cluster.accuracies.iter().map(row).collect(),
+        rows: cluster.accuracies.iter().map(|run| accuracy_row(run, limit)).collect(),
     })
+}
+
+fn accuracy_row(run: &AccuracyResults, limit: &LimitResults) -> Vec<String> {
+    let mark = if run.accuracy == limit.rule.spec().accuracy.as_str() { " (yours)" } else { "" };
+    let counts = [run.accuracy.clone() + mark, grouped(run.denied), short(run.overshoot), grouped(run.wrong_refusals)];
+    counts.into_iter().chain([run.wait_median_ms, run.wait_p99_ms, run.wait_max_ms].map(format_millis)).collect()
 }
 
 pub(super) fn for_terminal(results: &Results) -> String {

@@ -62,7 +62,8 @@ impl Child {
 
     /// Sends a signal to all processes, once to each. Errors are ignored, because a process may have just ended.
     pub fn signal(&self, signal: Signal) {
-        let (processes, group) = (descendants(&self.strangers), self.group);
+        let processes = descendants(&self.strangers);
+        let group = self.group;
         if let Some(group) = group {
             let _ = kill_process_group(group, signal);
         } else if self.code.is_none() && processes.is_empty() {
@@ -113,7 +114,10 @@ impl Child {
             // every descendant has an ancestor among our children, which stays in /proc until we reap it
             let has_descendants =
                 || has_children && (self.strangers.is_empty() || !descendants(&self.strangers).is_empty());
-            if let Some(code) = self.code.filter(|_| self.group.is_none() && !has_descendants()) {
+            if let Some(code) = self.code
+                && self.group.is_none()
+                && !has_descendants()
+            {
                 return Ok(code);
             }
             self.next_signal().await;

@@ -26,7 +26,8 @@ pub(super) fn descendants(except: &[Pid]) -> Vec<Process> {
     for process in all().into_iter().filter(|process| !except.contains(&process.id)) {
         children.entry(process.parent).or_default().push(process);
     }
-    let (mut found, mut visited) = (children.remove(&getpid()).unwrap_or_default(), 0);
+    let mut found = children.remove(&getpid()).unwrap_or_default();
+    let mut visited = 0;
     while let Some(parent) = found.get(visited).map(|process| process.id) {
         found.extend(children.remove(&parent).unwrap_or_default());
         visited += 1;

@@ -138,25 +138,27 @@ fn request(args: &RunArgs, wait: Duration) -> LeaseRequest {
 async fn take(client: &Client, args: &RunArgs) -> anyhow::Result<Option<Lease>> {
     let asking = client.inner().clone().unavailable(Unavailable::Error);
     let wait = if args.no_wait { Some(Nanos::ZERO) } else { args.wait };
-    // A node that has answered once may restart without ending the wait. A peek is no refusal that counts toward a ban.
+    // A node that has responded once may restart without ending the wait. A peek is no denial that counts toward a ban.
     let may_retry = wait != Some(Nanos::ZERO);
     if may_retry {
         asking.check(&check(args).cost(0)).await.map_err(|error| client.explain(error))?;
     }
+
     let mut sent = Instant::now();
     let deadline = wait.map(|wait| sent + wait.into());
     loop {
         let left = deadline.map_or(WAIT_MAX, |deadline| (deadline - sent).min(WAIT_MAX));
-        let refused = match asking.lease(request(args, left)).await {
+        let denied = match asking.lease(request(args, left)).await {
             Ok(Leased::Granted(lease)) => return Ok(Some(lease)),
             Ok(Leased::Denied(decision)) => Ok(decision.reason.unwrap_or_default()),
             Err(error @ Error::Unavailable(_)) if may_retry => Err(error),
             Err(error) => return Err(client.explain(error)),
         };
+
         sleep_until(sent + RETRY_INTERVAL.min(left)).await;
         sent = Instant::now();
         if deadline.is_some_and(|deadline| deadline <= sent) {
-            say(&format!("no lease ({}), so the command was not run", refused.map_err(|error| client.explain(error))?));
+            say(&format!("no lease ({}), so the command was not run", denied.map_err(|error| client.explain(error))?));
             return Ok(None);
         }
     }
@@ -176,10 +178,10 @@ async fn supervise(mut child: Child, lease: &Lease, args: &RunArgs) -> std::io::
     }
     say(&format!("{lost}; stopping the command"));
     child.signal(Signal::TERM);
-    let mut patience = args.kill_after.into();
-    while timeout(patience, child.wait_for_all()).await.ok().transpose()?.is_none() {
+    let mut kill_timeout = args.kill_after.into();
+    while timeout(kill_timeout, child.wait_for_all()).await.ok().transpose()?.is_none() {
         child.signal(Signal::KILL);
-        patience = KILL_INTERVAL;
+        kill_timeout = KILL_INTERVAL;
     }
     Ok(LOST)
 }

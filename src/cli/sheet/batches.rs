@@ -83,14 +83,9 @@ impl Batch<'_> {
         Some(self.rows.get(index)?.0)
     }
 
-    /// Posts an object whose last member is the list of the rows. `members` is the JSON before that list.
-    pub async fn post<T: DeserializeOwned>(
-        &self,
-        client: &Client,
-        path: &str,
-        members: &str,
-    ) -> Result<T, ClientError> {
-        let body = [b"{", members.as_bytes(), b"[", self.json, b"]}"].concat();
+    /// Posts an object whose last field is the list of the rows. `fields` is the JSON before that list.
+    pub async fn post<T: DeserializeOwned>(&self, client: &Client, path: &str, fields: &str) -> Result<T, ClientError> {
+        let body = [b"{", fields.as_bytes(), b"[", self.json, b"]}"].concat();
         client.ask(Method::POST, path, body, BATCH_WAIT).await
     }
 }

@@ -21,7 +21,7 @@ pub(in crate::cli) fn read(cell: &str) -> &str {
     let text = cell.trim_matches(is_padding);
     // after a space, the parser takes quotes for text
     let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-    quoted.filter(|_| cell.starts_with(' ')).unwrap_or(text)
+    if cell.starts_with(' ') { quoted.unwrap_or(text) } else { text }
 }
 
 fn is_padding(c: char) -> bool {

@@ -176,8 +176,10 @@ impl Date {
         let text = text.to_ascii_lowercase();
         let place =
             |names: &[&str], word: &str| names.iter().position(|name| word.len() >= 3 && name.starts_with(word));
+
         // each number has its count of digits
-        let (mut numbers, mut month) = (Vec::new(), None);
+        let mut numbers = Vec::new();
+        let mut month = None;
         for word in text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()) {
             let digits = ["st", "nd", "rd", "th", "t"].iter().find_map(|end| word.strip_suffix(end)).unwrap_or(word);
             match (digits.parse::<u16>(), place(&MONTHS, word)) {
@@ -187,6 +189,7 @@ impl Date {
                 _ => return Err(NO_DATE),
             }
         }
+
         match (month, numbers.as_slice()) {
             (Some(month), &[(day, ..=2), (year, 4)] | &[(year, 4), (day, ..=2)]) => Ok(Self::Clear(year, month, day)),
             (None, &[(year, 4), (month, _), (day, _)]) => Ok(Self::Clear(year, month, day)),

@@ -74,7 +74,8 @@ pub(in crate::cli) fn other_format(bytes: &[u8]) -> Option<&'static str> {
 /// The text before the first byte that is not valid in `encoding`.
 fn valid_start(bytes: &[u8], encoding: &'static Encoding) -> String {
     let mut decoder = encoding.new_decoder_without_bom_handling();
-    let (mut text, mut rest) = (String::new(), bytes);
+    let mut text = String::new();
+    let mut rest = bytes;
     loop {
         text.reserve(4096);
         match decoder.decode_to_string_without_replacement(rest, &mut text, true) {

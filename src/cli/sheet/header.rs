@@ -36,17 +36,11 @@ pub(super) enum Column {
 /// Returns the separator, and the rows at the header.
 pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Result<(u8, Rows<'t>), Mistake> {
     let key = plain(&args.key_column);
-    let at_header = |separator| {
-        let mut rows = Rows::new(text, separator);
-        let is_header = |rows: &Rows<'_>| {
-            let names = || rows.cells.iter().filter(|name| !name.trim().is_empty());
-            names().count() > 1 && names().any(|name| plain(name) == key)
-        };
-        let last = (0..ROWS_BEFORE_HEADER_MAX).map_while(|_| rows.advance().then(|| is_header(&rows))).any(|is| is);
-        last.then_some((separator, rows))
-    };
-    SEPARATORS.into_iter().filter_map(at_header).min_by_key(|(_, rows)| rows.line).ok_or_else(|| {
-        let (key, example, known) = (printable(&args.key_column), layout.columns[0], layout.columns.join(", "));
+    let headers = SEPARATORS.into_iter().filter_map(|separator| at_header(text, separator, &key));
+    headers.min_by_key(|(_, rows)| rows.line).ok_or_else(|| {
+        let key = printable(&args.key_column);
+        let example = layout.columns[0];
+        let known = layout.columns.join(", ");
         let text = format!(
             "there is no header with the column {key:?}: add a row like \"{key},{example}\", with any of {known}\n\
              if the column of the keys has another name, give it with --key-column"
@@ -55,9 +49,23 @@ pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Resu
     })
 }
 
+/// Returns `separator` and the rows at the header, if one of the first rows is a header with that separator.
+fn at_header<'t>(text: &'t str, separator: u8, key: &str) -> Option<(u8, Rows<'t>)> {
+    let mut rows = Rows::new(text, separator);
+    let is_found =
+        (0..ROWS_BEFORE_HEADER_MAX).map_while(|_| rows.advance().then(|| is_header(&rows, key))).any(|is| is);
+    is_found.then_some((separator, rows))
+}
+
+fn is_header(rows: &Rows<'_>, key: &str) -> bool {
+    let names = || rows.cells.iter().filter(|name| !name.trim().is_empty());
+    names().count() > 1 && names().any(|name| plain(name) == key)
+}
+
 /// What the columns of a header hold.
 pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> Result<Vec<Column>, Mistake> {
-    let (mut columns, mut unknown) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut unknown = Vec::new();
     let skipped: Vec<String> = args.skip_column.iter().map(|name| plain(name)).collect();
     for name in header.cells.iter().map(str::trim) {
         let plain_name = plain(name);
@@ -77,6 +85,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         }
         columns.push(column);
     }
+
     let absent = || layout.columns.iter().copied().filter(|known| !columns.contains(&Column::Known(known)));
     if !args.only_known_columns && !unknown.is_empty() {
         return Err(header.mistake(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
@@ -91,6 +100,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
             "no column is named plan, so the keys of this file will have none; if a column has their plans, rename it",
         );
     }
+
     let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);
     if needed.iter().all(|needed| !columns.contains(&Column::Known(needed))) {
         return Err(header.mistake(format!("the header needs a column named {}: rename one", needed.join(" or "))));
@@ -116,7 +126,8 @@ fn spaced(name: &str) -> String {
 /// The one of the `known` columns that the column `name` may stand for. That is a column whose name has one typing
 /// mistake, as "Strats", or has a word that begins like the known name, as "Start Date".
 fn meant(name: &str, mut known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let (whole, name) = (plain(name), format!("{name} {}", spaced(name)).to_lowercase());
+    let whole = plain(name);
+    let name = format!("{name} {}", spaced(name)).to_lowercase();
     known.find(|known| {
         let first_word = known.split('_').next().unwrap_or(known);
         // a short name must be the whole word, or "Planned Churn" would mean "plan"

@@ -43,13 +43,14 @@ impl SheetArgs {
     /// Reads the whole file, and calls `each` for every row that has a key.
     ///
     /// # Errors
-    /// The first mistake, of the file or from `each`, with its line.
+    /// The first error, of the file or from `each`, with its line.
     pub(super) fn read(&self, layout: &Layout, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
         let explain = |Mistake { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
         let bytes = bytes_of(&self.file).with_context(|| format!("cannot read {}", self.name()))?;
         let decoded = decode(&bytes, self.encoding).map_err(explain)?;
         if let Some((line, sample)) = &decoded.guessed {
-            let (place, sample) = (self.place(*line), printable(sample));
+            let place = self.place(*line);
+            let sample = printable(sample);
             note(&format!("{place}: not UTF-8, read as windows-1252: {sample}; if that is wrong, use --encoding"));
         }
         table::read(&decoded.text, layout, self, each).map_err(explain)
@@ -64,7 +65,7 @@ impl SheetArgs {
         format!("{}:{line}", self.name())
     }
 
-    /// The text of an error. If the daemon has refused one row of `batch`, it names that row's line.
+    /// The text of an error. If the daemon has rejected one row of `batch`, it names that row's line.
     pub(super) fn refusal(&self, error: &ClientError, batch: &Batch<'_>) -> String {
         if let ClientError::Refused { index: Some(index), detail, .. } = error
             && let Some(line) = batch.line(*index)

@@ -31,7 +31,7 @@ pub(in crate::cli) struct Row<'r> {
     format: &'r Format,
 }
 
-/// Calls `each` for every row that is not empty. An error of `each` is a mistake on that row's line.
+/// Calls `each` for every row that is not empty. An error of `each` is reported at that row's line.
 pub(super) fn read(
     text: &str,
     layout: &Layout,
@@ -39,23 +39,19 @@ pub(super) fn read(
     mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
 ) -> Result<(), Mistake> {
     let (separator, mut rows) = header::find(text, layout, args)?;
-    let (columns, header) = (header::columns(&rows, layout, args)?, rows.cells.clone());
+    let columns = header::columns(&rows, layout, args)?;
+    let header = rows.cells.clone();
+
     let known = columns.iter().enumerate().filter_map(|(place, column)| match column {
         Column::Known(name) => Some((place, *name)),
         _ => None,
     });
     let known: Vec<_> = known.collect();
-    let order = |&(place, name): &(usize, &'static str)| {
-        let mut orders = DateOrders::new(args.date_order);
-        let mut all = Rows::new(text, separator);
-        while args.date_order.is_none() && all.advance() {
-            all.cells.get(place).filter(|_| all.line > rows.line).into_iter().for_each(|cell| orders.learn(cell));
-        }
-        (name, orders)
-    };
+    let order = |&(place, name): &(usize, &'static str)| (name, date_orders(text, separator, rows.line, place, args));
     let orders = known.iter().filter(|(_, name)| layout.dates.contains(name)).map(order).collect();
     let key = columns.iter().position(|column| *column == Column::Key).expect("the header was found by its key");
     let format = Format { columns, key, known, decimal_mark: if separator == b';' { ',' } else { '.' }, orders };
+
     while rows.advance() {
         // files that were joined repeat the header
         if rows.cells.iter().map(cells::read).eq(header.iter().map(cells::read)) {
@@ -67,12 +63,27 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Learns the order of day and month from the cells of the column at `place`, unless a flag gives it.
+fn date_orders(text: &str, separator: u8, header_line: usize, place: usize, args: &SheetArgs) -> DateOrders {
+    let mut orders = DateOrders::new(args.date_order);
+    let mut rows = Rows::new(text, separator);
+    while args.date_order.is_none() && rows.advance() {
+        if rows.line > header_line
+            && let Some(cell) = rows.cells.get(place)
+        {
+            orders.learn(cell);
+        }
+    }
+    orders
+}
+
 impl Format {
     /// The current row, or `None` if it is empty.
     fn row<'r>(&'r self, rows: &'r Rows<'_>) -> Result<Option<Row<'r>>, String> {
         if rows.has_stray_quote() {
             return Err("a quote is not closed, so the lines after it are part of this row".to_owned());
         }
+
         for (i, cell) in rows.cells.iter().enumerate() {
             let shown = || printable(cells::read(cell));
             match self.columns.get(i).unwrap_or(&Column::Unnamed) {
@@ -94,6 +105,7 @@ impl Format {
                 _ => {}
             }
         }
+
         let key = rows.cells.get(self.key).map_or("", cells::read);
         let row = Row { line: rows.line, key, cells: &rows.cells, format: self };
         if !key.is_empty() {
@@ -140,7 +152,7 @@ impl<'r> Row<'r> {
         self.format.known.iter().any(|(place, name)| *name == column && *place < self.cells.len())
     }
 
-    /// Refuses a row whose key is a label like `Total`.
+    /// Rejects a row whose key is a label like `Total`.
     pub fn refuse_sums(&self) -> Result<(), String> {
         if self.cells.get(self.format.key).is_some_and(cells::is_total) {
             return Err(format!("this looks like a row of sums: remove it, or write the key as '{}", self.key));

@@ -16,7 +16,9 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<RunResult>> {
 
 /// Writes the files of `--out`.
 pub(super) fn write(dir: &Path, results: &[RunResult]) -> anyhow::Result<()> {
-    let (json, csv, html) = (report::json(results), report::csv(results), report::html(results));
+    let json = report::json(results);
+    let csv = report::csv(results);
+    let html = report::html(results);
     for (name, text) in [("results.json", json), ("results.csv", csv), ("report.html", html)] {
         let path = dir.join(name);
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;

@@ -99,7 +99,7 @@ fn a_swarm_draws_the_same_scenario_with_a_trace() {
 }
 
 #[test]
-fn a_swarm_says_what_the_checkers_judged() {
+fn a_swarm_prints_the_coverage_of_the_checkers() {
     let (_, out) = simulate("[swarm]\nnodes = [2, 3]\nrate_max = 300", &["--seed", "7"], |_| {});
     let (_, table) = out.split_once("what the checkers judged in mine\n").unwrap();
     let row = |checker: &str| table.lines().find(|line| line.trim_start().starts_with(checker)).unwrap();
@@ -127,7 +127,7 @@ fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     let filled = fs::read_to_string(path("page.md")).unwrap();
     assert!(filled.starts_with("# mine\n") && filled.ends_with("rest\n"), "{filled}");
     assert!(filled.contains("\n| a | 0 / ") && filled.contains("\n| b | 0 / "), "{filled}");
-    // a page without tables is refused before any simulation runs
+    // a page without tables is rejected before any simulation runs
     fs::write(path("page.md"), "# mine\n").unwrap();
     assert!(run(&args, &mut Vec::new()).unwrap_err().to_string().contains("no table to fill in"));
     let empty = tempfile::tempdir().unwrap();

@@ -22,8 +22,10 @@ pub(super) fn read(path: &Path, args: &LogArgs) -> Result<Vec<RecordedRequest>, 
         Ok(())
     });
     read.and_then(|()| reader.require_usable()).map_err(|error| format!("{error:#}").replace('\n', ": "))?;
-    if let Some(mistake) = reader.first_skipped().filter(|_| reader.has_table) {
-        return Err(mistake.to_owned());
+    if reader.has_table
+        && let Some(error) = reader.first_skipped()
+    {
+        return Err(error.to_owned());
     }
     reader.skipped_note().into_iter().for_each(|text| note(&text));
     Ok(requests)

@@ -112,14 +112,20 @@ fn store_text(cluster: &Cluster) -> String {
 
 fn members_text(members: &[Member]) -> String {
     let header = ["NODE", "STATE", "ADDRESS", "ROUND TRIP", "LAST HEARD", "CLOCK OFFSET", "LOST"];
-    let row = |m: &Member| {
-        let node = printable(&m.node) + if m.is_self { " (this)" } else { "" };
-        let lost = if m.is_self { "-".to_owned() } else { format!("{} of {}", m.frames_lost, m.frames_sent) };
-        let [round_trip, heard, offset] = [m.round_trip_ms, m.news_age_ms, m.clock_offset_ms].map(format_millis);
-        vec![node, printable(&m.state), printable_or_dash(m.address.as_deref()), round_trip, heard, offset, lost]
-    };
     let differing = members.iter().filter_map(differing_text).chain(members.iter().filter_map(older_text));
-    std::iter::once(table(&header, members.iter().map(row).collect())).chain(differing).collect::<Vec<_>>().join("\n")
+    std::iter::once(table(&header, members.iter().map(member_row).collect()))
+        .chain(differing)
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+fn member_row(member: &Member) -> Vec<String> {
+    let node = printable(&member.node) + if member.is_self { " (this)" } else { "" };
+    let lost =
+        if member.is_self { "-".to_owned() } else { format!("{} of {}", member.frames_lost, member.frames_sent) };
+    let [round_trip, heard, offset] =
+        [member.round_trip_ms, member.news_age_ms, member.clock_offset_ms].map(format_millis);
+    vec![node, printable(&member.state), printable_or_dash(member.address.as_deref()), round_trip, heard, offset, lost]
 }
 
 /// Why this node and `member` don't enforce a limit together, if there is a reason.
@@ -188,6 +194,7 @@ mod tests {
                 "accuracy": "bounded", "max_overshoot": 0.05, "enforce": false, "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
             "granted": [], "denied": [],
         });
+
         let shown = status_text(&parse(&status).unwrap());
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
         assert!(shown.contains("\nb has other settings for api, login\n") && !shown.contains("c has other"), "{shown}");

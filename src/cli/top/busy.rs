@@ -23,7 +23,8 @@ impl Busy {
         self.queries += 1.0;
         let weight = 1.0 / self.queries.min(QUERIES);
         for (demand, state) in self.keys.values_mut() {
-            (*demand, state.waiting) = (*demand * (1.0 - weight), 0);
+            *demand *= 1.0 - weight;
+            state.waiting = 0;
         }
         for key in latest {
             let (demand, state) = self.keys.entry([key.limit.clone(), key.key.clone()]).or_default();

@@ -16,7 +16,7 @@ use crate::responses::{self, Replica};
 /// A key that the user has opened.
 pub(super) struct Detail {
     pub(super) key: Key,
-    /// `None` until the node has answered.
+    /// `None` until the node has responded.
     known: Option<responses::Key>,
     /// What each node had granted when the key was opened. Only the increase since then is comparable, because the
     /// nodes' counters started at different times.
@@ -37,6 +37,7 @@ impl Detail {
 
     fn lines(&self) -> Vec<String> {
         let Some(known) = &self.known else { return vec!["Asking the node.".to_owned()] };
+
         let why = match known.last_denied.as_deref() {
             Some("over_limit") => "over_limit, there were not enough tokens left",
             Some("unconfirmed") => "unconfirmed, peers that may have tokens did not answer in time",
@@ -51,11 +52,15 @@ impl Detail {
             (_, None) => format!("Last denied: {why}."),
             (_, Some(age)) => format!("Last denied {} ago: {why}.", format_millis(age as f64)),
         };
+
         let left = format!("Left: {:.0} of {} on all nodes together.", known.level.floor(), known.capacity);
         let mut lines = vec![why, left];
         lines.extend((known.waiting > 0).then(|| format!("Requests that wait at this node: {}.", known.waiting)));
-        if let Some(weight) = known.weight.filter(|_| known.accuracy != "gossip") {
-            let (own, others) = (weight * 100.0, 100.0 - weight * 100.0);
+        if known.accuracy != "gossip"
+            && let Some(weight) = known.weight
+        {
+            let own = weight * 100.0;
+            let others = 100.0 - weight * 100.0;
             lines.push(format!("This node's share of the limit: {own:.0} %, the others': {others:.0} %."));
         }
         lines

@@ -53,8 +53,10 @@ impl Kind {
 
     /// The columns, the most important first.
     fn columns(self) -> Vec<Column> {
-        let (text, number) = (Column::text, Column::number);
+        let text = Column::text;
+        let number = Column::number;
         let [granted, denied] = ["GRANTED", "DENIED"].map(|name| number(name, 8));
+
         match self {
             Self::Limits => {
                 vec![
@@ -134,7 +136,8 @@ fn denied_row(key: &TopKey) -> Vec<String> {
 }
 
 fn busy_row(key: &TopKey) -> Vec<String> {
-    let (asked, waiting) = (rate(key.demand.unwrap_or_default()), key.waiting.to_string());
+    let asked = rate(key.demand.unwrap_or_default());
+    let waiting = key.waiting.to_string();
     vec![printable(&key.key), asked, waiting, key.denied.to_string(), printable(&key.limit)]
 }
 

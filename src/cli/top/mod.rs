@@ -29,7 +29,7 @@ use terminal::Terminal;
 /// How often to query the node. Its rates change no faster, and it has to search all keys for the busiest.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Shows the state of a node until the user quits, or a signal ends the program.
+/// Shows the state of a node until the user quits, or a signal ends the process.
 ///
 /// # Errors
 /// Standard output is no terminal, the node can't be reached at the start, or the terminal fails. The terminal is
@@ -63,15 +63,16 @@ pub async fn run(client: Client, has_colors: bool) -> anyhow::Result<Exit> {
 /// Redraws the screen after every change, until the user quits.
 async fn show(terminal: &mut Terminal, screen: &mut Screen, client: Client) -> std::io::Result<()> {
     let (opened, wanted) = watch::channel(None);
-    let (tell, mut news) = mpsc::channel(1);
+    let (tell, mut updates) = mpsc::channel(1);
     // dropping the set aborts the task
     let mut looking = tokio::task::JoinSet::new();
     looking.spawn(look(client, wanted, tell));
+
     let mut events = terminal::events()?;
     loop {
         terminal.draw(screen)?;
         tokio::select! {
-            Some(seen) = news.recv() => screen.see(seen),
+            Some(seen) = updates.recv() => screen.see(seen),
             event = events.recv() => match event {
                 Some(Ok(Event::Key(key))) if key.kind != KeyEventKind::Release => {
                     if is_quit(key) {

@@ -58,12 +58,13 @@ impl Screen {
         for (i, (kind, chosen)) in Kind::ALL.iter().zip(&mut self.chosen).enumerate() {
             let rows = kind.rows(&seen).len();
             // the selected key stays selected if it has moved to another row
-            let key = kind.key(&self.seen, *chosen).filter(|_| i == self.focus);
+            let key = if i == self.focus { kind.key(&self.seen, *chosen) } else { None };
             let moved = key.and_then(|key| (0..rows).find(|row| kind.key(&seen, *row).as_ref() == Some(&key)));
             *chosen = moved.unwrap_or(*chosen).min(rows.saturating_sub(1));
         }
         self.focus = Kind::shown(&seen).into_iter().rfind(|index| *index <= self.focus).unwrap_or(0);
-        (self.seen, self.away) = (seen, None);
+        self.seen = seen;
+        self.away = None;
     }
 
     /// The key that the user has opened.
@@ -147,8 +148,9 @@ impl Screen {
             _ => "decides itself",
         };
         let name = cluster.cluster.as_ref().map(|name| format!(", cluster {}", printable(name))).unwrap_or_default();
-        let (node, state, uptime) =
-            (printable(&cluster.node), printable(&cluster.state), format_millis(cluster.uptime_ms as f64));
+        let node = printable(&cluster.node);
+        let state = printable(&cluster.state);
+        let uptime = format_millis(cluster.uptime_ms as f64);
         format!("{node}: {state}, {decides}{name}, up {uptime}")
     }
 

@@ -41,7 +41,7 @@ pub(super) struct NodeState {
 
 impl NodeState {
     /// # Errors
-    /// [`ClientError`], if the node can't be reached or refuses a request.
+    /// [`ClientError`], if the node can't be reached or rejects a request.
     pub(super) async fn ask(client: &Client, opened: Option<Key>) -> Result<Self, ClientError> {
         let top = async |by: &str| {
             Ok::<_, ClientError>(
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_key_fits_a_path() {
+    fn keys_are_escaped_for_url_paths() {
         assert_eq!(encoded("a-Z/ü %.\u{1b}"), "a-Z%2F%C3%BC%20%25%2E%1B");
     }
 }

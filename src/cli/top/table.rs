@@ -52,12 +52,13 @@ pub(super) fn draw(
     let header = row(columns.iter().map(|column| column.name.to_owned()).collect());
     let is_empty = rows.is_empty();
     let rows: Vec<Row<'_>> = if is_empty { vec![Row::new(["(none)"])] } else { rows.into_iter().map(row).collect() };
+
     let lengths = widths.iter().map(|width| Constraint::Length(u16::try_from(*width).unwrap_or(u16::MAX)));
     let table = Table::new(rows, lengths)
         .header(header.style(Style::new().bold()))
         .row_highlight_style(Style::new().reversed())
         .block(Block::new().title(title));
-    let mut state = TableState::new().with_selected(chosen.filter(|_| !is_empty));
+    let mut state = TableState::new().with_selected(if is_empty { None } else { chosen });
     frame.render_stateful_widget(table, area, &mut state);
 }
 
@@ -65,7 +66,8 @@ pub(super) fn draw(
 /// whose texts would be cut.
 fn widths(columns: &[Column], rows: &[Vec<String>], room: usize) -> Vec<usize> {
     let longest = |i: usize| rows.iter().filter_map(|texts| texts.get(i)).map(|text| width_of(text)).max().unwrap_or(0);
-    let (mut widths, mut spare) = (Vec::new(), room + 1);
+    let mut widths = Vec::new();
+    let mut spare = room + 1;
     for (i, column) in columns.iter().enumerate() {
         let width = if column.may_be_cut { column.width } else { column.width.max(longest(i)) };
         let Some(left) = spare.checked_sub(width + 1) else { break };

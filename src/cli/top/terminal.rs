@@ -1,4 +1,4 @@
-//! Takes over the terminal for the screen, and restores it however the program ends.
+//! Takes over the terminal for the screen, and restores it however the process ends.
 
 use std::io::{self, IsTerminal as _};
 use std::thread;
@@ -49,20 +49,21 @@ fn restore() {
     let _ = ratatui::try_restore();
 }
 
-/// The user's input. A thread reads it until the program ends.
+/// The user's input. A thread reads it until the process ends.
 pub(super) fn events() -> io::Result<mpsc::Receiver<io::Result<Event>>> {
-    let (tell, events) = mpsc::channel(EVENTS);
-    let read = move || {
-        loop {
-            let event = event::read();
-            let is_over = event.is_err();
-            if tell.blocking_send(event).is_err() || is_over {
-                return;
-            }
-        }
-    };
-    thread::Builder::new().name("keys".to_owned()).spawn(read)?;
+    let (sender, events) = mpsc::channel(EVENTS);
+    thread::Builder::new().name("keys".to_owned()).spawn(move || read_events(&sender))?;
     Ok(events)
+}
+
+fn read_events(sender: &mpsc::Sender<io::Result<Event>>) {
+    loop {
+        let event = event::read();
+        let is_over = event.is_err();
+        if sender.blocking_send(event).is_err() || is_over {
+            return;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ fn drawn(screen: &mut Screen, (columns, rows): (u16, u16)) -> (String, bool) {
 }
 
 #[test]
-fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
+fn a_limit_row_shows_its_rates_and_the_reasons_of_denials() {
     let mut screen = Screen::new(seen(&[("user:1", 7, 0)]), true);
     let (shown, has_colors) = drawn(&mut screen, (120, 30));
     assert!(has_colors);
@@ -77,7 +77,7 @@ fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
 }
 
 #[test]
-fn no_value_is_cut_into_another_valid_one() {
+fn a_truncated_value_never_looks_like_another_valid_one() {
     let mut state = seen(&[("customer-12345678901234", 7, 123_456_789_012)]);
     state.limits = typed(json!([{"name": "requests-by-month", "rate": "1000000/month"}]));
     let mut screen = Screen::new(state, false);
@@ -93,7 +93,7 @@ fn no_value_is_cut_into_another_valid_one() {
 }
 
 #[test]
-fn no_title_is_cut_into_another_valid_one() {
+fn a_truncated_title_never_looks_like_another_valid_one() {
     let key = "customer-12345678901234";
     let mut screen = Screen::new(seen(&[(key, 7, 0)]), false);
     [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
@@ -134,7 +134,7 @@ fn windows_of_any_size_are_drawn_and_keys_are_escaped() {
 }
 
 #[test]
-fn the_chosen_key_stays_chosen_when_it_has_moved() {
+fn the_selection_follows_a_key_to_another_row() {
     let mut screen = Screen::new(seen(&[("x", 9, 0), ("y", 8, 0), ("z", 7, 0)]), false);
     [KeyCode::Tab, KeyCode::Down].into_iter().for_each(|key| screen.press(key));
     screen.see(Ok(seen(&[("y", 20, 0), ("x", 9, 0)])));
@@ -177,7 +177,7 @@ fn an_opened_key_shows_why_it_was_denied_and_which_nodes_grant_it() {
 }
 
 #[test]
-fn the_last_figures_stay_while_the_node_does_not_answer() {
+fn the_last_figures_stay_while_the_node_does_not_respond() {
     let mut screen = Screen::new(seen(&[]), false);
     screen.see(Err(ClientError::Address("\u{1b}x".to_owned())));
     let (shown, _) = drawn(&mut screen, (80, 24));

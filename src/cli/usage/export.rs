@@ -19,9 +19,14 @@ const HEADER: &str = "key,plan,starts_at,ends_at,used,capacity,extra,final\n";
 
 /// Writes nothing until it has all rows, so that an error leaves no part of a file that looks whole.
 pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
-    let (path, now) = (args.selection.path(client).await?, now_millis());
-    let (mut csv, mut progress) = (HEADER.to_owned(), Progress::new("rows exported", None));
-    let (mut wanted, mut unnamed_keys, mut unsettled) = (PageArgs { n: PAGE_MAX.into(), after: None }, 0, 0);
+    let path = args.selection.path(client).await?;
+    let now = now_millis();
+
+    let mut csv = HEADER.to_owned();
+    let mut progress = Progress::new("rows exported", None);
+    let mut wanted = PageArgs { n: PAGE_MAX.into(), after: None };
+    let mut unnamed_keys = 0;
+    let mut unsettled = 0;
     let forgotten_tokens = loop {
         let page: UsagePage = client.read(&format!("{path}&{}", wanted.query())).await?;
         page.usage.iter().try_for_each(|row| write_row(row, &mut csv))?;
@@ -33,6 +38,7 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
         wanted.after = Some(next);
     };
     drop(progress);
+
     sheet::write(csv, args.file.as_deref(), output)?;
     if unsettled > 0 {
         note(&format!(

@@ -47,22 +47,27 @@ struct Contents<'l> {
 }
 
 pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
-    let (path, sheet) = (path(&args.limit), &args.sheet);
+    let path = path(&args.limit);
+    let sheet = &args.sheet;
     // a limit that is not metered is reported before a large file is read
     match client.get(&key_path(&args.limit, "-")).await {
         // nodes that share only Redis have no rows, but can import
         Err(ClientError::Refused { kind, .. }) if kind.ends_with("needs-cluster") => {}
         rows => drop(rows?),
     }
+
     let limit = client.limit(&args.limit).await?;
     let Contents { batches, top_ups, ended } = read(args, &limit)?;
-    let (total, ended_rows) = (batches.len(), ended.map_or(0, |(_, rows)| rows));
+    let total = batches.len();
+    let ended_rows = ended.map_or(0, |(_, rows)| rows);
     if let Some((line, rows)) = ended {
-        let (place, rows) = (sheet.place(line), counted(rows, "row"));
+        let place = sheet.place(line);
+        let rows = counted(rows, "row");
         note(&format!(
             "{place}: left out {rows} whose ends_at has passed, the first here: only the running period is imported"
         ));
     }
+
     let top_ups_text =
         if top_ups.is_empty() { String::new() } else { format!(", and set {}", counted(top_ups.len(), "top-up")) };
     if sheet.dry_run {
@@ -71,13 +76,17 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
         return Ok(Exit::Ok);
     }
 
-    let (mut progress, mut raised, mut unchanged) = (Progress::new("rows imported", Some(total)), 0, 0);
+    let mut progress = Progress::new("rows imported", Some(total));
+    let mut raised = 0;
+    let mut unchanged = 0;
     for batch in batches.each() {
         let result: UsageRaised = batch.post(client, &path, r#""usage":"#).await.map_err(|error| {
-            let (cause, done) = (sheet.refusal(&error, &batch), progress.done());
+            let cause = sheet.refusal(&error, &batch);
+            let done = progress.done();
             anyhow!("{cause}\nat least {done} of {total} rows were imported: it is safe to run the import again")
         })?;
-        (raised, unchanged) = (raised + result.raised, unchanged + result.unchanged);
+        raised += result.raised;
+        unchanged += result.unchanged;
         progress.add(batch.len());
     }
     drop(progress);
@@ -106,9 +115,12 @@ async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&s
 }
 
 fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>> {
-    let (zone, now) = (zone_of(None, limit).map_err(anyhow::Error::msg)?, now_millis());
+    let zone = zone_of(None, limit).map_err(anyhow::Error::msg)?;
+    let now = now_millis();
     let has_other_period = |plan: &Plan| period(&plan.rate.rate) != period(&limit.rate);
-    let (mut all, has_several_counts) = (Contents::default(), limit.plans.iter().any(has_other_period));
+    let mut all = Contents::default();
+    let has_several_counts = limit.plans.iter().any(has_other_period);
+
     args.sheet.read(&LAYOUT, |row| {
         if row.time("ends_at")?.is_some_and(|end| end.instant(&zone) <= now) {
             all.ended.get_or_insert((row.line, 0)).1 += 1;
@@ -120,13 +132,17 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
                 .to_owned());
         }
         row.refuse_sums()?;
+
         let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;
         let name = plan.map(|plan| plan.name.as_str());
         let has_own_count = plan.is_some_and(has_other_period);
         // if the row named no plan, its usage would go to the count of the key's last check
         let name = name.or_else(|| (has_several_counts && row.reaches("plan")).then_some(""));
-        let (item, before) = (Item { key: row.key, used: used_in(row)?, plan: name }, all.batches.len());
-        all.batches.push(row.line, (row.key.into(), name.filter(|_| has_own_count)), &item).map_err(|first| {
+
+        let item = Item { key: row.key, used: used_in(row)?, plan: name };
+        let before = all.batches.len();
+        let counted_plan = if has_own_count { name } else { None };
+        all.batches.push(row.line, (row.key.into(), counted_plan), &item).map_err(|first| {
             format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))
         })?;
         if let Some(extra) =

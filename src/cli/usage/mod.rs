@@ -28,27 +28,29 @@ pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
 }
 
 async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
-    let (path, sort) = (args.selection.path(client).await?, args.sort.to_lowercase());
-    let answer = client.get(&format!("{path}&sort={sort}&{}", args.page.query())).await?;
-    let page: UsagePage = parse(&answer)?;
-    output.print_text(&answer, &(rows_text(&page.usage) + &more(page.next.as_deref())))?;
+    let path = args.selection.path(client).await?;
+    let sort = args.sort.to_lowercase();
+    let response = client.get(&format!("{path}&sort={sort}&{}", args.page.query())).await?;
+    let page: UsagePage = parse(&response)?;
+    output.print_text(&response, &(rows_text(&page.usage) + &more(page.next.as_deref())))?;
     query::warn_of_gaps(page.unnamed_keys, page.forgotten_tokens);
     Ok(Exit::Ok)
 }
 
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     warn_if_other_key(client, &which.limit, &which.key).await;
-    let answer = client.get(&query::key_path(&which.limit, &which.key)).await?;
-    output.print(&answer, |periods: &UsagePeriods| rows_text(&periods.usage))?;
+    let response = client.get(&query::key_path(&which.limit, &which.key)).await?;
+    output.print(&response, |periods: &UsagePeriods| rows_text(&periods.usage))?;
     Ok(Exit::Ok)
 }
 
 async fn extra(client: &Client, args: &ExtraArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let path = query::key_path(&args.which.limit, &args.which.key) + "/extra";
     warn_if_other_key(client, &args.which.limit, &args.which.key).await;
-    let answer = client.put(&path, &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
-    output.print(&answer, |row: &UsageRow| {
-        let (key, until) = (printable(&row.key), printable(&row.ends_at));
+    let response = client.put(&path, &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
+    output.print(&response, |row: &UsageRow| {
+        let key = printable(&row.key);
+        let until = printable(&row.ends_at);
         format!("{key} has {} extra tokens until {until}, and has used {} of {}", row.extra, row.used, capacity(row))
     })?;
     Ok(Exit::Ok)
@@ -61,20 +63,21 @@ fn capacity(row: &UsageRow) -> String {
 
 fn rows_text(rows: &[UsageRow]) -> String {
     let header = ["KEY", "PLAN", "USED", "CAPACITY", "EXTRA", "PERCENT", "STARTS", "ENDS", "FINAL"];
-    let cells = |row: &UsageRow| {
-        let allowed = row.capacity.map(|capacity| u128::from(capacity) + u128::from(row.extra));
-        let percent = allowed.and_then(|allowed| (u128::from(row.used) * 100).checked_div(allowed));
-        vec![
-            printable(&row.key),
-            printable_or_dash(row.plan.as_deref()),
-            row.used.to_string(),
-            row.capacity.map_or_else(|| "unlimited".to_owned(), |capacity| capacity.to_string()),
-            row.extra.to_string(),
-            percent.map_or_else(|| "-".to_owned(), |percent| percent.to_string()),
-            printable(&row.starts_at),
-            printable(&row.ends_at),
-            if row.r#final { "yes" } else { "no" }.to_owned(),
-        ]
-    };
-    table(&header, rows.iter().map(cells).collect())
+    table(&header, rows.iter().map(row_cells).collect())
+}
+
+fn row_cells(row: &UsageRow) -> Vec<String> {
+    let allowed = row.capacity.map(|capacity| u128::from(capacity) + u128::from(row.extra));
+    let percent = allowed.and_then(|allowed| (u128::from(row.used) * 100).checked_div(allowed));
+    vec![
+        printable(&row.key),
+        printable_or_dash(row.plan.as_deref()),
+        row.used.to_string(),
+        row.capacity.map_or_else(|| "unlimited".to_owned(), |capacity| capacity.to_string()),
+        row.extra.to_string(),
+        percent.map_or_else(|| "-".to_owned(), |percent| percent.to_string()),
+        printable(&row.starts_at),
+        printable(&row.ends_at),
+        if row.r#final { "yes" } else { "no" }.to_owned(),
+    ]
 }

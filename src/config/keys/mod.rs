@@ -37,7 +37,7 @@ pub(super) static ROOT: &[Key] = &[
     ),
 ];
 
-/// The name of a key, checked at compile time. It is for code that runs only for a rare mistake in a file.
+/// The name of a key, checked at compile time. It is for code that runs only for a rare error in a file.
 /// [`Section`](super::section::Section) checks the names by which values are read.
 macro_rules! known {
     ($name:literal) => {

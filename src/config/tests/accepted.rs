@@ -11,7 +11,7 @@ use super::{problems_with, read, read_with};
 const CLUSTER: &str = "[cluster]\nsecret_file = 's'\n";
 
 #[test]
-fn nothing_at_all_is_a_single_node_without_limits() {
+fn an_empty_file_is_a_single_node_without_limits() {
     let config = Config::load(None, &Overrides::default()).unwrap();
     assert_eq!(config.node.id, gethostname::gethostname().to_str().unwrap());
     assert_eq!(config.node.max_keys, 1_000_000);
@@ -40,7 +40,7 @@ fn a_limit_has_the_defaults_of_core() {
 }
 
 #[test]
-fn every_value_of_a_limit_arrives() {
+fn every_setting_of_a_limit_is_read() {
     let config = read(
         "[[limit]]
         name = 'queue'
@@ -61,6 +61,7 @@ fn every_value_of_a_limit_arrives() {
         key = 'vip'
         burst = 5",
     );
+
     let limit = config.limits.find("queue").unwrap();
     let reserve = [("batch", 0.5), ("low", 0.2)].map(|(p, fraction)| Reserve { priority: p.to_owned(), fraction });
     let expected = RuleSpec {
@@ -81,7 +82,7 @@ fn every_value_of_a_limit_arrives() {
 }
 
 #[test]
-fn every_word_of_a_choice_is_known() {
+fn every_value_of_a_choice_is_accepted() {
     for (algorithm, accuracy, on_partition) in [
         ("token-bucket", "strict", "share"),
         ("leaky-bucket", "bounded", "continue"),
@@ -100,7 +101,7 @@ fn every_word_of_a_choice_is_known() {
 }
 
 #[test]
-fn max_delay_may_stand_beside_any_algorithm_and_delays_under_one() {
+fn max_delay_is_accepted_with_any_algorithm_but_applies_only_to_a_leaky_bucket() {
     for (algorithm, delay) in [("token-bucket", None), ("leaky-bucket", Some(Nanos::from_millis(500)))] {
         let config =
             read(&format!("[[limit]]\nname = 'a'\nrate = '9/m'\nalgorithm = '{algorithm}'\nmax_delay = '500ms'\n"));
@@ -137,7 +138,7 @@ fn a_unix_socket_alone_means_no_tcp() {
 }
 
 #[test]
-fn redis_clients_are_served_where_the_section_or_the_flag_is_there() {
+fn the_resp_section_or_flag_enables_the_resp_listener() {
     assert_eq!(read("").resp, None);
     assert_eq!(read("[resp]").resp.unwrap().listen, crate::config::RESP_LISTEN_DEFAULT);
     let flag = Overrides { resp: Some("[::1]:1".parse().unwrap()), ..Overrides::default() };
@@ -151,7 +152,7 @@ fn redis_clients_are_served_where_the_section_or_the_flag_is_there() {
 }
 
 #[test]
-fn an_address_for_all_needs_a_token_and_loopback_in_any_form_does_not() {
+fn a_public_listener_needs_a_token_and_loopback_does_not() {
     for listen in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
         assert_eq!(read(&format!("http.listen = '{listen}'")).http.token_file, None);
     }
@@ -193,6 +194,7 @@ fn flags_win_over_the_file() {
         limits: parse_limits("api=100/s:200,new=5/m").unwrap().limits,
         limit_warnings: Vec::new(),
     };
+
     let config = read_with(text, &overrides).unwrap();
     let cluster = config.cluster.unwrap();
     assert_eq!((config.node.id, config.node.data_dir), ("flag".to_owned(), Some("/data".into())));
@@ -207,7 +209,7 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
-fn any_flag_of_the_cluster_makes_one_and_all_need_the_secret() {
+fn any_cluster_flag_enables_clustering_and_requires_the_secret() {
     let secret = Overrides { secret_file: Some("s".into()), ..Overrides::default() };
     assert!(read_with("", &secret).unwrap().cluster.is_some());
     let seeds = vec!["a:1".to_owned()];
@@ -245,14 +247,14 @@ fn wrong_values_of_flags_are_reported_by_flag() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn the_error_for_a_missing_file_names_it() {
     let error = Config::load(Some(Path::new("/nowhere/spillgate.toml")), &Overrides::default()).unwrap_err();
     assert!(matches!(error, ConfigError::Unreadable { .. }));
     assert!(error.to_string().starts_with("/nowhere/spillgate.toml: cannot read the configuration file: "), "{error}");
 }
 
 #[test]
-fn a_file_may_be_utf16_and_say_its_numbers_as_text() {
+fn utf16_and_quoted_numbers_are_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("spillgate.toml");
     let text = "\u{feff}[node]\r\nid = 'a'\r\nmax_keys = '10,000'\r\n";
@@ -280,7 +282,7 @@ fn files_that_are_named_are_opened_only_by_check() {
 }
 
 #[test]
-fn rules_of_envoy_stand_in_files_of_their_own() {
+fn envoy_rules_are_read_from_their_own_files() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
     let load = || Config::load(Some(&at("spillgate.toml")), &Overrides::default());

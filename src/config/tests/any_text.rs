@@ -72,7 +72,7 @@ const PIECES: &[&str] = &[
 ];
 
 /// Asserts what must be true for every text.
-fn answers(text: &str) {
+fn assert_invariants(text: &str) {
     match read_with(text, &Overrides::default()) {
         Ok(config) => {
             assert!(config.node.max_keys >= 1000);
@@ -94,19 +94,19 @@ fn answers(text: &str) {
 
 proptest! {
     #[test]
-    fn any_text_gets_an_answer(text in "(?s).{0,200}") {
-        answers(&text);
+    fn any_text_gives_a_configuration_or_errors(text in "(?s).{0,200}") {
+        assert_invariants(&text);
     }
 
     #[test]
-    fn anything_that_looks_like_a_file_gets_an_answer(
+    fn toml_like_text_gives_a_configuration_or_errors(
         pieces in prop::collection::vec(prop::sample::select(PIECES), 0..60),
     ) {
-        answers(&pieces.concat());
+        assert_invariants(&pieces.concat());
     }
 
     #[test]
-    fn a_damaged_file_gets_an_answer(
+    fn a_damaged_file_gives_a_configuration_or_errors(
         at in 0..SHIPPED.len(),
         len in 0..200usize,
         piece in prop::sample::select(PIECES),
@@ -115,11 +115,11 @@ proptest! {
         let at = at.min(bytes.len());
         let end = (at + len).min(bytes.len());
         bytes.splice(at..end, piece.bytes());
-        answers(&String::from_utf8_lossy(&bytes));
+        assert_invariants(&String::from_utf8_lossy(&bytes));
     }
 
     #[test]
-    fn any_limit_flag_gets_an_answer(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM/smhd:,.]{0,12}") {
+    fn no_limit_flag_causes_a_panic(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM/smhd:,.]{0,12}") {
         let _ = parse_limits(&text);
         if let Ok(limits) = parse_limits(&format!("{name}={rate}")).map(|flag| flag.limits) {
             prop_assert!(!limits.is_empty() && limits.iter().all(|limit| limit.rule().capacity() > 0));

@@ -1,4 +1,4 @@
-//! Tests of the whole configuration: accepted files, refused files, and the files in `config/`.
+//! Tests of the whole configuration: accepted files, rejected files, and the files in `config/`.
 
 mod accepted;
 mod any_text;

@@ -1,4 +1,4 @@
-//! Tests of every kind of mistake. Each gives one problem at its line, with the key, the value and what is allowed.
+//! Tests of every kind of error. Each gives one problem at its line, with the key, the value and what is allowed.
 
 use super::super::keys::ROOT;
 use super::super::kinds::{Key, Kind};
@@ -25,7 +25,7 @@ fn cluster(more: &str) -> String {
 }
 
 #[test]
-fn what_does_not_work_with_a_concurrency_is_refused_with_the_reason() {
+fn settings_that_do_not_work_with_a_concurrency_are_rejected_with_the_reason() {
     let jobs = |more: &str| format!("[[limit]]\nname = 'jobs'\nconcurrency = 4\n{more}\n");
     for (more, line, part) in [
         ("rate = '5/s'", 3, "exclude each other"),
@@ -43,7 +43,7 @@ fn what_does_not_work_with_a_concurrency_is_refused_with_the_reason() {
 }
 
 #[test]
-fn text_that_is_no_toml() {
+fn invalid_toml_is_rejected() {
     refused("[node]\nid = 'a'\nid = 'b'\n", 3, &["not TOML: duplicate key", "at id"]);
     refused("[node]\n\n[node]\n", 3, &["not TOML: duplicate key"]);
     refused("\n[http]\nlisten = \n", 3, &["not TOML: "]);
@@ -54,7 +54,7 @@ fn text_that_is_no_toml() {
 }
 
 #[test]
-fn what_is_pasted_in_place_of_toml() {
+fn other_formats_in_place_of_toml_are_rejected_with_a_hint() {
     for (text, line, part) in [
         ("```toml\n[node]\nid = 'a'\n```\n", 1, "this is a Markdown fence: delete the line"),
         ("[node]\nid = 'a'\n```\n", 3, "this is a Markdown fence"),
@@ -72,7 +72,7 @@ fn what_is_pasted_in_place_of_toml() {
 }
 
 #[test]
-fn text_that_is_no_text() {
+fn a_file_that_is_not_text_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("bad.toml");
     std::fs::write(&file, b"[node]\nid = 'a\xff'\n").unwrap();
@@ -81,7 +81,7 @@ fn text_that_is_no_text() {
 }
 
 #[test]
-fn unknown_keys_with_what_was_probably_meant() {
+fn unknown_keys_are_rejected_with_a_suggestion() {
     refused("[node]\nmaxkeys = 1", 2, &["node.maxkeys is not a known key", "did you mean \"max_keys\"?"]);
     refused(&cluster("gosip-interval = '1ms'"), 3, &["cluster.gosip-interval", "did you mean \"gossip_interval\"?"]);
     refused("[[limits]]\nname = 'a'", 1, &["limits is not a known key", "did you mean \"limit\"?"]);
@@ -91,7 +91,7 @@ fn unknown_keys_with_what_was_probably_meant() {
 }
 
 #[test]
-fn keys_in_the_wrong_place() {
+fn keys_in_the_wrong_table_are_rejected() {
     refused(
         "listen = '127.0.0.1:1'",
         1,
@@ -101,7 +101,7 @@ fn keys_in_the_wrong_place() {
 }
 
 #[test]
-fn tables_in_the_wrong_brackets() {
+fn tables_in_the_wrong_brackets_are_rejected() {
     refused("[limit]\nname = 'api'\nrate = '1/s'", 1, &["its header must be [[limit]]"]);
     refused("[[node]]\nid = 'a'", 1, &["its header must be [node]"]);
     refused(&limit("[limit.override]\nkey = 'a'\nburst = 1"), 8, &["its header must be [[limit.override]]"]);
@@ -110,7 +110,7 @@ fn tables_in_the_wrong_brackets() {
 }
 
 #[test]
-fn a_node_that_cannot_be() {
+fn invalid_node_settings_are_rejected() {
     refused("[node]\nid = 5", 2, &["node.id 5 must be 1 to 253 letters"]);
     for id in ["", "a b", "-a", "a.", "ä", &"a".repeat(254)] {
         refused(&format!("[node]\n\nid = '{id}'"), 3, &["node.id '", "must be 1 to 253 letters"]);
@@ -121,7 +121,7 @@ fn a_node_that_cannot_be() {
 }
 
 #[test]
-fn listeners_that_cannot_be() {
+fn invalid_listeners_are_rejected() {
     for listen in ["'localhost:8470'", "'127.0.0.1'", "'127.0.0.1:99999'", "8470"] {
         refused(&format!("[http]\nlisten = {listen}"), 2, &["http.listen ", listen, "an IP address and a port"]);
     }
@@ -136,7 +136,7 @@ fn listeners_that_cannot_be() {
 }
 
 #[test]
-fn clusters_that_cannot_be() {
+fn invalid_cluster_settings_are_rejected() {
     refused(
         "\n[cluster]\nname = 'a'",
         2,
@@ -158,7 +158,7 @@ fn clusters_that_cannot_be() {
 }
 
 #[test]
-fn times_of_the_cluster_that_make_no_sense() {
+fn invalid_cluster_intervals_and_timeouts_are_rejected() {
     for time in ["10", "'ten'", "'10'", "'0s'", "'999us'", "'1001ms'", "'1 d'"] {
         let text = cluster(&format!("gossip_interval = {time}"));
         refused(&text, 3, &["cluster.gossip_interval ", time, "a duration from 1ms to 1s like \"500ms\""]);
@@ -173,7 +173,7 @@ fn times_of_the_cluster_that_make_no_sense() {
 }
 
 #[test]
-fn limits_without_their_parts() {
+fn limits_without_required_keys_are_rejected() {
     refused("\n[[limit]]\nname = 'api'\n", 2, &["limit \"api\": rate is missing", "\"100/s\""]);
     refused("[[limit]]\nname = 'a'\nrate = '1/s'\n[[limit]]\nrate = '1/s'\n", 4, &["limit #2: name is missing"]);
     refused(&limit("[[limit.override]]\nburst = 1"), 8, &["limit \"api\" override #1: key is missing"]);
@@ -181,7 +181,7 @@ fn limits_without_their_parts() {
 }
 
 #[test]
-fn limits_with_values_out_of_their_range() {
+fn limits_with_values_out_of_range_are_rejected() {
     refused("[[limit]]\nname = 'api'\nrate = '100/x'", 3, &["limit \"api\": rate \"100/x\" is not like \"100/s\""]);
     refused("[[limit]]\nname = 'api'\nrate = '2000G/s'", 3, &["rate \"2000G/s\" must give from 1"]);
     refused("[[limit]]\nname = 'api'\nrate = '0/s'\nburst = 5", 4, &["burst 5 has no meaning for a rate of 0/s"]);
@@ -207,7 +207,7 @@ fn limits_with_values_out_of_their_range() {
 }
 
 #[test]
-fn limits_whose_values_contradict() {
+fn limits_with_conflicting_settings_are_rejected() {
     refused(&limit("burst = 5\nalgorithm = 'fixed-window'"), 8, &["burst 5 has no meaning for fixed-window"]);
     let strict = limit("max_overshoot = '5%'\naccuracy = 'strict'");
     refused(&strict, 8, &["max_overshoot has no meaning for accuracy = \"strict\""]);
@@ -216,7 +216,7 @@ fn limits_whose_values_contradict() {
 }
 
 #[test]
-fn reserves_that_cannot_be() {
+fn invalid_reserves_are_rejected() {
     refused(&limit("reserve = 0.2"), 8, &["reserve 0.2 must be a table of priorities and parts"]);
     refused(&limit("reserve = { low = 2 }"), 8, &["reserve.low 2 must be a part from 0% to 100%"]);
     refused(&limit("reserve = { normal = 0.2 }"), 8, &["reserve.normal: requests of priority normal"]);
@@ -224,7 +224,7 @@ fn reserves_that_cannot_be() {
 }
 
 #[test]
-fn names_and_keys_given_twice() {
+fn duplicate_limit_names_and_override_keys_are_rejected() {
     let text = limit("[[limit]]\nname = 'first'\nrate = '1/s'");
     refused(&text, 9, &["limit \"first\": the name \"first\" stands already on line 2"]);
     let text = limit("[[limit.override]]\nkey = 'k*'\nburst = 1\n[[limit.override]]\nkey = 'k*'\nburst = 2");
@@ -232,7 +232,7 @@ fn names_and_keys_given_twice() {
 }
 
 #[test]
-fn override_keys_that_cannot_match() {
+fn override_keys_that_cannot_match_are_rejected() {
     for key in ["", "a*b", "**", &"k".repeat(1025)] {
         let text = limit(&format!("[[limit.override]]\nkey = '{key}'\nburst = 1"));
         refused(&text, 9, &["override key ", "must be 1 to 1024 bytes with '*' at most once, at the end"]);
@@ -240,7 +240,7 @@ fn override_keys_that_cannot_match() {
 }
 
 #[test]
-fn all_that_is_wrong_is_reported_at_once_by_line() {
+fn all_errors_are_reported_at_once_by_line() {
     let text = "[[limit]]\nname = 'api'\nrate = '1/x'\nburst = 0\n[node]\nid = 5\nx = 1\n[cluster]\n";
     let lines: Vec<_> = problems_with(text, &Overrides::default()).iter().map(|p| p.line().unwrap()).collect();
     assert_eq!(lines, [3, 4, 6, 7, 8]);

@@ -1,4 +1,4 @@
-//! Tests of `[[rule]]`: accepted rules, and every kind of mistake.
+//! Tests of `[[rule]]`: accepted rules, and every kind of error.
 
 use spillgate_gateways::{
     AddressLists, Addressing, Condition, Denial, GatewayRule, Key, KeyForm, Part, Prefixes, RuleLimit, Unavailable,
@@ -42,7 +42,7 @@ fn a_rule_has_its_defaults() {
 }
 
 #[test]
-fn a_rule_says_whom_and_what_it_counts() {
+fn the_settings_of_a_rule_and_its_entries_are_read() {
     let config = read(
         "[[rule]]
         name = 'web'
@@ -57,6 +57,7 @@ fn a_rule_says_whom_and_what_it_counts() {
           method = ['POST', 'purge']
           path = '/files/*'",
     );
+
     let rule = &config.gateways.rules["web"];
     assert_eq!(
         (rule.denial.status.as_u16(), rule.unavailable, rule.addressing.trusted_hops, rule.public),
@@ -73,7 +74,7 @@ fn a_rule_says_whom_and_what_it_counts() {
 }
 
 #[test]
-fn mistakes_in_rules_name_their_line() {
+fn errors_in_rules_name_their_line() {
     refused("[[rule]]\nname = 'web'", 1, &["rule \"web\": limits is missing"]);
     refused("[[rule]]\nlimits = [{ limit = 'a' }]", 1, &["rule #1: name is missing"]);
     refused("[[rule]]\nname = 'web'\nlimits = []", 3, &["rule \"web\": limits is empty"]);
@@ -84,6 +85,7 @@ fn mistakes_in_rules_name_their_line() {
         &["rule \"a/b\": the name must be 1 to 128 letters"],
     );
     refused(&rule("key = ['address']", ""), 6, &["rule \"web\" limits #1: limit is missing"]);
+
     let api = |more: &str| rule(&format!("limit = 'api', {more}"), "");
     for part in ["'ip'", "5", "[]", "['address', 'x']", "'header:a b'"] {
         refused(
@@ -98,6 +100,7 @@ fn mistakes_in_rules_name_their_line() {
     refused(&api("path = 'files/*'"), 6, &["path \"files/*\" must begin with / or *"]);
     refused(&api("cost = 6"), 6, &["cost 6 is above the capacity 5 of limit \"api\""]);
     refused(&api("costs = 6"), 6, &["costs is not a known key; did you mean \"cost\"?"]);
+
     refused(
         &rule("limit = 'api'", "deny_status = 200"),
         7,
@@ -134,12 +137,13 @@ fn a_pattern_that_cannot_match_is_noted_and_the_rule_is_kept() {
         assert!(dead.starts_with("dir/spillgate.toml:6: ") && dead.contains(advice), "{dead}");
         assert_eq!(gateways.rules["web"].limits.len(), 1);
     }
+
     let good = rule("limit = 'api', path = '/v1/jobs/*:cancel', method = ['M-SEARCH', 'purge']", "");
     assert_eq!(read(&good).gateways.dead_patterns, [""; 0]);
 }
 
 #[test]
-fn mistakes_in_conditions_name_their_line() {
+fn errors_in_conditions_name_their_line() {
     for (setting, text) in [
         ("when = 'x-user'", "must be a table like"),
         ("when = {}", "when is empty"),

@@ -109,7 +109,7 @@ fn schema_properties() -> BTreeMap<String, Value> {
 }
 
 #[test]
-fn the_file_is_good_as_it_is_and_with_all_switched_on() {
+fn the_shipped_file_is_valid_as_it_is_and_with_all_settings_uncommented() {
     let config = read(SHIPPED);
     assert_eq!(config.cluster, None);
     assert_eq!(config.limits.len(), 5);
@@ -132,7 +132,7 @@ fn the_file_the_schema_and_the_code_have_the_same_keys() {
 }
 
 #[test]
-fn every_key_with_a_default_stands_switched_off_in_the_file() {
+fn every_key_with_a_default_is_commented_out_in_the_shipped_file() {
     let off: BTreeSet<_> = SHIPPED.lines().filter_map(switched_off).map(|(key, _)| key).collect();
     for (path, key) in keys().into_iter().filter(|(_, k)| k.default.is_some()) {
         assert!(off.contains(key.name), "{path} has a default and does not stand as `# {} = ...`", key.name);
@@ -140,7 +140,7 @@ fn every_key_with_a_default_stands_switched_off_in_the_file() {
 }
 
 #[test]
-fn a_switched_off_setting_shows_its_default_or_says_that_it_is_an_example() {
+fn a_commented_out_setting_shows_its_default_or_says_that_it_is_an_example() {
     let defaults: BTreeMap<_, _> = keys().into_values().map(|k| (k.name, k.default)).collect();
     let mut comment = String::new();
     for line in SHIPPED.lines() {
@@ -171,6 +171,7 @@ fn a_default_that_is_written_out_changes_nothing() {
         )
     };
     let plain = read(&base("", "", ""));
+
     let mut seen = 0;
     for (path, key) in keys() {
         let Some(default) = key.default else { continue };
@@ -201,6 +202,7 @@ fn a_default_that_is_written_out_changes_nothing() {
         assert_eq!(read(&text), plain, "{path} = {default}");
         seen += 1;
     }
+
     assert!(seen >= 15, "only {seen} defaults");
 }
 
@@ -219,7 +221,7 @@ fn the_schema_explains_every_key_and_states_every_default() {
 }
 
 #[test]
-fn the_example_of_a_cluster_fits_together() {
+fn the_files_of_the_example_cluster_are_consistent() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster");
     let load = |name: &str| Config::load(Some(&directory.join(name)), &Overrides::default()).unwrap();
     let nodes = ["a.toml", "b.toml", "c.toml"].map(load);
