@@ -1,19 +1,19 @@
-//! How fast the simulator is on one core: simulated requests a second of real time, at ten nodes by load, and what larger
-//! clusters take, whose frames grow with the square of the nodes. Beside each figure stands what it is in steps of a fixed
-//! loop, since machines and their neighbours differ: judge a change by those, or by the instructions that
+//! How fast the simulator is on one core: simulated requests a second of real time, at ten nodes by load, and what
+//! larger clusters take, whose frames grow with the square of the nodes. Beside each figure stands what it is in steps
+//! of a fixed loop, since machines and their neighbours differ: judge a change by those, or by the instructions that
 //! `valgrind --tool=cachegrind --cache-sim=no` counts.
 //!
 //! A thousand nodes for a minute take minutes where nodes tell one another little (`oracle`, `central`, `static`,
-//! `demand-share`, `owner`, `window-counter`). A full mesh of spillgate at its default pace takes hours: idle links alone
-//! carry twenty million frames a virtual second, busy ones up to one every 10 ms, and links out of the processor's caches
-//! cost two to four microseconds a frame. There it is some two minutes of processor at 100 nodes, ten at 200, the most
-//! that is still minutes, and most of an hour at 300; a thousand nodes that tell news once a second took 184 s for 12
+//! `demand-share`, `owner`, `window-counter`). A full mesh of spillgate at its default pace takes hours: idle links
+//! alone carry twenty million frames a virtual second, busy ones up to one every 10 ms, and links out of the CPU caches
+//! cost two to four microseconds a frame. There it is some two minutes of CPU time at 100 nodes, ten at 200, the most
+//! that is still minutes, and most of an hour at 300; a thousand nodes that gossip once a second took 184 s for 12
 //! virtual seconds, their meeting included. All but the last are reckoned from runs of a second or two.
 //!
 //! ```console
 //! $ cargo bench -p spillgate-sim                              some two minutes
 //! $ cargo bench -p spillgate-sim -- bounded 10 400000 1       one strategy: nodes, the limit's rate, seconds
-//! $ cargo bench -p spillgate-sim -- bounded 1000 1000 60 1000 the same with news only every so many milliseconds
+//! $ cargo bench -p spillgate-sim -- bounded 1000 1000 60 1000 the same with updates only every so many milliseconds
 //! ```
 
 use std::time::{Duration, Instant};
@@ -22,10 +22,10 @@ use spillgate_sim::run::run;
 use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
-/// Strategy, nodes, the limit's rate (half as much again is offered), seconds, milliseconds between rounds of news.
+/// Strategy, nodes, the limit's rate (half as much again is offered), seconds, milliseconds between gossip rounds.
 type Case<'c> = (&'c str, u64, u64, u64, u64);
 
-/// Between rounds of news by default, milliseconds.
+/// Between gossip rounds by default, milliseconds.
 const INTERVAL: u64 = 10;
 
 const CASES: [Case<'static>; 7] = [
@@ -38,10 +38,11 @@ const CASES: [Case<'static>; 7] = [
     ("bounded", 100, 1000, 2, INTERVAL),
 ];
 
-/// How long it took this thread, in time on the processor where the system tells that: neighbours take less of it.
+/// How long it took this thread, in CPU time where the system tells that: neighbours take less of it.
 #[expect(clippy::disallowed_methods, reason = "real time is what is measured here")]
 fn timed<T>(work: impl FnOnce() -> T) -> (Duration, T) {
-    let (begun, on_cpu) = (Instant::now(), on_cpu());
+    let begun = Instant::now();
+    let on_cpu = on_cpu();
     let result = work();
     let took = on_cpu.zip(self::on_cpu()).map(|(before, after)| Duration::from_nanos(after.saturating_sub(before)));
     (took.unwrap_or_else(|| begun.elapsed()), result)
@@ -69,10 +70,11 @@ fn step_ns() -> f64 {
     (1..=5).map(once).fold(f64::INFINITY, f64::min)
 }
 
-/// What a cluster needs whose news is slow: a node waits for several rounds before it takes another for silent, and until
-/// all have met.
+/// What a cluster needs whose gossip is slow: a node waits for several rounds before it takes another for silent, and
+/// until all have met.
 fn slow(interval: u64) -> (String, String) {
-    let (stale, warmup) = (4 * interval, 2000 + 4 * interval);
+    let stale = 4 * interval;
+    let warmup = 2000 + 4 * interval;
     let run = format!("warmup = '{warmup}ms'\nsample_every = '{interval}ms'\n");
     (run, format!("gossip_interval = '{interval}ms'\nstale_after = '{stale}ms'\n"))
 }
@@ -85,9 +87,12 @@ fn measure((name, nodes, rate, seconds, interval): Case<'_>) -> Result<(), Box<d
     );
     let scenario = Scenario::parse("speed", &text, &|_| Err("it reads no files".to_owned()));
     let scenario = scenario.map_err(|problems| format!("{problems:?}"))?;
+
     let step = step_ns();
     let (took, result) = timed(|| run(&scenario, strategy, 1));
-    let (requests, frames) = (result.measures.offered.count, result.measures.traffic.count);
+
+    let requests = result.measures.offered.count;
+    let frames = result.measures.traffic.count;
     let took = took.as_secs_f64();
     let each = |count: u64| took * 1e9 / count.max(1) as f64 / step;
     println!(

@@ -17,13 +17,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{}", scenario.swarm.ok_or("the scenario has no [swarm]")?.text(from));
         return Ok(());
     }
+
     let count: u64 = count.parse().unwrap_or(1);
     let only = args.next();
     let strategies: Vec<&Registered> = match &only {
         Some(name) => vec![strategy::find(name).ok_or("no such strategy")?],
         None => scenario.strategies.clone(),
     };
-    let (next, bad) = (AtomicU64::new(from), AtomicU64::new(0));
+
+    let next = AtomicU64::new(from);
+    let bad = AtomicU64::new(0);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -43,6 +46,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             });
         }
     });
+
     println!("{} violations in {count} seeds", bad.into_inner());
     Ok(())
 }
@@ -51,7 +55,8 @@ fn one(scenario: &Scenario, strategy: &Registered, seed: u64) -> Vec<String> {
     let result = run(scenario, strategy, seed);
     if std::env::var_os("MEASURES").is_some() {
         for limit in &result.measures.limits {
-            let (over, admitted) = (limit.overshoot_percent, limit.admitted);
+            let over = limit.overshoot_percent;
+            let admitted = limit.admitted;
             println!(
                 "{} seed {seed} {}: {} over {over:.2} %, admitted {admitted}",
                 scenario.name, strategy.name, limit.name

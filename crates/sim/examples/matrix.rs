@@ -18,7 +18,9 @@ fn main() -> std::io::Result<()> {
     let chosen = |cell: &Cell| only.iter().all(|text| cell.to_string().contains(text.as_str()));
     let cells: Vec<Cell> = Cell::all().into_iter().filter(chosen).collect();
     let recorded = matrix::recorded();
-    let (next, wrong) = (AtomicUsize::new(0), AtomicUsize::new(0));
+
+    let next = AtomicUsize::new(0);
+    let wrong = AtomicUsize::new(0);
     let lines: Mutex<Vec<(usize, String)>> = Mutex::default();
     let work = || {
         while let Some((at, cell)) = cells.iter().enumerate().nth(next.fetch_add(1, Relaxed)) {
@@ -39,12 +41,14 @@ fn main() -> std::io::Result<()> {
             scope.spawn(work);
         }
     });
+
     let mut lines = lines.into_inner();
     // the sort is stable, and the two lines of a cell are already in order
     lines.sort_by_key(|(at, _)| *at);
     let short = lines.iter().filter(|(_, line)| line.ends_with("no")).count();
     let wrong = wrong.into_inner();
     println!("{} runs: {wrong} claims do not hold, {short} short of a goal", lines.len());
+
     if only.is_empty() {
         let text: String = lines.iter().map(|(_, line)| format!("{line}\n")).collect();
         std::fs::write(matrix::path(), format!("{}\n{text}", matrix::HEADER))?;
@@ -72,6 +76,6 @@ fn line(cell: &Cell, result: &RunResult) -> String {
 fn reached(cell: &Cell, strategy: &str, measures: &Measures) -> bool {
     let value = |name| measures.value(name).unwrap_or(f64::NAN);
     let used = cell.goal(strategy == "strict").is_none_or(|goal| value("utilisation_percent") >= goal);
-    let most = cell.false_refusals().filter(|_| strategy == "bounded");
+    let most = if strategy == "bounded" { cell.false_refusals() } else { None };
     used && most.is_none_or(|most| value("false_refusals_percent") <= most)
 }

@@ -41,8 +41,8 @@ pub enum BillingEvent<'a> {
         customer: u32,
         /// The number of the grant, see [`cost_of`].
         grant: u32,
-        /// Whether this is the part of a settlement above the estimate, or a charge with an idempotency key. Another node
-        /// may count that, and later.
+        /// Whether this is the part of a settlement above the estimate, or a charge with an idempotency key. Another
+        /// node may count that, and later.
         is_settlement: bool,
         /// The length of the customer's running period at that node, in nanoseconds.
         period: u64,

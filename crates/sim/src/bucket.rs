@@ -27,7 +27,8 @@ impl Bucket {
 
     /// Takes tokens, even if there are too few.
     pub fn charge(&mut self, rule: &Rule, now: Now, tokens: u64) {
-        let (whole, level) = (rule.whole(), self.0.level(rule, rule.whole(), now));
+        let whole = rule.whole();
+        let level = self.0.level(rule, rule.whole(), now);
         self.0.spend(rule, whole, now, level, Amount::tokens(tokens));
     }
 
@@ -36,7 +37,8 @@ impl Bucket {
         if cost > rule.capacity() {
             return Verdict { retry_after: Nanos::MAX, ..Verdict::denied(Reason::TooLarge) };
         }
-        let (whole, need) = (rule.whole(), Amount::tokens(cost));
+        let whole = rule.whole();
+        let need = Amount::tokens(cost);
         let level = self.0.level(rule, whole, now);
         let is_leaky = rule.algorithm() == Algorithm::LeakyBucket;
         let delay = if is_leaky { rule.fill().time_for(whole, whole - level) } else { Nanos::ZERO };

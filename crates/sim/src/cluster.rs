@@ -153,7 +153,8 @@ impl Cluster {
         };
         let nodes: Vec<NodeState> = scenario.nodes.all.iter().map(node).collect();
         let n = nodes.len();
-        let (told, component) = (vec![Told::Nothing; n * n], (0..n).collect());
+        let told = vec![Told::Nothing; n * n];
+        let component = (0..n).collect();
         Self { nodes, told, component, membership: scenario.membership, random }
     }
 
@@ -218,6 +219,7 @@ impl Cluster {
         if node == peer || !self.nodes[node].runs() {
             return None;
         }
+
         let told = self.told[node * self.nodes.len() + peer];
         let state = &self.nodes[peer];
         let incarnation = state.incarnation;
@@ -229,12 +231,10 @@ impl Cluster {
                 _ => (reach && links.talk(node, peer)).then_some(MembershipEvent::Up(incarnation)),
             };
         }
+
         match told {
-            Told::Alive(known) | Told::Dead(known) if state.left && known == incarnation => {
-                links.talk(node, peer).then_some(MembershipEvent::Left(known)).or(match told {
-                    Told::Alive(known) => Some(MembershipEvent::Dead(known)),
-                    _ => None,
-                })
+            Told::Alive(known) | Told::Dead(known) if state.left && known == incarnation && links.talk(node, peer) => {
+                Some(MembershipEvent::Left(known))
             }
             Told::Alive(known) => Some(MembershipEvent::Dead(known)),
             _ => None,
@@ -252,7 +252,7 @@ impl Cluster {
         self.nodes.iter().enumerate().any(other)
     }
 
-    /// Lists each node and peer for which membership has news, with a random delay. `of` is the only node that has
+    /// Lists each node and peer for which membership has updates, with a random delay. `of` is the only node that has
     /// changed; `None` means that any of them may have.
     pub fn pending_news(&mut self, of: Option<Endpoint>, links: &Links) -> Vec<(Endpoint, Endpoint, Nanos)> {
         let mut looks = Vec::new();
@@ -274,14 +274,14 @@ impl Cluster {
 
     /// Delivers what membership has to tell `node` about `peer`.
     pub fn look(&mut self, node: Endpoint, peer: Endpoint, links: &Links) -> Option<MembershipEvent> {
-        let news = self.due(node, peer, links)?;
-        self.tell(node, peer, news);
-        Some(news)
+        let update = self.due(node, peer, links)?;
+        self.tell(node, peer, update);
+        Some(update)
     }
 
-    fn tell(&mut self, node: Endpoint, peer: Endpoint, news: MembershipEvent) {
+    fn tell(&mut self, node: Endpoint, peer: Endpoint, update: MembershipEvent) {
         let n = self.nodes.len();
-        self.told[node * n + peer] = match news {
+        self.told[node * n + peer] = match update {
             MembershipEvent::Up(incarnation) => Told::Alive(incarnation),
             MembershipEvent::Dead(incarnation) => Told::Dead(incarnation),
             MembershipEvent::Left(incarnation) => Told::Left(incarnation),
@@ -291,9 +291,9 @@ impl Cluster {
     /// Tells `node`, wrongly, that `peer` is dead. Does nothing unless `node` believes that the peer is alive.
     pub fn suspect(&mut self, node: Endpoint, peer: Endpoint) -> Option<MembershipEvent> {
         let Told::Alive(incarnation) = self.told[node * self.nodes.len() + peer] else { return None };
-        let news = MembershipEvent::Dead(incarnation);
-        self.tell(node, peer, news);
-        Some(news)
+        let update = MembershipEvent::Dead(incarnation);
+        self.tell(node, peer, update);
+        Some(update)
     }
 }
 
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_runs_at_its_pace_and_only_the_wall_jumps() {
+    fn a_clock_drifts_at_its_rate_and_only_wall_time_jumps() {
         let mut clock = Clock::new(&spec(100_000, -500), Nanos(1000));
         assert_eq!(
             clock.present(Nanos(1000)),

@@ -201,7 +201,7 @@ mod tests {
 
     /// A change of these bits changes the run of every seed.
     #[test]
-    fn the_results_keep_their_bits() {
+    fn math_results_match_their_recorded_bits() {
         let bits = [ln(10.0), exp(1.0), power(3.0, -1.1), sine_of_turns(0.1), normal_quantile(0.9)].map(f64::to_bits);
         let pinned = [
             4_612_367_379_483_415_830,

@@ -92,6 +92,7 @@ impl Links {
                 }
             }
         }
+
         let senders = u32::try_from(endpoints).unwrap_or(u32::MAX);
         let mut links = Self {
             endpoints,
@@ -190,13 +191,15 @@ impl Links {
         if channel == Channel::Datagram && bytes > self.datagram_bytes {
             return Journey::with_fate(Fate::TooLong);
         }
+
         let link = self.now[from * self.endpoints + to];
         let profile = self.profiles[usize::from(link.profile)];
         let resend = || {
             let pause = RESEND_FIRST.plus(typical(&profile).times(3)).times(1 << tries.min(16));
             (channel == Channel::Stream && pause <= RESEND_LAST).then(|| now.plus(pause))
         };
-        let way_back = self.now[to * self.endpoints + from].cut.filter(|_| channel == Channel::Stream);
+
+        let way_back = if channel == Channel::Stream { self.now[to * self.endpoints + from].cut } else { None };
         if link.cut.is_some() || way_back.is_some_and(|since| now.since(since) >= UNACKNOWLEDGED_MAX) {
             return Journey { resend: resend(), ..Journey::with_fate(Fate::Cut) };
         }
@@ -204,6 +207,7 @@ impl Links {
         if random.happens(profile.loss) {
             return Journey { resend: resend(), ..Journey::with_fate(Fate::Lost) };
         }
+
         let mut sent = now.max(link.clogged);
         if let Some(bandwidth) = profile.bandwidth {
             let busy = self.busy.entry((from, to)).or_default();
@@ -214,6 +218,7 @@ impl Links {
             *busy = (*busy).max(now).plus(Nanos(u64::try_from(takes).unwrap_or(u64::MAX)));
             sent = sent.max(*busy);
         }
+
         let mut arrives = sent.plus(delay(&profile, random));
         if channel == Channel::Stream {
             let last = self.in_order.entry((from, to)).or_default();
@@ -221,6 +226,7 @@ impl Links {
             *last = arrives;
             return Journey { arrives: Some(arrives), ..Journey::with_fate(Fate::Carried) };
         }
+
         if random.happens(profile.reorder) {
             arrives = arrives.plus(Nanos(random.between(0, profile.reorder_by.0)));
         }

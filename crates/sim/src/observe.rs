@@ -32,22 +32,22 @@ pub struct Request {
     pub at: Nanos,
 }
 
-/// Why a request was allowed or refused.
+/// Why a request was allowed or denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     /// It was allowed.
     Granted,
     /// There are not enough tokens.
     OverLimit,
-    /// Peers may have tokens, but did not answer in time.
+    /// Peers may have tokens, but did not respond in time.
     Unconfirmed,
-    /// The peers that answer have too few tokens, and another peer is silent.
+    /// The peers that respond have too few tokens, and another peer is silent.
     Partition,
     /// The cost is above the capacity, so it can never be granted.
     TooLarge,
-    /// The endpoint that decides did not answer in time.
+    /// The endpoint that decides did not respond in time.
     Unreachable,
-    /// The client got no answer: no node accepted the request, or the node ended or was paused for too long.
+    /// The client got no response: no node accepted the request, or the node ended or was paused for too long.
     Unanswered,
     /// The node has said that it can't decide. That is no denial: the client's choice for outages applies.
     Unavailable,
@@ -82,12 +82,12 @@ impl Reason {
     }
 }
 
-/// A strategy's answer to a request.
+/// A strategy's response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     /// Whether the request is allowed.
     pub allowed: bool,
-    /// Why the request is allowed or refused.
+    /// Why the request is allowed or denied.
     pub reason: Reason,
     /// How long the client has to wait before it continues. Only leaky buckets delay requests.
     pub delay: Nanos,
@@ -100,26 +100,26 @@ impl Verdict {
     pub const ALLOWED: Self =
         Self { allowed: true, reason: Reason::Granted, delay: Nanos::ZERO, retry_after: Nanos::ZERO };
 
-    /// Refused for this reason.
+    /// Denied for this reason.
     #[must_use]
     pub const fn denied(reason: Reason) -> Self {
         Self { allowed: false, reason, delay: Nanos::ZERO, retry_after: Nanos::ZERO }
     }
 }
 
-/// A request and its answer.
+/// A request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decided {
     /// When the request was answered. Its tokens count as admitted from this moment.
     pub at: Nanos,
     /// The request.
     pub request: Request,
-    /// The answer.
+    /// The response.
     pub verdict: Verdict,
 }
 
 impl Decided {
-    /// How long the client waited for the answer.
+    /// How long the client waited for the response.
     #[must_use]
     pub const fn waited(&self) -> Nanos {
         self.at.since(self.request.at)
@@ -330,9 +330,9 @@ pub enum Observation<'a> {
         /// `None` if the node does not serve.
         reach: Option<Reach>,
     },
-    /// A node has refused a request, and has had no share of its own since the request arrived.
+    /// A node has denied a request, and has had no share of its own since the request arrived.
     RefusedWithoutShare {
-        /// The refusal.
+        /// The denial.
         decided: &'a Decided,
         /// Whether the node has been ready at some time since the request arrived.
         was_ready: bool,

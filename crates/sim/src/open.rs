@@ -1,4 +1,4 @@
-//! The requests that wait for an answer, sorted by ID.
+//! The requests that wait for a response, sorted by ID.
 
 use std::collections::VecDeque;
 

@@ -14,7 +14,7 @@ pub enum Purpose {
     Workload(u32),
     /// The fates and delays of what one endpoint sends.
     Network(u32),
-    /// The delays of news about membership.
+    /// The delays of membership updates.
     Membership,
     /// When clients retry, and which other node they use if theirs accepts no requests.
     Clients,

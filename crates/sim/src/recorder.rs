@@ -35,9 +35,12 @@ impl<'s> Recorder<'s> {
         if !self.on && !matches!(seen, Observation::Fault { .. } | Observation::Links { .. }) {
             return;
         }
+
         trace::note(&mut self.hash, seen);
         self.measure.note(seen);
-        // most observations are messages, arrivals and refusals, and most checkers need only the messages that meet a full link
+
+        // most observations are messages, arrivals and denials, and most checkers need only the messages that meet a
+        // full link
         let of_interest = match seen {
             Observation::Sent { fate, .. } => *fate == Fate::Full,
             Observation::Offered(_) => false,
@@ -54,6 +57,7 @@ impl<'s> Recorder<'s> {
                 checker.observe_request(seen);
             }
         }
+
         for observer in &mut self.observers {
             observer.observe(seen);
         }

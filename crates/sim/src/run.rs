@@ -43,7 +43,7 @@ pub struct RunResult {
     pub measures: Measures,
     /// What the checkers found.
     pub violations: Vec<Violation>,
-    /// How much the checkers have judged, by each of their rules.
+    /// How much the checkers have checked, by each of their rules.
     #[serde(default)]
     pub judged: Vec<Judged>,
 }
@@ -166,11 +166,13 @@ pub(crate) fn run_prepared<S: Strategy>(
         Run { strategy, sources: Sources::new(scenario, seed), world: World::new(scenario, seed, recorder), events: 0 };
     run.begin();
     run.go(name, seed);
+
     let Run { world, events, .. } = run;
     let World { stage, recorder, .. } = world;
     let Recorder { hash, measure, mut checkers, .. } = recorder;
     let found = checkers.iter_mut().filter_map(|c| c.at_end(&stage).map(|finding| (c.name(), finding)));
     let violations = found.map(|(checker, what)| Violation::new(checker, what, scenario, name, seed)).collect();
+
     RunResult {
         scenario: scenario.name.clone(),
         question: scenario.question.clone(),
@@ -211,20 +213,24 @@ impl<S: Strategy> Run<'_, S> {
 
     fn go(&mut self, name: &'static str, seed: u64) {
         let scenario = self.world.scenario();
-        let (start, end) = (scenario.start(), scenario.end());
+        let start = scenario.start();
+        let end = scenario.end();
         let mut began = false;
+
         loop {
             let arrival = self.sources.peek().map(|(at, source)| (start.plus(at), source));
             let event = self.world.queue.next_at();
             // events come before requests of the same instant
             let arrives = arrival.filter(|(at, _)| event.is_none_or(|event| *at < event));
             let Some(at) = arrives.map(|(at, _)| at).or(event).filter(|at| *at <= end) else { break };
+
             self.world.set_now(at);
             if !began && at >= start {
                 began = true;
                 self.world.recorder.on = true;
                 self.world.observe(&Observation::Began { scenario, strategy: name, seed });
             }
+
             self.events += 1;
             match arrives {
                 Some((_, source)) => {
@@ -239,6 +245,7 @@ impl<S: Strategy> Run<'_, S> {
             }
             self.tell_faults();
         }
+
         self.world.set_now(end);
         self.world.abandon(None);
         self.strategy.sample(&mut self.world);
@@ -251,7 +258,8 @@ impl<S: Strategy> Run<'_, S> {
             return;
         }
         for (limit, key) in self.world.scenario().watched() {
-            let (id, at) = (self.sources.number(), self.world.stage.scenario_time());
+            let id = self.sources.number();
+            let at = self.world.stage.scenario_time();
             let request = Request { id, first: id, attempt: 1, workload: PROBE, limit, key, cost: 1, node, at };
             self.world.begin_arrival(&request);
             self.strategy.arrival(&mut self.world, &request);
@@ -303,6 +311,7 @@ impl<S: Strategy> Run<'_, S> {
             self.world.backlog[node].push(event);
             return;
         }
+
         let world = &mut self.world;
         match event {
             Event::Deliver(packet, position) => {
@@ -360,6 +369,7 @@ impl<S: Strategy> Run<'_, S> {
     fn scheduled(&mut self, what: &EventKind) {
         let world = &mut self.world;
         let now = world.now();
+
         match what {
             EventKind::Start(node) => world.start_process(*node),
             EventKind::Leave(node) => self.leave(*node),
@@ -418,12 +428,12 @@ impl<S: Strategy> Run<'_, S> {
         state.paused = false;
         self.world.faults.push(Fault::Resumed(node));
         self.tell_faults();
-        let patience = self.world.scenario().nodes.client_timeout;
+        let timeout = self.world.scenario().nodes.client_timeout;
         let now: Nanos = self.world.stage.scenario_time();
         for event in std::mem::take(&mut self.world.backlog[node]) {
             match event {
                 // the client has waited, or has given up
-                Event::Retry(request) if now.since(request.at) <= patience => self.wake(&request),
+                Event::Retry(request) if now.since(request.at) <= timeout => self.wake(&request),
                 Event::Retry(request) => self.world.decide(&request, Verdict::denied(Reason::Unanswered)),
                 event => self.happen(event),
             }

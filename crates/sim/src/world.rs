@@ -1,4 +1,4 @@
-//! What a strategy can see and do: clocks, messages, timers, random numbers and answers to requests.
+//! What a strategy can see and do: clocks, messages, timers, random numbers and responses to requests.
 
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
@@ -83,7 +83,7 @@ pub struct World<'s, M> {
     pub(crate) recorder: Recorder<'s>,
     random: Random,
     pub(crate) clients: Random,
-    /// Requests that wait for an answer. `arriving` is the one that the strategy is handling at this moment.
+    /// Requests that wait for a response. `arriving` is the one that the strategy is handling at this moment.
     open: Open,
     arriving: Option<u64>,
     changes: u64,
@@ -191,7 +191,8 @@ impl<'s, M: Clone> World<'s, M> {
 
     pub(crate) fn transmit(&mut self, packet: Packet<M>, position: Option<Position>, tries: u32) {
         let Packet { from, to, incarnation, .. } = packet;
-        let (channel, bytes) = (packet.message.channel, packet.message.bytes);
+        let channel = packet.message.channel;
+        let bytes = packet.message.bytes;
         let journey = if self.runs(to) && self.incarnation(to) == incarnation {
             self.stage.links.carry(self.stage.now, (from, to), channel, bytes, tries)
         } else {
@@ -236,7 +237,7 @@ impl<'s, M: Clone> World<'s, M> {
         self.queue.push(self.now().plus(really), Event::Timer { node: endpoint, incarnation, token });
     }
 
-    /// Answers a request, on its arrival or later. Does nothing if the request has an answer already or its node's
+    /// Answers a request, on its arrival or later. Does nothing if the request has a response already or its node's
     /// process has ended.
     pub fn decide(&mut self, request: &Request, verdict: Verdict) {
         if self.arriving == Some(request.id) {
@@ -288,13 +289,13 @@ impl<'s, M: Clone> World<'s, M> {
         }
     }
 
-    /// The number of requests that wait for an answer.
+    /// The number of requests that wait for a response.
     #[must_use]
     pub fn open(&self) -> usize {
         self.open.len()
     }
 
-    /// Refuses all open requests of a node as unanswered, or those of all nodes.
+    /// Denies all open requests of a node as unanswered, or those of all nodes.
     pub(crate) fn abandon(&mut self, node: Option<Endpoint>) {
         let lost: Vec<Request> = self.open.iter().filter(|r| node.is_none_or(|n| r.node == n)).copied().collect();
         for request in lost {
@@ -352,7 +353,7 @@ impl<'s, M: Clone> World<'s, M> {
         self.membership_changed(Some(node));
     }
 
-    /// Schedules the news of membership after a change of nodes or links. `of` is the only node that changed.
+    /// Schedules the membership updates after a change of nodes or links. `of` is the only node that changed.
     fn membership_changed(&mut self, of: Option<Endpoint>) {
         self.stage.cluster.connect(&self.stage.links);
         for (node, peer, after) in self.stage.cluster.pending_news(of, &self.stage.links) {
@@ -361,8 +362,8 @@ impl<'s, M: Clone> World<'s, M> {
     }
 
     pub(crate) fn look(&mut self, node: Endpoint, peer: Endpoint) {
-        let Some(news) = self.stage.cluster.look(node, peer, &self.stage.links) else { return };
-        self.hear(node, peer, news);
+        let Some(update) = self.stage.cluster.look(node, peer, &self.stage.links) else { return };
+        self.hear(node, peer, update);
         // if a new process has taken the place of the old one, the node is told of it at once
         if let Some(next) =
             self.stage.cluster.look(node, peer, &self.stage.links).filter(|n| matches!(n, MembershipEvent::Up(_)))
@@ -371,8 +372,8 @@ impl<'s, M: Clone> World<'s, M> {
         }
     }
 
-    fn hear(&mut self, node: Endpoint, peer: Endpoint, news: MembershipEvent) {
-        self.faults.push(match news {
+    fn hear(&mut self, node: Endpoint, peer: Endpoint, update: MembershipEvent) {
+        self.faults.push(match update {
             MembershipEvent::Up(incarnation) => Fault::PeerUp { node, peer, incarnation },
             MembershipEvent::Dead(incarnation) => Fault::PeerDead { node, peer, incarnation },
             MembershipEvent::Left(incarnation) => Fault::PeerLeft { node, peer, incarnation },
@@ -381,9 +382,9 @@ impl<'s, M: Clone> World<'s, M> {
 
     pub(crate) fn suspect(&mut self, node: Endpoint, peer: Endpoint, lasts: Nanos) {
         if self.runs(node)
-            && let Some(news) = self.stage.cluster.suspect(node, peer)
+            && let Some(update) = self.stage.cluster.suspect(node, peer)
         {
-            self.hear(node, peer, news);
+            self.hear(node, peer, update);
             self.queue.push(self.stage.now.plus(lasts), Event::Unsuspect(node, peer));
         }
     }

@@ -1,4 +1,4 @@
-//! Whole runs: they are repeatable, and spillgate keeps its promises.
+//! Whole runs: they are repeatable, and spillgate keeps its invariants.
 
 use spillgate_sim::run::{RunResult, run, run_all};
 use spillgate_sim::scenario::Scenario;
@@ -41,7 +41,7 @@ fn the_oracle_is_exact_and_strict_never_over() {
 }
 
 #[test]
-fn many_at_once_give_the_same_as_one_by_one() {
+fn parallel_and_sequential_runs_give_the_same_results() {
     let scenario = scenario(PLAIN);
     let strategies: Vec<_> = strategy::ALL.iter().collect();
     let many = run_all(&scenario, &strategies, &[1, 2], 2, &|_| {});

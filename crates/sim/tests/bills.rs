@@ -1,4 +1,4 @@
-//! Runs swarms with a metered limit, which the checker `bills` judges.
+//! Runs swarms with a metered limit, which the checker `bills` checks.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ const REQUESTS: &str = "'charge', 'refund', 'lease', 'name-plan'";
 /// The actions of the customers and of the administrator, without resets, top-ups and retries.
 const ALL: &str = "'check', 'charge', 'refund', 'lease', 'name-plan', 'billing-day', 'upgrade', 'downgrade', 'change-limit', 'mistake'";
 
-/// For each rule of the checker, the least percentages of the runs and of the cases that it judges in the first seeds.
+/// For each rule of the checker, the least percentages of the runs and of the cases that it checks in the first seeds.
 const FLOORS: [(&str, [f64; 2]); 4] = [
     ("no token counts twice", [100.0, 97.0]),
     ("no token is lost", [100.0, 99.0]),
@@ -44,7 +44,7 @@ fn violations(results: &[RunResult]) -> Vec<String> {
 }
 
 #[test]
-fn the_first_seeds_lose_no_token_and_the_checker_judges_enough_of_them() {
+fn the_first_seeds_lose_no_token_and_have_enough_checker_coverage() {
     let results = run_swarm(REQUESTS, 0, &Vec::from_iter(0..30));
     assert_eq!(violations(&results), [""; 0]);
     let judged: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
@@ -105,7 +105,7 @@ fn a_cell_counts_once_although_its_node_has_merged_two_counts() {
 }
 
 #[test]
-fn the_first_seeds_with_redis_lose_no_token_and_the_checker_judges_enough_of_them() {
+fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
     let results = run_with_redis(&Vec::from_iter(0..40));
     assert_eq!(violations(&results), [""; 0]);
     let (judged, table) = (coverage(&results), coverage_table(&results));

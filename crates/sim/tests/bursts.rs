@@ -1,4 +1,4 @@
-//! Tests workloads whose requests come together, and the measure of wrong refusals.
+//! Tests workloads whose requests come together, and the measure of wrong denials.
 
 use spillgate_sim::measure::{Measures, WrongRefusals};
 use spillgate_sim::run::run;
@@ -19,7 +19,7 @@ fn measure(workloads: &[&str], strategy: &str) -> Measures {
 }
 
 #[test]
-fn only_refusals_of_keys_that_keep_their_limit_are_wrong() {
+fn only_denials_of_keys_within_their_limit_count_as_wrong() {
     let users = ["key = 'light'\nrate = '2/s'", "key = 'busy'\nrate = '8/s'", "key = 'greedy'\nrate = '11/s'"];
     let of_halves = WrongRefusals { requests: 3, requests_within_limit: 10, keys: 1, keys_within_limit: 2 };
     let measures = measure(&users, "static");
@@ -36,7 +36,7 @@ fn a_burst_has_one_user_whose_batches_check_several_keys() {
 }
 
 #[test]
-fn mistakes_in_bursts_are_explained() {
+fn errors_in_bursts_are_explained() {
     for (keys, part) in [
         ("burst_within = '1s'", "without burst"),
         ("keys = 5\nbatch = 2", "a multiple of 2"),

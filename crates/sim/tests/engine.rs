@@ -1,5 +1,5 @@
 //! Tests the engine part by part: faults of the network and of nodes, shapes and spreads of requests, the lines of
-//! mistakes, and repeatable runs.
+//! errors, and repeatable runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +91,7 @@ const FAULTY: &str = "duration = '4s'\n[[limit]]\nrate = '300/s'\n[[workload]]\n
 const ONE_WAY: (usize, usize) = (0, 1);
 
 #[test]
-fn lost_doubled_and_late_messages_are_as_many_as_asked_for() {
+fn loss_duplication_and_reordering_have_the_configured_rates() {
     let (_, seen) = faulty_datagrams("[network]\nloss = 0.1\nduplicate = 0.3");
     let all = seen.sent.len() as f64;
     let (lost, doubled) = (seen.fates(Fate::Lost) as f64 / all, seen.fates(Fate::Doubled) as f64 / all);
@@ -102,7 +102,7 @@ fn lost_doubled_and_late_messages_are_as_many_as_asked_for() {
 }
 
 #[test]
-fn a_narrow_link_fills_and_a_short_datagram_refuses_long_frames() {
+fn a_narrow_link_fills_and_oversized_datagrams_are_dropped() {
     let (_, seen) = faulty_datagrams("[network]\nbandwidth = '2kbit/s'\nqueue = '20ms'");
     assert!(seen.fates(Fate::Full) > 20, "{}", seen.fates(Fate::Full));
     let (_, wide) = faulty_datagrams("[network]\nbandwidth = '1Gbit/s'");
@@ -161,7 +161,7 @@ fn crash_restart_leave_and_join_are_seen_at_their_times() {
 }
 
 #[test]
-fn a_node_that_stands_still_answers_nothing_meanwhile() {
+fn a_paused_node_does_not_respond() {
     let (_, seen) = faulty("[[event]]\nat = '1s'\nkind = 'pause'\nnode = 'n1'\nfor = '400ms'");
     let still = |d: &&Decided| d.request.node == 0 && d.at > Nanos::SECOND && d.at < Nanos::from_millis(1400);
     assert_eq!(seen.decided.iter().filter(still).count(), 0);
@@ -172,7 +172,7 @@ fn a_node_that_stands_still_answers_nothing_meanwhile() {
 }
 
 #[test]
-fn clocks_and_wrong_suspicion_are_felt() {
+fn clock_faults_and_false_suspicion_affect_the_run() {
     // a clock twice as fast refills twice as fast
     let alone = "duration = '10s'\n[nodes]\ncount = 1\n[[limit]]\nrate = '100/s'\nburst = 10\n[[workload]]\nload = 5\n";
     let (plain, _) = watch(alone, "strict", 1);
@@ -190,7 +190,7 @@ fn load(workload: &str) -> Seen {
 }
 
 #[test]
-fn every_shape_comes_as_described() {
+fn arrivals_follow_each_workload_shape() {
     let near = |n: usize, wanted: f64| (n as f64 - wanted).abs() < 0.12 * wanted;
     let steady = load("rate = '1000/s'");
     assert!(near(steady.arrived(0, 2000), 2000.0) && near(steady.arrived(2000, 4000), 2000.0));
@@ -230,7 +230,7 @@ fn every_spread_reaches_the_nodes_it_names() {
 }
 
 #[test]
-fn refused_clients_come_back_as_often_as_they_are_told() {
+fn denied_clients_retry_as_often_as_configured() {
     let text = "duration = '2s'\n[[limit]]\nrate = '10/s'\nburst = 1\n[[workload]]\nrate = '100/s'\n[workload.retry]\nattempts = 3\nafter = '20ms'";
     let (_, seen) = watch(text, "oracle", 1);
     let most = seen.decided.iter().map(|d| d.request.attempt).max();
@@ -240,12 +240,13 @@ fn refused_clients_come_back_as_often_as_they_are_told() {
 }
 
 #[test]
-fn mistakes_are_named_at_their_lines() {
+fn scenario_errors_are_reported_with_their_lines() {
     let first = |text: &str| {
         let problems = read(text).expect_err("it is wrong");
         let first = &problems.all()[0];
         (first.line().expect("a line"), first.text().to_owned())
     };
+
     let base = "duration = '1s'\n[[limit]]\nrate = '1/s'\n[[workload]]\nload = 1\n";
     let cases: [(String, usize, &str); 12] = [
         ("duration = 3".into(), 1, "duration"),
@@ -261,6 +262,7 @@ fn mistakes_are_named_at_their_lines() {
         (format!("{base}[[expect]]\nmeasure = 'overshot'\nmax = 1\nwhy = 'x'"), 7, "overshoot"),
         (base.replace("load = 1", "trace = 'none.csv'"), 5, "no such file"),
     ];
+
     for (text, line, part) in cases {
         let (at, what) = first(&text);
         assert!(at == line && what.contains(part), "line {line} {part:?}: line {at} {what}\n{text}");
@@ -318,7 +320,7 @@ fn runs_repeat_in_every_profile() {
 }
 
 #[test]
-fn many_threads_come_to_the_same_as_one_and_swarms_draw_by_seed() {
+fn results_do_not_depend_on_threads_and_swarms_draw_by_seed() {
     let swarm = read("[swarm]\nnodes = [2, 3]\nrate_max = 300").expect("a swarm");
     let done = std::sync::atomic::AtomicUsize::new(0);
     let count = |_| {
@@ -351,12 +353,12 @@ fn found() -> Vec<Scenario> {
 }
 
 #[test]
-fn what_the_swarm_found_can_be_replayed() {
+fn swarm_regressions_can_be_replayed() {
     assert!(found().len() >= 4);
 }
 
 #[test]
-fn what_the_swarm_found_is_mended() {
+fn swarm_regressions_stay_fixed() {
     for scenario in found() {
         let result = run(&scenario, scenario.strategies[0], scenario.seed);
         assert_eq!(result.violations, [], "{}", scenario.name);

@@ -13,7 +13,7 @@ const EVERY: usize = 89;
 const HARD_WON: [&str; 2] = ["10,100,20,0,on-off,1.5,20", "10,100,20,20,on-off,1.5,100"];
 
 #[test]
-fn a_sample_of_the_matrix_comes_to_its_claims() {
+fn a_sample_of_the_matrix_meets_its_expectations() {
     let recorded = matrix::recorded();
     let mut cells: Vec<Cell> = Cell::all().into_iter().filter(|cell| cell.nodes <= 10).step_by(EVERY).collect();
     assert!(cells.len() > 10);
@@ -30,7 +30,7 @@ fn a_sample_of_the_matrix_comes_to_its_claims() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// A search among 50 nodes takes over a quarter of the time in which this bucket refills. If nodes refuse requests by
+/// A search among 50 nodes takes over a quarter of the time in which this bucket refills. If nodes deny requests by
 /// an estimate here, they grant 93.3 % of the limit.
 #[test]
 fn a_bucket_that_refills_during_a_few_searches_is_not_throttled() {
@@ -43,7 +43,7 @@ fn a_bucket_that_refills_during_a_few_searches_is_not_throttled() {
 
 /// Where a goal was missed, the claim comes from the record, so the record must be complete.
 #[test]
-fn the_record_has_every_cell() {
+fn the_recorded_matrix_has_every_cell() {
     let text = std::fs::read_to_string(matrix::path()).expect("simulations/matrix.csv");
     let mut lines = text.lines();
     assert_eq!(lines.next(), Some(matrix::HEADER));

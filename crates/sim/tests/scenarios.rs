@@ -93,7 +93,7 @@ fn every_shipped_scenario_can_be_read_says_what_to_expect_and_claims_it() {
 }
 
 #[test]
-fn the_quick_ones_come_to_what_they_claim() {
+fn quick_scenarios_meet_their_expectations() {
     for name in QUICK {
         let scenario = load(name);
         let results = run_all(&scenario, &scenario.strategies, &[scenario.seed], 2, &|_| {});
@@ -133,7 +133,7 @@ fn equal_seeds_give_equal_runs_and_others_do_not() {
 }
 
 #[test]
-fn expiring_counters_keep_their_promises_in_a_swarm() {
+fn expiring_counters_keep_the_invariants_in_a_swarm() {
     let text = "[swarm]\nalgorithm = 'expiring-counter'\nrate_max = 500";
     let swarm = Scenario::parse("swarm", text, &|_| Err("no files".to_owned())).unwrap();
     assert!(swarm.swarm.as_ref().unwrap().text(1).contains("expiring-counter"));
@@ -144,7 +144,7 @@ fn expiring_counters_keep_their_promises_in_a_swarm() {
 
 /// Reduced scenarios that once showed a bug. The files describe the bugs.
 #[test]
-fn what_was_found_is_mended() {
+fn regression_scenarios_stay_fixed() {
     let reduced = [
         "join-staggered-news",
         "heal-two-nodes",

@@ -107,7 +107,7 @@ node_weights = [7, 3]
 #[test]
 fn central_is_the_oracle_a_round_trip_later() {
     let central = outcome(SURGE, "central");
-    // answers reach the clients in the order of the grants, all with the same delay
+    // responses reach the clients in the order of the grants, all with the same delay
     assert!(overshoot(&central) < 1e-6, "{}", overshoot(&central));
     assert!((utilisation(&central) - 1.0).abs() < 0.01, "{}", utilisation(&central));
     let answers = answers(SURGE, "central");
@@ -115,10 +115,10 @@ fn central_is_the_oracle_a_round_trip_later() {
 }
 
 #[test]
-fn central_refuses_what_cannot_reach_the_store() {
+fn central_denies_requests_that_cannot_reach_the_store() {
     let text = format!("{EVEN}\n[[event]]\nat = '2s'\nkind = 'isolate'\nnode = 'store'\nfor = '4s'\n");
     let central = outcome(&text, "central");
-    // 2000 requests a second for four seconds; those of the last 500 ms still get their answers
+    // 2000 requests a second for four seconds; those of the last 500 ms still get their responses
     let unreachable = count(&central, "unreachable");
     assert!((6000..8200).contains(&unreachable), "{unreachable}");
     assert!(overshoot(&central) < 250.0);
@@ -158,7 +158,7 @@ arrivals = 'constant'
 }
 
 #[test]
-fn window_counters_overshoot_by_what_is_under_way() {
+fn window_counters_overshoot_by_the_counts_in_flight() {
     // in the surge, 10000/s are admitted until the counters arrive: 20 ms and the time between two messages
     let far = overshoot(&outcome(SURGE, "window-counter"));
     let near = overshoot(&outcome(&SURGE.replace("20ms", "0ms"), "window-counter"));
@@ -264,6 +264,7 @@ fn nasty(seed: u64) -> String {
          duplicate = 0.1\nreorder = 0.2\n[membership]\nnews = ['10ms', '400ms']\ndeath = ['100ms', '900ms']\n\
          [[node]]\nname = 'n2'\nclock_ppm = 50000\nwall_offset = '-300ms'\n",
     );
+
     for (name, more) in [
         ("token-bucket", "burst = 3\n[[limit.override]]\nkey = 'k2'\nrate = '5/s'\nburst = 1\n"),
         ("leaky-bucket", "burst = 50\nmax_delay = '100ms'\n"),
@@ -274,6 +275,7 @@ fn nasty(seed: u64) -> String {
         let _ = write!(text, "[[workload]]\nlimit = '{name}'\nrate = '150/s'\nkeys = 5\nkey_skew = 1.0\n");
         text += "cost = [1, 1, 2, 60]\n[workload.retry]\nattempts = 2\n";
     }
+
     for n in [5, 6] {
         let _ = write!(text, "[[event]]\nat = '{}ms'\nkind = 'join'\nnode = 'n{n}'\n", random.below(3000));
     }

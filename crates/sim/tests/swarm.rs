@@ -6,8 +6,8 @@ use spillgate_sim::report::{coverage, coverage_table};
 use spillgate_sim::run::{RunResult, run_all};
 use spillgate_sim::scenario::Scenario;
 
-/// For each checker and rule, the least percentages of the runs, the time and the cases that it judges in the first
-/// seeds. A floor is a little below what was measured. Raise it when a checker judges more.
+/// For each checker and rule, the least percentages of the runs, the time and the cases that it checks in the first
+/// seeds. A floor is a little below what was measured. Raise it when a checker checks more.
 const FLOORS: [(&str, &str, [f64; 3]); 17] = [
     ("promise", "a limit holds", [100.0, 40.0, 100.0]),
     ("live-bound", "a stated bound holds", [93.0, 32.0, 92.0]),
@@ -50,7 +50,7 @@ fn run_without_violations(scenario: &Scenario, seeds: &[u64], threads: usize) ->
 }
 
 #[test]
-fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
+fn the_first_seeds_break_no_invariant_and_have_enough_checker_coverage() {
     let results = run_without_violations(&swarm_without_users(), &Vec::from_iter(0..120), 2);
     let (coverage, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
@@ -64,7 +64,7 @@ fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
 }
 
 #[test]
-fn every_grant_of_a_concurrency_is_judged_during_faults() {
+fn every_grant_of_a_concurrency_limit_is_checked_during_faults() {
     let results = run_without_violations(&load("jobs-faults"), &[1], 2);
     let coverage = coverage(&results);
     let holders = coverage.iter().find(|one| one.checker == "holders").expect("the scenario has leases");
@@ -81,7 +81,7 @@ fn random_scenarios_break_no_promise() {
 }
 
 #[test]
-fn enough_requests_of_the_first_users_are_judged() {
+fn the_first_user_swarms_have_enough_checker_coverage() {
     let results = run_without_violations(&load("swarm-users"), &Vec::from_iter(0..40), 2);
     let coverage = coverage(&results);
     let judged = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");

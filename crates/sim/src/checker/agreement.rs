@@ -18,7 +18,8 @@ const ROUNDING: f64 = 0.001;
 /// A node returns a share that it got from others once nobody requests the key any more: after a quarter of
 /// a second, or after a minute if there are less than two tokens for each node (see [`return_after`]). Tokens used from
 /// a window stay with the node that granted them until the window ends, and so does the part of the share that they
-/// fill. A debt keeps its share until it is repaid. The share of a node that has crashed is back once the others have forgotten it.
+/// fill. A debt keeps its share until it is repaid. The share of a node that has crashed is back once the others have
+/// forgotten it.
 pub(super) struct Agreement<'s> {
     state: ClusterState<'s>,
     /// When a node last had requests for tokens.
@@ -31,15 +32,17 @@ pub(super) struct Agreement<'s> {
 
 impl<'s> Agreement<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let (state, tally) = (ClusterState::new(scenario), Tally::new(scenario, "lent shares return", Unit::Seconds));
+        let state = ClusterState::new(scenario);
+        let tally = Tally::new(scenario, "lent shares return", Unit::Seconds);
         Self { state, asked: Nanos::ZERO, in_debt: BTreeMap::new(), tally, found: None }
     }
 
-    /// Judges a node that has lent that many tokens of a key.
+    /// Checks a node that has lent that many tokens of a key.
     fn judge(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), lent: f64) {
-        // refused requests and debts also draw shares to their node
+        // denied requests and debts also draw shares to their node
         let drawn = self.in_debt.get(&(limit, key)).map_or(self.asked, |in_debt| self.asked.max(*in_debt));
-        let (scenario, quiet) = (self.state.scenario, at.since(self.state.quiet_since().max(drawn)));
+        let scenario = self.state.scenario;
+        let quiet = at.since(self.state.quiet_since().max(drawn));
         // shares return from one node to the next
         let way = Nanos(self.state.way().0 / 8 * scenario.nodes.all.len() as u64);
         let kept = kept_for(scenario, limit, key).plus(way).max(self.state.restored_within());

@@ -14,7 +14,7 @@ const ACTED_WITHIN: Nanos = Nanos::from_secs(5);
 /// The rounding error of a sum of shares.
 const ROUNDING: f64 = 1e-6;
 
-/// One part of the promise at one node.
+/// One part of the invariant at one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
     /// Since when the part has applied to the node.
@@ -41,7 +41,7 @@ struct Watch {
     is_leaving: bool,
 }
 
-/// Checks the promise of `docs/internals/accuracy.md` with the shares of a key that nobody has borrowed:
+/// Checks the guarantee of `docs/internals/accuracy.md` with the shares of a key that nobody has borrowed:
 ///
 /// - A node that is ready can reach some share.
 /// - Nodes that hear each other, and are a majority, hold at least half of the shares within a few seconds.
@@ -91,25 +91,31 @@ impl<'s> Available<'s> {
     }
 
     fn judge(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
-        let (nodes, settling) = (&self.state.scenario.nodes, self.state.settling().unwrap_or(Nanos::MAX));
+        let nodes = &self.state.scenario.nodes;
+        let settling = self.state.settling().unwrap_or(Nanos::MAX);
         let few = settling.plus(ACTED_WITHIN);
         let is_over = self.state.has_divided(at) && !self.watches.iter().any(|watch| watch.is_leaving);
-        let (has_settled, is_paused) = (reach.is_ready && is_over, at.since(self.silenced) < few);
+        let has_settled = reach.is_ready && is_over;
+        let is_paused = at.since(self.silenced) < few;
         let recount = if self.state.scenario.is_crowded() { settling } else { Nanos::ZERO };
+
         // returns for how long the part has not been kept, if that is too long
         let overdue = |tally: &mut Tally, wait: Wait, within: Nanos, is_paused: bool| {
             let is_long = |since: &Nanos| has_settled || !is_paused && at.since(*since) >= within;
             let tolerance = if has_settled { settling } else { within };
-            let is_judged = tally.judges(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
+            let is_checked = tally.judges(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
             wait.fails
-                .filter(|since| is_judged && is_long(since) && at.since(*since) >= recount)
+                .filter(|since| is_checked && is_long(since) && at.since(*since) >= recount)
                 .map(|since| at.since(since))
         };
-        let (watch, [any, half, all]) = (self.watches[node], &mut self.tallies);
+        let watch = self.watches[node];
+        let [any, half, all] = &mut self.tallies;
         let any = overdue(any, watch.any, few, false);
         let half = overdue(half, watch.half, few, is_paused);
         let all = overdue(all, watch.all, nodes.forget_after.plus(few), is_paused);
-        let (name, percent) = (nodes.name(node), 100.0 * reach.shares);
+
+        let name = nodes.name(node);
+        let percent = 100.0 * reach.shares;
         let what = match (any, half, all) {
             (Some(any), ..) => format!("{name} has been ready for {any} without a share in its reach"),
             (_, Some(half), _) => {
@@ -134,7 +140,8 @@ impl Checker for Available<'_> {
         match *seen {
             Observation::Fault { at, fault: Fault::Paused(_) } | Observation::Links { at, .. } => self.silenced = at,
             Observation::Fault { at, fault: Fault::Crashed(node) } => {
-                (self.silenced, self.watches[node]) = (at, Watch::default());
+                self.silenced = at;
+                self.watches[node] = Watch::default();
             }
             Observation::Fault { fault: Fault::Leaving(node), .. } => self.watches[node].is_leaving = true,
             Observation::Fault { fault: Fault::Up(node) | Fault::Gone(node), .. } => {

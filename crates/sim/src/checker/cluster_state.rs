@@ -1,4 +1,4 @@
-//! Tracks for the checkers whether the cluster is undisturbed, and what its promises allow.
+//! Tracks for the checkers whether the cluster is undisturbed, and what its invariants allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ const HEARD_WITHIN: Nanos = Nanos::SECOND;
 /// While a recount is due, a member may be ended after a silence of this length.
 const ENDED_EARLY_AFTER: Nanos = Nanos::from_secs(3);
 
-/// The state of the cluster, as far as promises depend on it.
+/// The state of the cluster, as far as invariants depend on it.
 ///
 /// A limit can be exceeded in these cases:
 /// - Two running nodes are apart, so each side has all that was left. This happens when a running peer was silent for
@@ -119,7 +119,8 @@ impl<'s> ClusterState<'s> {
                 self.most_sides = self.most_sides.max(*sides);
                 self.was_alone |= *with_share <= 1 || *sides > 1;
                 if self.sides != (*with_share, *apart) {
-                    (self.disturbed, self.troubled) = (*at, *at);
+                    self.disturbed = *at;
+                    self.troubled = *at;
                 }
                 self.sides = (*with_share, *apart);
                 if self.has_settled(*at) {
@@ -151,10 +152,12 @@ impl<'s> ClusterState<'s> {
     }
 
     fn fault(&mut self, at: Nanos, fault: Fault) {
-        (self.disturbed, self.troubled) = (at, at);
+        self.disturbed = at;
+        self.troubled = at;
         if at > Nanos::ZERO && matches!(fault, Fault::Up(_) | Fault::Crashed(_) | Fault::Gone(_)) {
             self.changed = Some(at);
         }
+
         match fault {
             Fault::Up(node) => {
                 self.evictions.0.remove(&node);
@@ -195,7 +198,8 @@ impl<'s> ClusterState<'s> {
 
     /// Notes that a link has had more to carry than it can. The nodes need time to catch up, as after a fault.
     pub const fn note_overload(&mut self, at: Nanos) {
-        (self.disturbed, self.troubled) = (at, at);
+        self.disturbed = at;
+        self.troubled = at;
     }
 
     fn alive(&mut self, at: Nanos, pair: (Endpoint, Endpoint)) {
@@ -205,7 +209,8 @@ impl<'s> ClusterState<'s> {
     }
 
     fn trouble(&mut self, at: Nanos, more: bool) {
-        (self.disturbed, self.troubled) = (at, at);
+        self.disturbed = at;
+        self.troubled = at;
         if more {
             // a node without a share may not have met all others
             self.may_part |= self.running.len() > self.sides.0;
@@ -220,7 +225,8 @@ impl<'s> ClusterState<'s> {
 
     /// Whether there was a reason for running nodes to be apart.
     pub fn may_part(&self, at: Nanos) -> bool {
-        let (silent, forget_after) = (at.since(self.since).plus(HEARD_WITHIN), self.scenario.nodes.forget_after);
+        let silent = at.since(self.since).plus(HEARD_WITHIN);
+        let forget_after = self.scenario.nodes.forget_after;
         // so many messages are lost that none may arrive in that time
         let by_loss = worst_loss(self.scenario) > 0.0 && self.way() >= forget_after;
         let ended_after = if self.was_recount_due() { forget_after.min(ENDED_EARLY_AFTER) } else { forget_after };
@@ -324,7 +330,8 @@ impl<'s> ClusterState<'s> {
         self.whole() && self.troubled == Nanos::ZERO && self.with_share() == self.running.len()
     }
 
-    /// Whether no node has a share, and those that have started may still wait for the others before they begin a cluster.
+    /// Whether no node has a share, and those that have started may still wait for the others before they begin a
+    /// cluster.
     pub fn may_await_majority(&self, at: Nanos) -> bool {
         let waits = self.scenario.nodes.join_timeout.plus(self.way);
         self.with_share() == 0 && self.changed.is_some_and(|changed| at.since(changed) <= waits)

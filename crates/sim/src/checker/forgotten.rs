@@ -19,8 +19,9 @@ type Grant = (Nanos, Endpoint, u64);
 ///
 /// A grant is safe once its report has had time to arrive in a calm cluster (see [`ClusterState::reported_until`]). A
 /// dying node can take along only later grants: its own, and those of processes that have ended before. Only the last
-/// node with a share takes all grants along. So does a node that is apart from the others, if they have all started later.
-/// A node also counts as apart if it is the last one with a share, and a fault lasts for as long as it tries to leave.
+/// node with a share takes all grants along. So does a node that is apart from the others, if they have all started
+/// later. A node also counts as apart if it is the last one with a share, and a fault lasts for as long as it tries to
+/// leave.
 pub(super) struct Forgotten<'s> {
     state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
@@ -74,7 +75,9 @@ impl<'s> Forgotten<'s> {
         let scenario = self.state.scenario;
         let rule = scenario.rule(limit, key);
         let safe = self.state.reported_until(rule);
-        // a survivor drops the cells of a key that it evicts or that has refilled, and then seems never to have had them
+
+        // a survivor drops the cells of a key that it evicts or that has refilled, and then seems never to have had
+        // them
         let recent = || self.recent.get(&(limit, key)).into_iter().flatten();
         let (first, earlier) = self.earlier.get(&(limit, key)).copied().unwrap_or((at, 0));
         let used = earlier + recent().filter(|(at, ..)| *at < safe).map(|(.., cost)| cost).sum::<u64>();
@@ -84,10 +87,11 @@ impl<'s> Forgotten<'s> {
         let has_witness = self.unevicted.iter().any(|other| self.started.get(other).is_some_and(|at| *at <= safe));
         let may_be_dropped = has_refilled || self.state.evictions() > 0 && !has_witness;
         let is_only_witness = self.was_cut_off.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
-        let is_judged = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
-        if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {
+        let is_checked = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
+        if !self.tally.judges(at, is_checked, at.since(safe).as_secs_f64()) {
             return;
         }
+
         let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
         let allowed: u64 = recent().filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
         if tokens > allowed {
@@ -109,6 +113,7 @@ impl Checker for Forgotten<'_> {
             self.leaving_in_fault.clear();
         }
         self.state.note(seen);
+
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.granted(decided);

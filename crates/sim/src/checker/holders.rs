@@ -33,7 +33,8 @@ impl<'s> NeverMore<'s> {
     }
 
     fn begin(&mut self, Decided { at, request, .. }: &Decided) {
-        let (rule, nodes) = (self.scenario.rule(request.limit, request.key), self.scenario.nodes.all.len());
+        let rule = self.scenario.rule(request.limit, request.key);
+        let nodes = self.scenario.nodes.all.len();
         let overdrafts = if self.is_strict { 0 } else { overshoot_max(rule, nodes as u16).ceil() };
         let sides = if rule.spec().on_partition == OnPartition::Continue { nodes as u64 } else { self.sides };
         let forgotten = self.forgotten.get(&(request.limit, request.key)).copied().unwrap_or(0);

@@ -31,15 +31,15 @@ impl Shares {
     }
 }
 
-/// Both rules together prove that limits hold (see `docs/internals/accuracy.md`). Tokens come only from refill, refill follows
-/// the shares, and each grant takes its cost out of the tokens. So as long as both rules hold, the nodes never grant
-/// more in any time span than one central bucket would.
+/// Both rules together prove that limits hold (see `docs/internals/accuracy.md`). Tokens come only from refill, refill
+/// follows the shares, and each grant takes its cost out of the tokens. So as long as both rules hold, the nodes never
+/// grant more in any time span than one central bucket would.
 ///
 /// A request only takes tokens, so it can't break a rule. The checker looks at a node's slices after every message,
 /// tick and fault. It looks only at the watched keys, because a node has the same share of every key without an entry.
 ///
-/// Nodes that are apart have shares of different whole limits (see [`ClusterState`]), so their shares are not added up. Once
-/// they have met again, the sum must be right at once. They may be apart only for a reason: a silence of
+/// Nodes that are apart have shares of different whole limits (see [`ClusterState`]), so their shares are not added up.
+/// Once they have met again, the sum must be right at once. They may be apart only for a reason: a silence of
 /// `forget_after`, a shorter one while the members change, or a start when not all nodes could be reached. A node must
 /// not take its first share before all nodes that it counts as members have heard of it.
 pub(super) struct Ledger<'s> {
@@ -76,7 +76,8 @@ impl<'s> Ledger<'s> {
         shares.set(node, slice.share);
         let sum = shares.sum;
         if slice.level > slice.capacity {
-            let (level, capacity) = (slice.level.millionths(), slice.capacity.millionths());
+            let level = slice.level.millionths();
+            let capacity = slice.capacity.millionths();
             self.find(at, Some(of), |s| {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });

@@ -15,11 +15,12 @@ const ROUNDING: f64 = 1e-4;
 
 /// A node states how far all nodes together may have exceeded a limit: not at all under `strict`, and under `bounded`
 /// by the debts that all members may have (see `promise`). Under `gossip` it states nothing, because every node counts
-/// the whole limit by itself. [`Overshoot`] tells how far the limit was really exceeded, and [`Stated`] compares that with
-/// the bounds.
+/// the whole limit by itself. [`Overshoot`] tells how far the limit was really exceeded, and [`Stated`] compares that
+/// with the bounds.
 ///
-/// Keys with their own rule are left out, because the bound is that of the limit's rule. No node can state what is forgotten,
-/// what other sides grant, or what it has evicted. So forgotten tokens are subtracted, and `promise` checks the rest.
+/// Keys with their own rule are left out, because the bound is that of the limit's rule. No node can state what is
+/// forgotten, what other sides grant, or what it has evicted. So forgotten tokens are subtracted, and `promise` checks
+/// the rest.
 pub(super) struct LiveBound<'s> {
     state: ClusterState<'s>,
     overshoot: Overshoot,
@@ -44,7 +45,8 @@ impl<'s> LiveBound<'s> {
         let rule = self.state.scenario.rule(request.limit, request.key);
         let over = self.overshoot.admit(&self.state, decided);
 
-        let (forgotten, stated) = (self.state.forgotten(request.limit, request.key), &mut self.stated[request.limit]);
+        let forgotten = self.state.forgotten(request.limit, request.key);
+        let stated = &mut self.stated[request.limit];
         let own = rule == self.state.scenario.limits[request.limit].own_rule();
         let applies = stated.has_bound() && own && self.state.further_limits(rule) == 0;
         if self.tally.judges(*at, applies, percent(forgotten, rule.capacity()) + 100.0 * ROUNDING) {

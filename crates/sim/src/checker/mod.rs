@@ -84,27 +84,28 @@ pub trait Checker {
     /// Its name in reports.
     fn name(&self) -> &'static str;
 
-    /// Receives all observations except messages, arriving requests and refusals. Refused probes are included.
+    /// Receives all observations except messages, arriving requests and denials. Denied probes are included.
     fn observe(&mut self, seen: &Observation<'_>);
 
     /// Receives the arrival and the decision of each request of the workload.
     fn observe_request(&mut self, _: &Observation<'_>) {}
 
-    /// How much it has judged by each of its rules. They are complete after [`Checker::at_end`].
+    /// How much it has checked by each of its rules. They are complete after [`Checker::at_end`].
     fn tallies(&self) -> Vec<&Tally>;
 
     /// Returns what it found, once the run is over.
     fn at_end(&mut self, stage: &Stage<'_>) -> Option<Finding>;
 }
 
-/// The checkers for a run of `strategy`. Strategies of other systems have none, because they promise nothing that could
-/// be checked.
+/// The checkers for a run of `strategy`. Strategies of other systems have none, because they guarantee nothing that
+/// could be checked.
 #[must_use]
 pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 's>> {
     let ours = ["strict", "bounded", "gossip"].contains(&strategy);
     if !ours {
         return Vec::new();
     }
+
     if let Some(billing) = &scenario.billing {
         // the checkers of the limits assume that a process starts without any counts
         return vec![
@@ -113,6 +114,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
             Box::new(same_records::SameRecords::new(scenario)),
         ];
     }
+
     if let Some(redis) = scenario.redis
         && !scenario.has_leases()
     {
@@ -125,6 +127,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         }
         return checkers;
     }
+
     if scenario.has_leases() {
         return vec![
             Box::new(holders::NeverMore::new(scenario, strategy)),
@@ -134,6 +137,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
             Box::new(same_records::SameRecords::new(scenario)),
         ];
     }
+
     vec![
         Box::new(promise::Promise::new(scenario, strategy)),
         Box::new(live_bound::LiveBound::new(scenario)),
@@ -143,7 +147,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
         Box::new(within_limit::WithinLimit::new(scenario, strategy)),
-        // it judges no rate, and the report should show that
+        // it checks no rate, and the report should show that
         Box::new(holders::NeverMore::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),
         Box::new(own_trouble::OwnTrouble::new(scenario)),

@@ -133,12 +133,14 @@ fn cases() -> Vec<Case> {
     let changing = QUOTA.replace("settle = '6s'", "settle = '14s'\nchange_every = '50ms'").replace("200ms", "1s");
     let borrowing = SMALL.replace("4/s", "100/s").replace("load = 1", "load = 1\nnodes = 'n1'");
     let crowded = calm.replace("count = 3", "max_keys = 16").replace("nodes = 'zipf'", "keys = 50");
+
     // the two nodes without a share are cut off together, and another node is paused every three seconds
     let cut = "[[event]]\nat = '2s'\nkind = 'partition'\nsides = [['n3', 'n4']]\n";
     let pauses = [3, 6, 9, 12].map(|at| format!("[[event]]\nat = '{at}s'\nkind = 'pause'\nnode = 'n1'\nfor = '1s'\n"));
     let restless = format!("{OUTAGE}{cut}{}", pauses.concat());
     let (dead, _) = OUTAGE.split_once("[[event]]\nat = '1s'").expect("it has the restart");
     let forgetting = dead.replace("count = 5", "count = 5\nforget_after = '2s'");
+
     vec![
         case(DividesEarly, &format!("{JOIN}{slow}"), "ledger", "add up to"),
         Case { strategy: "bounded", ..case(Twice, JOIN, "ledger", "add up to") },
@@ -186,7 +188,8 @@ fn violations_of_seed(mutation: Mutation, text: &str, strategy: &'static str, se
 fn each_mutation_is_caught_and_sound_nodes_are_not_blamed() {
     let mut wrong = Vec::new();
     for Case { mutation, text, strategy, checker, says } in cases() {
-        let (sound, found) = (violations(Sound, &text, strategy), violations(mutation, &text, strategy));
+        let sound = violations(Sound, &text, strategy);
+        let found = violations(mutation, &text, strategy);
         wrong.extend(
             sound.iter().map(|violation| format!("sound nodes are blamed in the run for {mutation:?}: {violation}")),
         );

@@ -1,4 +1,4 @@
-//! `not-for-good`: after a quiet time, no node refuses a request while tokens are left.
+//! `not-for-good`: after a quiet time, no node denies a request while tokens are left.
 
 use std::collections::BTreeMap;
 
@@ -45,15 +45,15 @@ impl Shares {
 
 /// After the workload and `settle`, every node gets a probe: a request for one token of each watched key. If `settle`
 /// was long enough to refill the whole bucket from its deepest debt, and for all nodes to settle
-/// ([`ClusterState::settling`]), the slices hold as many tokens as one central bucket would. A node that lacks tokens gets
-/// them from a peer. So a refusal while a token is left means that tokens were lost, or that no node gives them away. A
-/// refusal as `unconfirmed` counts only if all peers can be asked within `confirm_wait`.
+/// ([`ClusterState::settling`]), the slices hold as many tokens as one central bucket would. A node that lacks tokens
+/// gets them from a peer. So a denial while a token is left means that tokens were lost, or that no node gives them
+/// away. A denial as `unconfirmed` counts only if all peers can be asked within `confirm_wait`.
 ///
-/// These refusals are excused:
+/// These denials are excused:
 /// - Links or nodes are still broken.
 /// - A node has crashed, and the others have not forgotten it yet.
-/// - An earlier probe has set a piece in motion, which was in no slice while the node asked its peers. Only under a slow
-///   limit does a node ask again.
+/// - An earlier probe has set a piece in motion, which was in no slice while the node asked its peers. Only under a
+///   slow limit does a node ask again.
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
 ///   peer again, they charge all its grants at once, to a bucket that was full and gained no refill in the meantime.
 pub(super) struct NotForGood<'s> {
@@ -76,7 +76,9 @@ pub(super) struct NotForGood<'s> {
 impl<'s> NotForGood<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let state = ClusterState::new(scenario);
-        let (settling, excess, granted) = (state.settling(), ByKey::new(scenario), ByKey::new(scenario));
+        let settling = state.settling();
+        let excess = ByKey::new(scenario);
+        let granted = ByKey::new(scenario);
         let gossip = strategy == "gossip";
         Self {
             state,
@@ -101,12 +103,14 @@ impl<'s> NotForGood<'s> {
         let worst = excess.worst();
         let granted = *self.granted.at(request.limit, request.key, &0);
         let level = rule.capacity().saturating_sub(granted);
+
         let quiet = request.at.since(self.quiet_since);
         let refilled = if rule.algorithm().windowed() {
             quiet >= rule.rate().period().times(2)
         } else {
             quiet.as_secs_f64() * rule.rate().per_second() >= rule.capacity() as f64 + worst
         };
+
         let within = self.settling.unwrap_or(Nanos::MAX).max(self.state.restored_within());
         let excused = !self.state.whole() || !self.state.nobody_missing(*at) || self.gossip && self.troubled;
         let shares = self.shares.at(request.limit, request.key, &Shares::default());
@@ -119,9 +123,11 @@ impl<'s> NotForGood<'s> {
             Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().base_wait()),
             _ => false,
         };
+
         let is_due = level > 0 && refilled && quiet >= within && !excused && answered && !may_have_missed;
         if self.tally.judges(*at, is_due, within.as_secs_f64()) && !verdict.allowed {
-            let (name, reason) = (scenario.nodes.name(request.node), verdict.reason.as_str());
+            let name = scenario.nodes.name(request.node);
+            let reason = verdict.reason.as_str();
             let what = format!(
                 "{name} refuses a request ({reason}) after {quiet} without activity, although {level} tokens are left"
             );

@@ -69,7 +69,7 @@ impl<'s> NothingLost<'s> {
         Self { state: ClusterState::new(scenario), accounts, at: Nanos::ZERO, tallies, found: None }
     }
 
-    /// Judges the last sample, unless that is done.
+    /// Checks the last sample, unless that is done.
     fn judge(&mut self) {
         for (&(limit, key), account) in self.accounts.iter_mut().filter(|(_, account)| !account.levels.is_empty()) {
             if let Some(what) = account.judge(&self.state, (limit, key), self.at, &mut self.tallies) {
@@ -87,8 +87,8 @@ fn tolerance(scenario: &Scenario, rule: &Rule, at: Nanos) -> f64 {
 }
 
 impl Account {
-    /// A piece that goes from node to node may be in transit at each sample. So a lack also ends when a piece arrives, and
-    /// the slices then hold the level.
+    /// A piece that goes from node to node may be in transit at each sample. So a lack also ends when a piece arrives,
+    /// and the slices then hold the level.
     fn note_slice(&mut self, node: Endpoint, level: f64, rule: &Rule, at: Nanos) {
         let has_grown = self.slices.insert(node, level).is_some_and(|before| level > before);
         if has_grown && self.slices.values().sum::<f64>() >= self.central.level(rule, central_time(at)) - ROUNDING.0 {
@@ -104,12 +104,16 @@ impl Account {
         tallies: &mut [Tally; 3],
     ) -> Option<String> {
         let rule = state.scenario.rule(limit, key);
-        let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(state.scenario, rule, at));
+        let central = self.central.level(rule, central_time(at));
+        let tolerance = tolerance(state.scenario, rule, at);
         let levels = std::mem::take(&mut self.levels);
         let (low, high) = levels.iter().fold((f64::MAX, f64::MIN), |(low, high), l| (low.min(*l), high.max(*l)));
         let is_comparable = !state.may_shift(rule) && !state.windows_differ(rule);
-        let (has_all_counts, forgotten) = (is_comparable && state.has_all_counts(at), state.forgotten(limit, key));
-        let ([too_low, agree, slices], part) = (tallies, |tokens| percent(tokens, rule.capacity()));
+        let has_all_counts = is_comparable && state.has_all_counts(at);
+        let forgotten = state.forgotten(limit, key);
+        let [too_low, agree, slices] = tallies;
+        let part = |tokens| percent(tokens, rule.capacity());
+
         if too_low.judges(at, is_comparable, part(tolerance)) && low < central - tolerance {
             return Some(format!("a node's level is {low:.3}, but a central limiter has {central:.3} left"));
         }
@@ -120,6 +124,7 @@ impl Account {
                 "the levels are {levels:.3?}, a central limiter has {central:.3} left, and {forgotten} are forgotten"
             ));
         }
+
         let held: f64 = self.slices.values().sum();
         // under `gossip` there are no slices
         let has_slices = !self.slices.is_empty() && !state.may_await_majority(at);
@@ -148,6 +153,7 @@ impl Checker for NothingLost<'_> {
             self.judge();
         }
         self.state.note(seen);
+
         let scenario = self.state.scenario;
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {

@@ -22,7 +22,8 @@ pub(super) struct Overshoot {
 #[derive(Clone, Debug)]
 struct Grants {
     excess: Excess,
-    /// For a bucket, the excess of the grants before the cluster was last calm, and the time and the cost of each later one.
+    /// For a bucket, the excess of the grants before the cluster was last calm, and the time and the cost of each later
+    /// one.
     settled: Excess,
     recent: VecDeque<(Nanos, u64)>,
 }

@@ -9,12 +9,12 @@ use crate::observe::{Decided, Observation, Reason};
 use crate::scenario::Scenario;
 use crate::stage::Stage;
 
-/// Judges what an application is told by a node that has no share, because the node joins, stays out or only borrows.
+/// Checks what an application is told by a node that has no share, because the node joins, stays out or only borrows.
 /// Such a node may always say that it is unavailable. It may deny a request in these cases:
 ///
 /// - The request can never be granted, or its limit has `on_partition = "deny"`.
-/// - The key may be used up: the tokens that all nodes have granted for it in the whole run, and those that other requests
-///   wait for, leave too few.
+/// - The key may be used up: the tokens that all nodes have granted for it in the whole run, and those that other
+///   requests wait for, leave too few.
 /// - The node is ready, so it has asked its peers. One that may have the tokens has not answered.
 pub(super) struct OwnTrouble<'s> {
     scenario: &'s Scenario,
@@ -41,7 +41,8 @@ impl<'s> OwnTrouble<'s> {
             _ => true,
         };
         if self.tally.judges(*at, true, 0.0) && !has_cause {
-            let (name, reason) = (self.scenario.nodes.name(request.node), verdict.reason.as_str());
+            let name = self.scenario.nodes.name(request.node);
+            let reason = verdict.reason.as_str();
             let what =
                 format!("{name} has no share, and denies a request ({reason}) although it should be unavailable");
             let key = Some(named(self.scenario, request.limit, request.key));

@@ -15,14 +15,14 @@ const ROUNDING: f64 = 1e-4;
 
 /// The shares add up to at most the whole limit, and no slice holds more than its share of the tokens (see `ledger`).
 /// So all nodes together grant at most what one central bucket would, and a strict limit is never exceeded. Under
-/// `bounded`, a node whose peers do not answer may go into debt by its part of `max_overshoot`, or by one token if that
-/// is more.
+/// `bounded`, a node whose peers do not respond may go into debt by its part of `max_overshoot`, or by one token if
+/// that is more.
 ///
 /// The checker allows for these things:
 /// - Nodes refill by their own clocks, so the limit refills as fast as the fastest clock runs.
 /// - Grants that have died with their node can be made again. The checker `forgotten` limits them.
-/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). A side has not heard of the
-///   other's grants since the fault began, so its bucket has had the whole refill since then.
+/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). A side has not heard of
+///   the other's grants since the fault began, so its bucket has had the whole refill since then.
 /// - Redis as a fallback is one more bucket beside the slices (see `fallback`).
 /// - An evicted key has all its tokens again, once.
 ///
@@ -30,7 +30,7 @@ const ROUNDING: f64 = 1e-4;
 pub(super) struct Promise<'s> {
     state: ClusterState<'s>,
     strict: bool,
-    /// Whether the strategy promises anything. Gossip does not.
+    /// Whether the strategy guarantees anything. Gossip does not.
     promises: bool,
     overshoot: Overshoot,
     tally: Tally,

@@ -13,8 +13,8 @@ use crate::stage::Stage;
 /// A node whose wall clock is further off than this may forget removals and bans that its peers still have.
 const CLOCK_ERROR_MAX: Nanos = Nanos::from_secs(10 * 86_400);
 
-/// A pull that a fault has broken ends after [`PULL_TIMEOUT`]. From then on, a node pulls from each of its peers in turn,
-/// and so gets the latest record of every name.
+/// A pull that a fault has broken ends after [`PULL_TIMEOUT`]. From then on, a node pulls from each of its peers in
+/// turn, and so gets the latest record of every name.
 pub(super) struct SameRecords<'s> {
     state: ClusterState<'s>,
     /// How long after the last change and the last fault the nodes must agree. `None` if they need not.
@@ -35,10 +35,8 @@ impl<'s> SameRecords<'s> {
             scenario.events.iter().map(|event| if let EventKind::Clock { jump, .. } = event.what { jump } else { 0 });
         let errors = jumps.chain(scenario.nodes.all.iter().map(|node| node.wall_offset));
         let error = errors.fold(Nanos::ZERO, |sum, error| sum.plus(Nanos(error.unsigned_abs())));
-        let within = state
-            .settling()
-            .filter(|_| error <= CLOCK_ERROR_MAX)
-            .map(|settling| settling.plus(PULL_TIMEOUT).plus(turns));
+        let settling = if error <= CLOCK_ERROR_MAX { state.settling() } else { None };
+        let within = settling.map(|settling| settling.plus(PULL_TIMEOUT).plus(turns));
         let tally = Tally::new(scenario, "all have the same records", Unit::Seconds);
         Self { state, within, troubled: Nanos::ZERO, last: None, tally, found: None }
     }
@@ -55,12 +53,14 @@ impl Checker for SameRecords<'_> {
             self.troubled = at;
         }
         let Observation::Records { at, node, count, hash } = *seen else { return };
-        let (scenario, last) = (self.state.scenario, self.last.replace((at, node, count, hash)));
+        let scenario = self.state.scenario;
+        let last = self.last.replace((at, node, count, hash));
         let quiet = at.since(self.troubled.max(scenario.duration));
         let Some((_, other, theirs, their_hash)) = last.filter(|(then, ..)| *then == at) else { return };
         let within = self.within.unwrap_or(Nanos::MAX);
         if self.tally.judges(at, self.state.whole() && quiet >= within, within.as_secs_f64()) && their_hash != hash {
-            let (name, other) = (scenario.nodes.name(node), scenario.nodes.name(other));
+            let name = scenario.nodes.name(node);
+            let other = scenario.nodes.name(other);
             let what = format!(
                 "the {count} records of {name} differ from the {theirs} of {other}, {quiet} after the last change or fault"
             );

@@ -1,4 +1,4 @@
-//! Counts what a checker has judged, and what it has excused.
+//! Counts what a checker has checked, and what it has excused.
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
@@ -15,24 +15,24 @@ pub enum Unit {
     Seconds,
 }
 
-/// How much of something there was, and how much of it was judged.
+/// How much of something there was, and how much of it was checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// How many were judged.
+    /// How many were checked.
     pub judged: u64,
     /// How many there were.
     pub all: u64,
 }
 
 impl Part {
-    /// The judged part in percent. It is 0 if there was nothing to judge.
+    /// The checked part in percent. It is 0 if there was nothing to check.
     #[must_use]
     pub fn percent(self) -> f64 {
         100.0 * self.judged as f64 / self.all.max(1) as f64
     }
 }
 
-/// How much of one run a checker has judged by one of its rules.
+/// How much of one run a checker has checked by one of its rules.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Judged {
     /// The checker.
@@ -41,16 +41,16 @@ pub struct Judged {
     pub rule: String,
     /// The cases that the rule is about, such as grants or samples.
     pub cases: Part,
-    /// The run's intervals of `sample_every`. An interval counts as judged if one of its cases was.
+    /// The run's intervals of `sample_every`. An interval counts as checked if one of its cases was.
     pub intervals: Part,
-    /// The largest tolerance in a judged case.
+    /// The largest tolerance in a checked case.
     pub tolerance: f64,
     /// The unit of the tolerance.
     pub unit: Unit,
 }
 
 /// Counts the cases of one rule. A checker applies the rule only if `judges` says so. So it can't excuse a case
-/// that counts as judged.
+/// that counts as checked.
 #[derive(Clone, Debug)]
 pub struct Tally {
     rule: &'static str,
@@ -58,7 +58,7 @@ pub struct Tally {
     cases: Part,
     intervals: Part,
     interval: Nanos,
-    /// When the last judged interval ends.
+    /// When the last checked interval ends.
     counted_until: Nanos,
     tolerance: f64,
 }
@@ -70,10 +70,10 @@ impl Tally {
         Self { rule, unit, cases: Part::default(), intervals, interval, counted_until: Nanos::ZERO, tolerance: 0.0 }
     }
 
-    /// Counts a case, and returns `is_judged`. The cases must come in the order of their times.
-    pub(super) fn judges(&mut self, at: Nanos, is_judged: bool, tolerance: f64) -> bool {
+    /// Counts a case, and returns `is_checked`. The cases must come in the order of their times.
+    pub(super) fn judges(&mut self, at: Nanos, is_checked: bool, tolerance: f64) -> bool {
         self.cases.all += 1;
-        if is_judged {
+        if is_checked {
             self.cases.judged += 1;
             self.tolerance = self.tolerance.max(tolerance);
             if at >= self.counted_until {
@@ -81,7 +81,7 @@ impl Tally {
                 self.counted_until = self.interval.times(at.0 / self.interval.0 + 1);
             }
         }
-        is_judged
+        is_checked
     }
 
     /// The result, once the run is over.
@@ -107,8 +107,8 @@ mod tests {
             "duration = '1s'\nsettle = '1s'\n[nodes]\ncount = 1\n[[limit]]\nrate = '9/s'\n[[workload]]\nload = 1";
         let scenario = Scenario::parse("test", text, &|_| Err(String::new())).unwrap();
         let mut tally = Tally::new(&scenario, "rule", Unit::Seconds);
-        for (ms, is_judged, tolerance) in [(0, true, 1.0), (99, true, 2.0), (100, false, 9.0), (200, true, 1.0)] {
-            assert_eq!(tally.judges(Nanos::from_millis(ms), is_judged, tolerance), is_judged);
+        for (ms, is_checked, tolerance) in [(0, true, 1.0), (99, true, 2.0), (100, false, 9.0), (200, true, 1.0)] {
+            assert_eq!(tally.judges(Nanos::from_millis(ms), is_checked, tolerance), is_checked);
         }
         let Judged { cases, intervals, tolerance, .. } = tally.result("checker");
         assert_eq!((cases, intervals, tolerance), (Part { judged: 3, all: 4 }, Part { judged: 2, all: 26 }, 2.0));

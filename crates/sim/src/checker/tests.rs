@@ -57,7 +57,7 @@ fn names(found: &[(&'static str, Finding)]) -> Vec<&'static str> {
 }
 
 #[test]
-fn strict_may_never_be_over_and_bounded_by_what_it_promises() {
+fn strict_may_never_overshoot_and_bounded_only_within_its_bound() {
     let scenario = scenario(PLAIN);
     let (full, five, six) = (granted(0, 100), granted(0, 5), granted(0, 6));
     let within = [Observation::Decided(&full), Observation::Decided(&five)];
@@ -105,7 +105,7 @@ fn each_side_has_had_the_refill_of_a_bucket_since_the_fault_began() {
 }
 
 #[test]
-fn a_stated_bound_below_the_truth_is_found() {
+fn a_stated_bound_below_the_real_overshoot_is_found() {
     let scenario = scenario(PLAIN);
     let over = granted(50, 104);
     let state = |ms, tokens| Observation::Bound { at: Nanos::from_millis(ms), node: 0, limit: 0, tokens };
@@ -222,7 +222,7 @@ fn shares_that_add_up_to_more_than_the_whole_are_found() {
 }
 
 #[test]
-fn a_full_bucket_that_refuses_after_quiet_is_found() {
+fn a_denial_by_a_full_bucket_after_an_idle_time_is_found() {
     let scenario = scenario(&format!("{PLAIN}[network]\nlatency = '100us'\n"));
     let refused = |ms, reason| Decided { verdict: Verdict::denied(reason), ..granted(ms, 1) };
     let full = granted(0, 100);
@@ -240,7 +240,7 @@ fn a_full_bucket_that_refuses_after_quiet_is_found() {
 }
 
 #[test]
-fn a_refused_probe_is_excused_only_by_a_piece_that_it_may_have_missed() {
+fn a_denied_probe_is_excused_only_by_a_piece_that_it_may_have_missed() {
     let scenario = scenario(&format!("settle = '58s'\n{PLAIN}"));
     let slice = |ms, node, share| {
         let slice = SliceView { share, level: Amount::ZERO, capacity: Amount::ZERO, total: Amount::ZERO };
@@ -269,7 +269,7 @@ fn too_many_keys_are_found() {
 }
 
 #[test]
-fn a_run_that_does_not_repeat_is_found_and_tells_how_to_see_it() {
+fn a_nondeterministic_run_is_reported_with_a_replay_command() {
     let (scenario, strict) = (scenario(PLAIN), strategy::find("strict").expect("it exists"));
     let first = run(&scenario, strict, 7);
     assert_eq!(repeats(&scenario, strict, &first), None);
@@ -304,6 +304,7 @@ kind = 'crash'
 node = 'n2'
 for = '500ms'
 ";
+
     let scenario = scenario(text);
     for name in ["strict", "bounded", "gossip"] {
         let result = run(&scenario, strategy::find(name).expect("it exists"), 3);
@@ -337,9 +338,9 @@ impl Checker for Halved<'_> {
     }
 }
 
-/// Nodes whose peers do not answer go into debt. The stated bound covers the debt, and half of the bound does not.
+/// Nodes whose peers do not respond go into debt. The stated bound covers the debt, and half of the bound does not.
 #[test]
-fn the_bound_stated_covers_the_truth_and_half_of_it_does_not() {
+fn the_stated_bound_covers_the_overshoot_and_half_of_it_does_not() {
     let scenario = scenario(
         "
 duration = '6s'
@@ -359,6 +360,7 @@ sides = [['n1'], ['n2']]
 for = '3s'
 ",
     );
+
     let strategy = strategy::find("bounded").expect("it exists");
     for halved in [false, true] {
         let wrap = |checker: Box<dyn Checker>| -> Box<dyn Checker> {

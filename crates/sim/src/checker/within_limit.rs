@@ -1,4 +1,4 @@
-//! `within-limit`: while all members answer, a key that keeps its limit is not refused.
+//! `within-limit`: while all members respond, a key that keeps its limit is not denied.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,34 +25,34 @@ struct Recent {
     has_exceeded: bool,
 }
 
-/// A key is judged as long as it has never asked for more than its capacity in the time that used tokens take to come
-/// back. No algorithm refuses such a key in a central limiter. In a cluster, the slices and the pieces in transit hold
-/// enough for each of its requests. So a refusal means that a search has given up too early.
+/// A key is checked as long as it has never asked for more than its capacity in the time that used tokens take to come
+/// back. No algorithm denies such a key in a central limiter. In a cluster, the slices and the pieces in transit hold
+/// enough for each of its requests. So a denial means that a search has given up too early.
 ///
-/// These refusals are excused:
-/// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it is
-///   too short to count as silence.
+/// These denials are excused:
+/// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it
+///   is too short to count as silence.
 /// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
-/// - The limit sets `confirm_wait` or `max_delay`, which both ask for a refusal in place of a wait.
-/// - The key exceeds its limit within the longest wait after the refusal, as at the end of a flooded quota.
+/// - The limit sets `confirm_wait` or `max_delay`, which both ask for a denial in place of a wait.
+/// - The key exceeds its limit within the longest wait after the denial, as at the end of a flooded quota.
 /// - The accuracy is `gossip`, under which nodes don't search.
 pub(super) struct WithinLimit<'s> {
     state: ClusterState<'s>,
-    /// `None` if no request of the run is judged.
+    /// `None` if no request of the run is checked.
     round_trip: Option<Nanos>,
     /// The longest pause of the run. `None` if it has none, or if one may count as silence.
     short_pause: Option<Nanos>,
     keys: ByKey<Recent>,
     tally: Tally,
-    /// The first wrong refusal of each key.
+    /// The first wrong denial of each key.
     found: BTreeMap<(LimitIndex, KeyIndex), Finding>,
 }
 
 impl<'s> WithinLimit<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let state = ClusterState::new(scenario);
-        let may_judge = strategy != "gossip" && !scenario.is_crowded();
-        let round_trip = state.round_trip().filter(|trip| may_judge && *trip <= ROUND_TRIP_MAX);
+        let may_check = strategy != "gossip" && !scenario.is_crowded();
+        let round_trip = state.round_trip().filter(|trip| may_check && *trip <= ROUND_TRIP_MAX);
         let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
         let short_pause = round_trip.and_then(|trip| short_pause(scenario, trip));
         Self { state, round_trip, short_pause, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
@@ -99,11 +99,13 @@ impl<'s> WithinLimit<'s> {
         if recent.has_exceeded || verdict.reason == Reason::Unanswered {
             return;
         }
+
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
         let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
         let is_calm = self.state.is_untroubled() || has_recovered;
         let may_wait = rule.spec().confirm_wait.is_none() && rule.spec().max_delay.is_none();
         let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
+
         if self.tally.judges(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
             let what = format!(
                 "{} refuses a request ({}) after {}, although the key has asked for only {} of {} tokens",

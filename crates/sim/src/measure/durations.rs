@@ -52,7 +52,8 @@ const fn upper(slot: usize) -> u64 {
     if slot < PARTS {
         return slot;
     }
-    let (octave, part) = (slot / PARTS + 3, slot % PARTS);
+    let octave = slot / PARTS + 3;
+    let part = slot % PARTS;
     let low = (PARTS + part) << (octave - 4);
     low + (1 << (octave - 4)) - 1
 }
@@ -99,7 +100,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn quantiles_are_those_of_what_was_counted() {
+    fn quantiles_match_the_recorded_durations() {
         let mut all = Durations::default();
         for ms in 1..=100 {
             all.add(Nanos::from_millis(ms));
@@ -112,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_counted_is_nothing() {
+    fn an_empty_histogram_has_an_empty_spread() {
         assert_eq!(Durations::default().spread(), Spread::default());
     }
 
     proptest! {
         #[test]
-        fn a_slot_is_no_shorter_and_a_sixteenth_longer_at_most(nanos in 0..u64::MAX / 2) {
+        fn a_slot_rounds_a_duration_up_by_at_most_a_sixteenth(nanos in 0..u64::MAX / 2) {
             let top = upper(slot(nanos));
             prop_assert!(top >= nanos && top - nanos <= nanos / 16, "{nanos} {top}");
         }

@@ -96,7 +96,8 @@ impl Excess {
         }
         let present = rule.part_at(WALL_AT_START + now.0);
         if self.since != present {
-            (self.used, self.since) = (0.0, present);
+            self.used = 0.0;
+            self.since = present;
         }
     }
 }

@@ -52,11 +52,14 @@ impl Queues {
         let workload = &scenario.workloads[usize::from(request.workload)];
         let capacity = scenario.rule(request.limit, request.key).capacity();
         let queue = self.0.entry((request.limit, request.key)).or_default();
-        let (mut begins, mut ended, mut held) = (queue.last.max(request.at), Vec::new(), queue.held);
+        let mut begins = queue.last.max(request.at);
+        let mut ended = Vec::new();
+        let mut held = queue.held;
         while held + request.cost > capacity
             && let Some(Reverse((end, tokens))) = queue.ends.pop()
         {
-            (begins, held) = (begins.max(end), held - tokens);
+            begins = begins.max(end);
+            held -= tokens;
             ended.push(Reverse((end, tokens)));
         }
         if request.cost > capacity || begins.since(request.at) > workload.wait {
@@ -64,7 +67,8 @@ impl Queues {
             return None;
         }
         queue.ends.push(Reverse((begins.plus(workload.lasts.unwrap_or_default()), request.cost)));
-        (queue.held, queue.last) = (held + request.cost, begins);
+        queue.held = held + request.cost;
+        queue.last = begins;
         Some(begins.since(request.at))
     }
 }

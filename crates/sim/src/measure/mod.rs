@@ -117,6 +117,7 @@ impl<'s> Measure<'s> {
             ..LimitMeasures::default()
         };
         let limits: Vec<_> = scenario.limits.iter().enumerate().map(limit).collect();
+
         Self {
             scenario,
             reasons: [0; Reason::ALL.len()],
@@ -170,6 +171,7 @@ impl<'s> Measure<'s> {
         if let Some(node) = self.served.get_mut(request.node) {
             node.offered += request.cost;
         }
+
         if request.attempt > 1 && self.granted.contains(&request.first) {
             return;
         }
@@ -182,11 +184,14 @@ impl<'s> Measure<'s> {
             let wait = self.central_waits.as_mut().and_then(|waits| waits.admit(self.scenario, request));
             (self.central.decide(rule, now, request.limit, request.key, request.cost).allowed, wait)
         };
-        self.central_waits.iter_mut().zip(wait).for_each(|(waits, wait)| waits.offered(request, wait));
+        if let (Some(waits), Some(wait)) = (&mut self.central_waits, wait) {
+            waits.offered(request, wait);
+        }
         if !is_allowed {
             self.account(request.limit, request.key).requests.keeps_limit = false;
             return;
         }
+
         self.measures.central.add(request.cost);
         self.measures.limits[request.limit].central += request.cost;
         self.account(request.limit, request.key).central += request.cost;
@@ -203,7 +208,10 @@ impl<'s> Measure<'s> {
         let Decided { at, request, verdict } = decided;
         self.reasons[verdict.reason as usize] += 1;
         self.waits.add(decided.waited());
-        self.central_waits.iter_mut().for_each(|waits| waits.decided(decided));
+        if let Some(waits) = &mut self.central_waits {
+            waits.decided(decided);
+        }
+
         let rule = self.scenario.rule(request.limit, request.key);
         let held = rule
             .is_concurrency()
@@ -219,6 +227,7 @@ impl<'s> Measure<'s> {
             }
             return;
         }
+
         account.admitted += request.cost;
         let over = free.map_or_else(|| account.excess.admit(rule, *at, request.cost), |free| 0.0 - free.min(0.0));
         self.granted.remove(&request.first);
@@ -226,10 +235,12 @@ impl<'s> Measure<'s> {
         if let Some(node) = self.served.get_mut(request.node) {
             node.admitted += request.cost;
         }
+
         self.stated[request.limit].admitted(*at, request.key, over);
         let slice = self.slice(request.limit, *at);
         slice.admitted += request.cost;
         slice.overshoot = slice.overshoot.max(over);
+
         let limit = &mut self.measures.limits[request.limit];
         limit.admitted += request.cost;
         limit.holders_max = limit.holders_max.max(held.unwrap_or(0));
@@ -238,6 +249,7 @@ impl<'s> Measure<'s> {
             limit.by_second.resize(second + 1, 0);
         }
         limit.by_second[second] += request.cost;
+
         if over > limit.overshoot {
             limit.overshoot = over;
             limit.worst_key = Some(self.scenario.shown_key(request.limit, request.key).into_owned());
@@ -281,6 +293,7 @@ impl<'s> Measure<'s> {
     pub fn finish(mut self) -> Measures {
         let end = self.scenario.end().since(self.scenario.start());
         self.uptime.until(end);
+
         for limit in 0..self.stated.len() {
             let uncovered = self.stated[limit].uncovered();
             self.exceeded(limit, uncovered);
@@ -294,12 +307,14 @@ impl<'s> Measure<'s> {
             self.slice(limit, last);
             self.measures.limits[limit].refused = Refused::of(&self.measures.limits[limit].slices, self.slice);
         }
+
         let counts = Reason::ALL.iter().zip(self.reasons);
         let over = self.accounts.iter().flatten().map(|a| a.admitted.saturating_sub(a.central)).sum();
         let served = |of: fn(&Served) -> u64| {
             let nodes = self.served.iter().filter(|s| s.offered > 0);
             jain(nodes.map(move |s| of(s) as f64 / s.offered as f64))
         };
+
         Measures {
             reasons: counts.map(|(reason, count)| (reason.as_str().to_owned(), count)).collect(),
             over_admitted: over,
@@ -349,8 +364,8 @@ impl<'s> Measure<'s> {
     }
 }
 
-/// The tokens that a rule of that limit allows in a second. Under a concurrency, its first workload says how long each is
-/// held.
+/// The tokens that a rule of that limit allows in a second. Under a concurrency, its first workload says how long each
+/// is held.
 fn per_second(scenario: &Scenario, limit: LimitIndex, rule: &Rule) -> f64 {
     let lasts = scenario.workloads.iter().find(|workload| workload.limit == limit).and_then(|workload| workload.lasts);
     lasts.map_or_else(|| rule.rate().per_second(), |lasts| rule.capacity() as f64 / lasts.as_secs_f64())
@@ -359,16 +374,21 @@ fn per_second(scenario: &Scenario, limit: LimitIndex, rule: &Rule) -> f64 {
 /// See [`Measures::share_error`].
 fn share_error(served: &[Served]) -> f64 {
     let sum = |of: fn(&Served) -> u64| served.iter().map(of).sum::<u64>().max(1) as f64;
-    let (admitted, offered) = (sum(|s| s.admitted), sum(|s| s.offered));
+    let admitted = sum(|s| s.admitted);
+    let offered = sum(|s| s.offered);
     let errors = served.iter().map(|s| (s.admitted as f64 / admitted - s.offered as f64 / offered).abs());
     errors.fold(0.0, f64::max)
 }
 
 /// Jain's index of fairness: 1 if all parts are equal, 1/n if one of n has everything, and 1 if there is nothing.
 fn jain(parts: impl Iterator<Item = f64>) -> f64 {
-    let (mut n, mut sum, mut squares) = (0.0, 0.0, 0.0);
+    let mut n = 0.0;
+    let mut sum = 0.0;
+    let mut squares = 0.0;
     for part in parts {
-        (n, sum, squares) = (n + 1.0, sum + part, squares + part * part);
+        n += 1.0;
+        sum += part;
+        squares += part * part;
     }
     if squares > 0.0 { sum * sum / (n * squares) } else { 1.0 }
 }

@@ -29,7 +29,7 @@ pub struct Queueing {
 pub(super) struct CentralWaits {
     /// Each key's bucket, and when it grants the last request that has been admitted.
     buckets: BTreeMap<(LimitIndex, KeyIndex), (Bucket, Nanos)>,
-    /// The central waits of the requests that have no answer yet, by their numbers.
+    /// The central waits of the requests that have no response yet, by their numbers.
     open: BTreeMap<u64, Nanos>,
     pub results: Queueing,
 }
@@ -37,8 +37,8 @@ pub(super) struct CentralWaits {
 impl CentralWaits {
     /// How long a request under a rate waits in the central queue. `None` if its turn would come too late.
     pub fn admit(&mut self, scenario: &Scenario, request: &Request) -> Option<Nanos> {
-        let (rule, wait) =
-            (scenario.rule(request.limit, request.key), scenario.workloads[usize::from(request.workload)].wait);
+        let rule = scenario.rule(request.limit, request.key);
+        let wait = scenario.workloads[usize::from(request.workload)].wait;
         let time = |at| Now { at: Instant::after_start(at), wall: WALL_AT_START + at.0 };
         let new = || (Bucket::full(rule, time(request.at)), request.at);
         let (bucket, last) = self.buckets.entry((request.limit, request.key)).or_insert_with(new);

@@ -1,12 +1,12 @@
-//! For how long, and to what part, requests were refused that a central limiter grants.
+//! For how long, and to what part, requests were denied that a central limiter grants.
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
 use super::timeline::TimeSlice;
 
-/// A second counts as refusing if more than this part of the central limiter's tokens is missing. Less is the noise of
-/// moving shares.
+/// A second counts as a shortfall if more than this part of the central limiter's tokens is missing. Less is the noise
+/// of moving shares.
 const REFUSING_PART: f64 = 0.1;
 
 /// The worst shortfall of one limit against a central limiter, taken second by second.
@@ -22,7 +22,8 @@ impl Refused {
     /// Measures a timeline whose slices have that length. A slice that is longer than a second stays whole.
     pub(super) fn of(slices: &[TimeSlice], length: Nanos) -> Self {
         let joined = Nanos::SECOND.0.div_ceil(length.0);
-        let (mut worst, mut lasted) = (Self::default(), 0.0);
+        let mut worst = Self::default();
+        let mut lasted = 0.0;
         for second in slices.chunks(joined as usize) {
             let sum = |of: fn(&TimeSlice) -> u64| second.iter().map(of).sum::<u64>();
             let central = sum(|slice| slice.central);

@@ -19,10 +19,10 @@ pub struct Measures {
     pub admitted: Volume,
     /// What one central bucket for each key would have admitted of the same requests.
     pub central: Volume,
-    /// Requests that were refused although enough tokens were really left: in one bucket from which all admitted tokens
+    /// Requests that were denied although enough tokens were really left: in one bucket from which all admitted tokens
     /// were taken. Requests that were too large or never answered do not count.
     pub false_refusals: Volume,
-    /// The refusals of keys that one central limiter would never have refused.
+    /// The denials of keys that one central limiter would never have denied.
     #[serde(default)]
     pub wrong_refusals: WrongRefusals,
     /// Tokens that keys got beyond what the central bucket would have admitted, summed over all keys.
@@ -45,7 +45,7 @@ pub struct Measures {
     pub share_error: f64,
     /// How long it took until all peers had confirmed a charge.
     pub convergence: Spread,
-    /// How long clients waited for answers.
+    /// How long clients waited for responses.
     pub waits: Spread,
     /// How the waits compare with those in one central queue.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub struct LimitMeasures {
     pub overshoot: f64,
     /// The most by which one key exceeded the limit, in percent of its capacity.
     pub overshoot_percent: f64,
-    /// The refusals of keys that one central limiter would never have refused.
+    /// The denials of keys that one central limiter would never have denied.
     #[serde(default)]
     pub wrong_refusals: WrongRefusals,
     /// The most tokens of one key whose grants died with their nodes. The key can exceed the limit by that much.
@@ -94,12 +94,12 @@ pub struct LimitMeasures {
     /// Under a concurrency, the most tokens that clients held of one key at a time.
     #[serde(default)]
     pub holders_max: u64,
-    /// For how long, and to what part, requests were refused that a central limiter grants.
+    /// For how long, and to what part, requests were denied that a central limiter grants.
     #[serde(default)]
     pub refused: Refused,
     /// The key that exceeded the limit most, if any did.
     pub worst_key: Option<String>,
-    /// The keys with the most refusals, the worst first.
+    /// The keys with the most denials, the worst first.
     #[serde(default)]
     pub most_refused: Vec<RefusedKey>,
     /// Tokens admitted.
@@ -119,14 +119,14 @@ pub struct LimitMeasures {
     pub slices: Vec<TimeSlice>,
 }
 
-/// A key that had requests refused.
+/// A key that had requests denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedKey {
     /// Its text, or the end of that if it is secret.
     pub key: String,
     /// All its requests.
     pub requests: u64,
-    /// Those that were refused.
+    /// Those that were denied.
     pub refused: u64,
 }
 
@@ -147,7 +147,7 @@ pub struct KeyClass {
     pub admitted: u64,
     /// Tokens that one central bucket for each key would have admitted.
     pub central: u64,
-    /// Requests that were refused although enough tokens were really left.
+    /// Requests that were denied although enough tokens were really left.
     pub false_refusals: u64,
 }
 
@@ -158,6 +158,7 @@ impl Measures {
     pub fn value(&self, name: &str) -> Option<f64> {
         let most = |of: fn(&LimitMeasures) -> f64| self.limits.iter().map(of).fold(0.0, f64::max);
         let part = |count: u64| if self.offered.count == 0 { 0.0 } else { count as f64 / self.offered.count as f64 };
+
         let value = match name {
             "overshoot" => most(|l| l.overshoot),
             "overshoot_percent" => most(|l| l.overshoot_percent),
@@ -207,7 +208,7 @@ impl Measures {
         self.reasons.iter().find(|(reason, _)| reason == name).map_or(0, |(_, count)| *count)
     }
 
-    /// The number of refused requests for each reason that occurred.
+    /// The number of denied requests for each reason that occurred.
     pub fn refusals(&self) -> impl Iterator<Item = (&str, u64)> {
         let granted = Reason::Granted.as_str();
         let all = self.reasons.iter().map(|(reason, count)| (reason.as_str(), *count));

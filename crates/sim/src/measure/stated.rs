@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_more_of_two_samples_covers_what_is_between_them() {
+    fn the_larger_of_two_sampled_bounds_covers_the_overshoot_between_them() {
         assert_eq!(after(5.0, 0.0), None, "the earlier one");
         assert_eq!(after(6.0, 0.0), Some(6.0));
         assert_eq!(after(6.0, 6.0), None, "the later one");

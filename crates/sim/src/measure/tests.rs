@@ -46,7 +46,7 @@ fn what_is_admitted_beyond_one_bucket_is_overshoot_and_over_admission() {
 }
 
 #[test]
-fn a_refusal_is_false_only_while_the_true_level_has_enough() {
+fn a_denial_is_false_only_while_enough_tokens_are_left() {
     let scenario = limited();
     let mut measure = Measure::new(&scenario);
     ask(&mut measure, 0, 0, 4, Reason::Granted);
@@ -65,7 +65,7 @@ fn a_refusal_is_false_only_while_the_true_level_has_enough() {
 }
 
 #[test]
-fn fairness_is_that_of_the_nodes_clients_beside_the_oracles() {
+fn fairness_between_nodes_is_measured_for_the_strategy_and_the_oracle() {
     let scenario = limited();
     let mut measure = Measure::new(&scenario);
     ask(&mut measure, 0, 0, 2, Reason::Granted);
@@ -77,7 +77,7 @@ fn fairness_is_that_of_the_nodes_clients_beside_the_oracles() {
 }
 
 #[test]
-fn the_truth_is_held_against_what_was_stated_around_it() {
+fn overshoot_is_compared_with_the_bounds_sampled_before_and_after_it() {
     let scenario = limited();
     let mut measure = Measure::new(&scenario);
     let state = |measure: &mut Measure<'_>, ms, tokens| {
@@ -100,7 +100,7 @@ fn the_truth_is_held_against_what_was_stated_around_it() {
 }
 
 #[test]
-fn traffic_is_counted_by_node_and_second_of_their_running() {
+fn traffic_is_measured_per_node_and_second_of_uptime() {
     let scenario = limited();
     let mut measure = Measure::new(&scenario);
     let fault = |at: u64, fault| Observation::Fault { at: Nanos::from_millis(at), fault };

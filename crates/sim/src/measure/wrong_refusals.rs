@@ -1,17 +1,17 @@
-//! Counts the refusals of keys that keep their limit.
+//! Counts the denials of keys that keep their limit.
 //!
-//! A key keeps its limit if one central limiter would have refused none of its requests in the whole run.
+//! A key keeps its limit if one central limiter would have denied none of its requests in the whole run.
 
 use serde::{Deserialize, Serialize};
 
 /// How the keys that keep their limit have fared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrongRefusals {
-    /// The requests of these keys that were refused.
+    /// The requests of these keys that were denied.
     pub requests: u64,
     /// All requests of these keys.
     pub requests_within_limit: u64,
-    /// How many of these keys had a request refused.
+    /// How many of these keys had a request denied.
     pub keys: u64,
     /// How many keys keep their limit.
     pub keys_within_limit: u64,

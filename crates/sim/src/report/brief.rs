@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::words::{most_refused, outcome, part_of, wrapped};
-use super::{rivals, value, violations};
+use super::{Align, aligned, rivals, value, violations};
 use crate::run::RunResult;
 
 /// spillgate's strategies, the default accuracy first.
@@ -55,7 +55,9 @@ fn sentences(runs: &[&RunResult]) -> Vec<String> {
         let seed = if has_seeds { format!(", in its worst run (seed {}),", worst.seed) } else { String::new() };
         sentences.push(format!("spillgate's accuracy {name}{seed} {}.", outcome(worst)));
     }
-    sentences.extend(most_refused(first).filter(|_| !has_seeds));
+    if !has_seeds {
+        sentences.extend(most_refused(first));
+    }
     sentences
 }
 
@@ -66,12 +68,9 @@ fn table(runs: &[&RunResult]) -> String {
         let values = COLUMNS.map(|(_, name, digits)| format!("{:.digits$}", value(&run.measures, name)));
         rows.push([run.strategy.clone(), run.seed.to_string()].into_iter().chain(values).collect());
     }
-    let widths: Vec<_> = (0..rows[0].len()).map(|i| rows.iter().map(|row| row[i].len()).max().unwrap_or(0)).collect();
-    let mut out = "\n".to_owned();
-    for row in &rows {
-        let numbers: String =
-            row.iter().zip(&widths).skip(1).map(|(cell, width)| format!("  {cell:>width$}")).collect();
-        let _ = writeln!(out, "  {:width$}{numbers}", row[0], width = widths[0]);
-    }
-    out
+
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let mut layout = vec![Align::Left(width(0))];
+    layout.extend((1..rows[0].len()).map(width).map(Align::Right));
+    format!("\n{}", aligned(&layout, &rows))
 }

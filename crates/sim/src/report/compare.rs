@@ -47,7 +47,8 @@ pub fn compare(baseline: &[RunResult], now: &[RunResult]) -> String {
 fn changes(old: &RunResult, now: &RunResult) -> String {
     let mut out = String::new();
     for (name, said, more_is_better) in COMPARED {
-        let (before, after) = (value(&old.measures, name), value(&now.measures, name));
+        let before = value(&old.measures, name);
+        let after = value(&now.measures, name);
         let change = after - before;
         if change.abs() <= SLIGHT * before.abs().max(after.abs()) {
             continue;

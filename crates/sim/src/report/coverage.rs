@@ -1,25 +1,24 @@
-//! Adds up how much the checkers have judged in many runs.
-
-use std::fmt::Write as _;
+//! Adds up how much the checkers have checked in many runs.
 
 use super::words::short;
+use super::{Align, aligned};
 use crate::checker::{Judged, Part, Unit};
 use crate::run::RunResult;
 
-/// How much of many runs a checker has judged by one of its rules.
+/// How much of many runs a checker has checked by one of its rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Coverage<'r> {
     /// The checker.
     pub checker: &'r str,
     /// The rule.
     pub rule: &'r str,
-    /// The runs that had checkers. A run counts as judged if one of its cases was.
+    /// The runs that had checkers. A run counts as checked if one of its cases was.
     pub runs: Part,
     /// The intervals of those runs, see [`Judged::intervals`].
     pub time: Part,
     /// The cases of those runs.
     pub cases: Part,
-    /// The median and the maximum of [`Judged::tolerance`] over the judged runs. `None` if there are none.
+    /// The median and the maximum of [`Judged::tolerance`] over the checked runs. `None` if there are none.
     pub tolerance: Option<(f64, f64)>,
     /// The unit of the tolerance.
     pub unit: Unit,
@@ -61,8 +60,11 @@ fn add_up<'r>(runs: &[&'r Judged]) -> Coverage<'r> {
 pub fn coverage_table(results: &[RunResult]) -> String {
     let all = coverage(results);
     let Some(width) = all.iter().map(|one| one.rule.len()).max() else { return String::new() };
-    let mut out = format!("what the checkers judged in {}\n", results[0].scenario);
-    let _ = writeln!(out, "  checker       {:width$}  runs %  time %  cases %  tolerance: median, largest", "rule");
+    let layout =
+        [Align::Left(12), Align::Left(width), Align::Right(6), Align::Right(6), Align::Right(7), Align::Left(0)];
+    let header = ["checker", "rule", "runs %", "time %", "cases %", "tolerance: median, largest"];
+
+    let mut rows = vec![Vec::from(header.map(str::to_owned))];
     for Coverage { checker, rule, runs, time, cases, tolerance, unit } in all {
         let unit = match unit {
             Unit::Percent => "%",
@@ -72,8 +74,8 @@ pub fn coverage_table(results: &[RunResult]) -> String {
             Some((median, largest)) => format!("{} {unit}, {} {unit}", short(median), short(largest)),
             None => "nothing judged".to_owned(),
         };
-        let [runs, time, cases] = [runs, time, cases].map(Part::percent);
-        let _ = writeln!(out, "  {checker:12}  {rule:width$}  {runs:6.1}  {time:6.1}  {cases:7.1}  {tolerance}");
+        let [runs, time, cases] = [runs, time, cases].map(|part| format!("{:.1}", part.percent()));
+        rows.push(vec![checker.to_owned(), rule.to_owned(), runs, time, cases, tolerance]);
     }
-    out
+    format!("what the checkers judged in {}\n{}", results[0].scenario, aligned(&layout, &rows))
 }

@@ -55,8 +55,8 @@ pub fn html(results: &[RunResult]) -> String {
 const COLUMNS: [(&str, &str, bool); 9] = [
     ("overshoot, tokens", "overshoot", true),
     ("overshoot, % of capacity", "overshoot_percent", true),
-    ("wrong refusals", "wrong_refusals", true),
-    ("wrongly refused keys", "wrongly_refused_keys", true),
+    ("denials of keys within their limit", "wrong_refusals", true),
+    ("keys denied within their limit", "wrongly_refused_keys", true),
     ("forgotten, tokens", "forgotten", true),
     ("utilisation, %", "utilisation_percent", true),
     ("convergence p99, ms", "convergence_p99_ms", false),
@@ -70,10 +70,11 @@ fn table(out: &mut String, scenarios: &[&[RunResult]]) {
     let _ = write!(
         out,
         "<div class=\"scroll\"><table><thead><tr><th class=\"words\">what happened</th><th>seed</th>{heads}\
-         <th class=\"words\">refused</th></tr></thead>"
+         <th class=\"words\">all denials</th></tr></thead>"
     );
     for runs in scenarios {
-        let (name, question) = (escape(&runs[0].scenario), escape(&runs[0].question));
+        let name = escape(&runs[0].scenario);
+        let question = escape(&runs[0].question);
         let _ = write!(
             out,
             "<tbody><tr class=\"scenario\"><th class=\"words\" colspan=\"{columns}\">{name}<small>{question}</small></th></tr>"
@@ -92,12 +93,14 @@ fn row(out: &mut String, result: &RunResult) {
         let class = if said { " class=\"said\"" } else { "" };
         format!("<td{class} data-head=\"{head}\">{text}</td>")
     });
-    let (words, refused) = (told(result), escape(&refusals(&result.measures)));
-    let (seed, cells) = (result.seed, cells.concat());
+    let words = told(result);
+    let refused = escape(&refusals(&result.measures));
+    let seed = result.seed;
+    let cells = cells.concat();
     let _ = write!(
         out,
         "<tr><td class=\"words\">{words}</td><td data-head=\"seed\">{seed}</td>{cells}\
-         <td class=\"words small\" data-head=\"refused\">{refused}</td></tr>"
+         <td class=\"words small\" data-head=\"all denials\">{refused}</td></tr>"
     );
 }
 
@@ -126,7 +129,7 @@ fn violations(out: &mut String, results: &[RunResult]) {
 /// Heading, measure, unit and CSS class of each plot.
 const COMPARED: [(&str, &str, &str, &str); 4] = [
     ("Overshoot at worst", "overshoot", "tokens", "overbar"),
-    ("Refusals of keys that keep their limit", "wrong_refusals", "requests", "overbar"),
+    ("Denials of keys within their limit", "wrong_refusals", "requests", "overbar"),
     ("Admitted, of what one central bucket would have", "utilisation_percent", "%", "bar"),
     ("Traffic per node", "bytes_per_node_second", "bytes/s", "bar"),
 ];
@@ -145,7 +148,8 @@ fn compared(out: &mut String, runs: &[RunResult]) {
 }
 
 fn run(out: &mut String, result: &RunResult) {
-    let (strategy, scenario) = (escape(&result.strategy), escape(&result.scenario));
+    let strategy = escape(&result.strategy);
+    let scenario = escape(&result.scenario);
     let _ = write!(out, "<h2>{strategy}<small>{scenario}, seed {}</small></h2><p>{}</p>", result.seed, told(result));
     out.extend(most_refused(result).map(|text| format!("<p>{}</p>", escape(&text))));
     out.push_str("<div class=\"plots\">");
@@ -154,7 +158,9 @@ fn run(out: &mut String, result: &RunResult) {
     }
     let spread = &result.measures.convergence;
     if spread.count > 0 {
-        let (median, p99, max) = (short(spread.median_ms), short(spread.p99_ms), short(spread.max_ms));
+        let median = short(spread.median_ms);
+        let p99 = short(spread.p99_ms);
+        let max = short(spread.max_ms);
         let key =
             format!("from a grant until all peers confirmed it: median {median} ms, p99 {p99} ms, longest {max} ms");
         figure(out, "Convergence", &key, &histogram("Convergence", "time, ms", "grants", &spread.bars));

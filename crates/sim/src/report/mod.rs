@@ -45,19 +45,49 @@ const COLUMNS: [(&str, &str, usize); 13] = [
 /// violations follow at the end.
 #[must_use]
 pub fn terminal(results: &[RunResult]) -> String {
-    let mut out = String::new();
     let width = results.iter().map(|r| r.strategy.len()).max().unwrap_or(0).max(8);
+    let mut layout = vec![Align::Left(width), Align::Right(4)];
+    layout.extend([Align::Right(11); COLUMNS.len()]);
+    layout.push(Align::Left(0));
+
+    let mut out = String::new();
     for results in results.chunk_by(|a, b| a.scenario == b.scenario) {
-        let heads = COLUMNS.map(|(head, ..)| format!("{head:>11}")).join("  ");
-        let _ = writeln!(out, "{}\n  {:width$}  seed  {heads}  reasons", results[0].scenario, "strategy");
-        for result in results {
-            let values = COLUMNS.map(|(_, name, digits)| format!("{:>11.digits$}", value(&result.measures, name)));
-            let (values, refused) = (values.join("  "), refusals(&result.measures));
-            let _ = writeln!(out, "  {:width$}  {:>4}  {values}  {refused}", result.strategy, result.seed);
-        }
+        let header = ["strategy", "seed"].into_iter().chain(COLUMNS.map(|(head, ..)| head)).chain(["reasons"]);
+        let mut rows: Vec<Vec<String>> = vec![header.map(str::to_owned).collect()];
+        rows.extend(results.iter().map(terminal_row));
+        let _ = write!(out, "{}\n{}", results[0].scenario, aligned(&layout, &rows));
         results.chunk_by(|a, b| a.seed == b.seed).for_each(|seed| out.push_str(&rivals::sentence(seed)));
     }
     out + &violations(results)
+}
+
+fn terminal_row(result: &RunResult) -> Vec<String> {
+    let mut row = vec![result.strategy.clone(), result.seed.to_string()];
+    row.extend(COLUMNS.map(|(_, name, digits)| format!("{:.digits$}", value(&result.measures, name))));
+    row.push(refusals(&result.measures));
+    row
+}
+
+/// The alignment of a column, and the width to which its cells are padded.
+#[derive(Clone, Copy)]
+enum Align {
+    Left(usize),
+    Right(usize),
+}
+
+/// A text table with two spaces before each cell. A cell that is too wide shifts the rest of its row.
+fn aligned(layout: &[Align], rows: &[Vec<String>]) -> String {
+    let mut out = String::new();
+    for row in rows {
+        for (cell, align) in row.iter().zip(layout) {
+            let _ = match *align {
+                Align::Left(width) => write!(out, "  {cell:<width$}"),
+                Align::Right(width) => write!(out, "  {cell:>width$}"),
+            };
+        }
+        out.push('\n');
+    }
+    out
 }
 
 fn violations(results: &[RunResult]) -> String {

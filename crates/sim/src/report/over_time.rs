@@ -41,8 +41,8 @@ impl Course<'_> {
         let slices: Vec<(usize, &TimeSlice)> = self.limit.slices.iter().enumerate().collect();
         let stretches = slices.chunk_by(|a, b| (a.1.overshoot > 0.0) == (b.1.overshoot > 0.0));
         let areas = stretches.filter(|stretch| stretch[0].1.overshoot > 0.0).map(|stretch| {
-            let (first, last) =
-                (stretch[0].0 as f64 * self.slice, (stretch[stretch.len() - 1].0 + 1) as f64 * self.slice);
+            let first = stretch[0].0 as f64 * self.slice;
+            let last = (stretch[stretch.len() - 1].0 + 1) as f64 * self.slice;
             let admitted = |s: &TimeSlice| (s.admitted as f64 / self.slice).max(ground(s));
             let edge = |at: f64, (n, s): (usize, &TimeSlice), of: &dyn Fn(&TimeSlice) -> f64| {
                 [(at, of(s)), (self.middle(n), of(s))]
@@ -79,6 +79,7 @@ fn rates(out: &mut String, course: &Course<'_>) {
     // the limit of one key says nothing about the sum of many keys
     let keys: u64 = limit.classes.iter().map(|c| c.keys).sum();
     let one = keys == 1;
+
     let mut lines =
         if one { course.while_over(|_| limit.rate) } else { course.while_over(|s| s.central as f64 / slice) };
     let over = if lines.is_empty() { String::new() } else { entry("v", "while over the limit") };
@@ -90,12 +91,16 @@ fn rates(out: &mut String, course: &Course<'_>) {
     if one {
         lines.push(course.flat("limit", limit.rate));
     }
+
     let drawn = if one { entry("l", "limit") } else { String::new() };
     let held = if one { "one key".to_owned() } else { format!("{keys} keys") };
     let entries =
         [entry("a", "admitted"), entry("o", "offered"), entry("c", "one central bucket"), drawn, over].concat();
-    let (rate, capacity, faults) = (short(limit.rate), limit.capacity, &course.faults);
+    let rate = short(limit.rate);
+    let capacity = limit.capacity;
+    let faults = &course.faults;
     let key = format!("{held}, rate {rate}/s, capacity {capacity}<br>{entries}{faults}");
+
     let plot =
         over_time(&format!("Tokens a second under {}", limit.name), "tokens/s", course.end(), &lines, &course.shades);
     figure(out, &format!("{}: tokens a second", escape(&limit.name)), &key, &plot);

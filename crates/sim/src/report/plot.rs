@@ -117,26 +117,33 @@ pub fn curves_along(title: &str, along: &Axis, unit: &str, lines: &[Line], shade
     let end = along.end;
     let x = |at: f64| LEFT + (WIDTH - LEFT - RIGHT) * at.clamp(0.0, end) / end;
     let y = |value: f64| height - BOTTOM - (height - TOP - BOTTOM) * value / most;
+
     let mut out = String::new();
     open(&mut out, height, title);
     for shade in shades {
-        let (from, wide) = (x(shade.from), (x(shade.until) - x(shade.from)).max(1.0));
-        let (tall, label) = (height - TOP - BOTTOM, escape(&shade.label));
+        let from = x(shade.from);
+        let wide = (x(shade.until) - x(shade.from)).max(1.0);
+        let tall = height - TOP - BOTTOM;
+        let label = escape(&shade.label);
         let _ = write!(
             out,
             "<rect class=\"fault\" x=\"{from:.1}\" y=\"{TOP}\" width=\"{wide:.1}\" height=\"{tall}\"><title>{label}</title></rect>"
         );
     }
+
     axes(&mut out, height, &along.name, (most, unit), &y);
     for (tick, text) in &along.ticks {
         label(&mut out, height, x(*tick), text);
     }
+
     for line in lines.iter().filter(|l| !l.points.is_empty()) {
         let points: Vec<String> = line.points.iter().map(|(at, v)| format!("{:.1},{:.1}", x(*at), y(*v))).collect();
-        let (class, points) = (line.class, points.join(" "));
+        let class = line.class;
+        let points = points.join(" ");
         let shape = if line.filled { "polygon" } else { "polyline" };
         let _ = write!(out, "<{shape} class=\"{class}\" points=\"{points}\"/>");
     }
+
     out.push_str("</svg>");
     out
 }
@@ -152,9 +159,11 @@ fn label(out: &mut String, height: f64, x: f64, text: &str) {
 
 /// Draws the x axis, the grid, the labels of the y axis, and both units.
 fn axes(out: &mut String, height: f64, along: &str, (most, unit): (f64, &str), y: &dyn Fn(f64) -> f64) {
-    let (base, right) = (height - BOTTOM, WIDTH - RIGHT);
+    let base = height - BOTTOM;
+    let right = WIDTH - RIGHT;
     for tick in ticks(most) {
-        let (at, text) = (y(tick), short(tick));
+        let at = y(tick);
+        let text = short(tick);
         let _ = write!(out, "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{right}\" y1=\"{at:.1}\" y2=\"{at:.1}\"/>");
         let _ = write!(out, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{text}</text>", LEFT - 6.0, at + 4.0);
     }
@@ -175,13 +184,16 @@ pub fn bars(title: &str, unit: &str, class: &str, values: &[(String, f64)]) -> S
     let right = letters(&mut values.iter().map(|(_, value)| short(*value).len() + 1 + unit.len()));
     let height = row * values.len() as f64 + 8.0;
     let most = values.iter().map(|v| v.1).fold(0.0, f64::max);
+
     let mut out = String::new();
     open(&mut out, height, title);
     for (place, (name, value)) in values.iter().enumerate() {
         let top = row * place as f64 + 4.0;
         let long = if most > 0.0 { (WIDTH - left - right) * value / most } else { 0.0 };
         let name: String = name.chars().take(NAME_MAX).collect();
-        let (name, text, line) = (escape(&name), short(*value), top + 16.0);
+        let name = escape(&name);
+        let text = short(*value);
+        let line = top + 16.0;
         let _ = write!(out, "<text x=\"{}\" y=\"{line}\" text-anchor=\"end\">{name}</text>", left - 8.0);
         let _ = write!(
             out,
@@ -190,6 +202,7 @@ pub fn bars(title: &str, unit: &str, class: &str, values: &[(String, f64)]) -> S
         );
         let _ = write!(out, "<text x=\"{:.1}\" y=\"{line}\">{text} {unit}</text>", left + long + 8.0);
     }
+
     out.push_str("</svg>");
     out
 }
@@ -200,13 +213,16 @@ pub(super) fn histogram(title: &str, along: &str, across: &str, counts: &[(f64, 
     let most = counts.iter().map(|c| c.1 as f64).fold(1.0, f64::max) * 1.08;
     let wide = (WIDTH - LEFT - RIGHT) / counts.len().max(1) as f64;
     let y = |value: f64| height - BOTTOM - (height - TOP - BOTTOM) * value / most;
+
     let mut out = String::new();
     open(&mut out, height, title);
     axes(&mut out, height, along, (most, across), &y);
+
     let longest = counts.iter().map(|c| short(c.0).len() + 1).max().unwrap_or(1);
     let every = ((LETTER * longest as f64 / wide).ceil() as usize).max(1);
     for (place, (upper, count)) in counts.iter().enumerate() {
-        let (left, top) = (LEFT + wide * place as f64, y(*count as f64));
+        let left = LEFT + wide * place as f64;
+        let top = y(*count as f64);
         let tall = (height - BOTTOM - top).max(1.0);
         let text = short(*upper);
         let _ = write!(
@@ -219,6 +235,7 @@ pub(super) fn histogram(title: &str, along: &str, across: &str, counts: &[(f64, 
             label(&mut out, height, left + wide / 2.0, &text);
         }
     }
+
     out.push_str("</svg>");
     out
 }

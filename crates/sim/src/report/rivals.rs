@@ -45,8 +45,8 @@ fn compare<'r>(ours: &'r RunResult, other: &'r RunResult) -> Option<Rival<'r>> {
     (!own && outdoes).then_some(Rival { ours, other, less_over: over_other < over - SAME_TOKENS })
 }
 
-/// One line for each of [`SPILLGATE_STRATEGIES`] that says which designs do better in this scenario and seed. Empty if no other designs
-/// ran.
+/// One line for each of [`SPILLGATE_STRATEGIES`] that says which designs do better in this scenario and seed. Empty if
+/// no other designs ran.
 pub(super) fn sentence(results: &[RunResult]) -> String {
     let others = results.iter().any(|r| r.strategy != IDEAL && !SPILLGATE_STRATEGIES.contains(&r.strategy.as_str()));
     let mut out = String::new();
@@ -56,7 +56,8 @@ pub(super) fn sentence(results: &[RunResult]) -> String {
             let all = rivals(results).filter(|r| r.ours.strategy == *name && r.ours.seed == ours.seed);
             all.filter(|r| r.less_over == less).map(|r| described(&r)).collect::<Vec<_>>().join(", ")
         };
-        let (less, equal) = (of(true), of(false));
+        let less = of(true);
+        let equal = of(false);
         let _ = match less.is_empty() {
             true => write!(out, "  nobody goes over by less and admits more than {name}"),
             false => write!(out, "  OUTDONE {name}: less over and more admitted: {less}"),
@@ -69,7 +70,7 @@ pub(super) fn sentence(results: &[RunResult]) -> String {
     out
 }
 
-/// The name of the better design, and how long its answers take if clients wait for each.
+/// The name of the better design, and how long its responses take if clients wait for each.
 pub(super) fn described(rival: &Rival<'_>) -> String {
     let wait = value(&rival.other.measures, "wait_median_ms");
     let name = &rival.other.strategy;

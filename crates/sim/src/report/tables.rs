@@ -118,7 +118,7 @@ fn questions(outcomes: &[Outcome<'_>]) -> String {
 }
 
 /// The highest overshoot and the mean utilisation of these runs, in percent. If some keys keep their limit, the
-/// highest part of wrong refusals follows.
+/// highest part of wrong denials follows.
 fn cell(runs: &[&RunResult]) -> String {
     if runs.is_empty() {
         return String::new();
@@ -144,22 +144,10 @@ fn percent(value: f64) -> String {
 }
 
 fn rivals_of(outcomes: &[Outcome<'_>]) -> String {
-    let list = |less: bool, ours: &str| {
-        let mut out = String::new();
-        for outcome in outcomes {
-            let all = rivals(outcome.results).filter(|r| r.less_over == less && r.ours.strategy == ours);
-            let named: Vec<String> = all.map(|r| rival(&r)).collect();
-            if !named.is_empty() {
-                let own: Vec<&RunResult> = outcome.results.iter().filter(|r| r.strategy == ours).collect();
-                let _ = writeln!(out, "| {} | {} | {} |", outcome.scenario.name, cell(&own), named.join("; "));
-            }
-        }
-        out
-    };
     let mut out = String::new();
     for ours in super::rivals::SPILLGATE_STRATEGIES {
         for (less, said) in [(true, "overshoots less"), (false, "overshoots as little")] {
-            let rows = list(less, ours);
+            let rows = rival_rows(outcomes, less, ours);
             let _ = match rows.is_empty() {
                 true => writeln!(
                     out,
@@ -176,6 +164,21 @@ fn rivals_of(outcomes: &[Outcome<'_>]) -> String {
     }
     out.truncate(out.trim_end().len());
     out.push('\n');
+    out
+}
+
+/// A row for each scenario in which `ours` has rivals: those that overshoot `less`, or else those that overshoot as
+/// little.
+fn rival_rows(outcomes: &[Outcome<'_>], less: bool, ours: &str) -> String {
+    let mut out = String::new();
+    for outcome in outcomes {
+        let all = rivals(outcome.results).filter(|r| r.less_over == less && r.ours.strategy == ours);
+        let named: Vec<String> = all.map(|r| rival(&r)).collect();
+        if !named.is_empty() {
+            let own: Vec<&RunResult> = outcome.results.iter().filter(|r| r.strategy == ours).collect();
+            let _ = writeln!(out, "| {} | {} | {} |", outcome.scenario.name, cell(&own), named.join("; "));
+        }
+    }
     out
 }
 
@@ -218,7 +221,8 @@ fn figure_cells(figure: &Figure) -> String {
 
 fn run_cells(published: &Published, result: &RunResult) -> String {
     let second = |at: Nanos| at.as_secs_f64().ceil() as usize;
-    let (from, steady_from) = (second(published.span.0), second(published.steady_from));
+    let from = second(published.span.0);
+    let steady_from = second(published.steady_from);
     let rate: f64 = result.measures.limits.iter().map(|limit| limit.rate).sum();
     let admitted = |second: usize| {
         let tokens = result.measures.limits.iter().filter_map(|limit| limit.by_second.get(second));
@@ -230,7 +234,9 @@ fn run_cells(published: &Published, result: &RunResult) -> String {
     let peak = (from..until).map(admitted).fold(0.0, f64::max);
     let over = (from..until).filter(|second| admitted(*second) > SECOND_OVER).count();
     let of = |name| value(&result.measures, name);
-    let (overshoot, used, fairness) = (percent(of("overshoot_percent")), of("utilisation_percent"), of("fairness"));
+    let overshoot = percent(of("overshoot_percent"));
+    let used = of("utilisation_percent");
+    let fairness = of("fairness");
     let name = &result.strategy;
     format!("{name} | {steady:.2} | {peak:.2} | {over} | {overshoot} | {used:.1} | {fairness:.2} | ")
 }

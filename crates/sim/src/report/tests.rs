@@ -48,7 +48,7 @@ fn the_table_has_a_line_a_run_and_every_violation() {
 }
 
 #[test]
-fn who_goes_over_by_no_more_and_admits_more_is_named() {
+fn rivals_that_admit_more_without_more_overshoot_are_named() {
     let mut all = results();
     let who = |all: &[RunResult]| -> Vec<(String, bool)> {
         rivals(all).map(|rival| (rival.other.strategy.clone(), rival.less_over)).collect()
@@ -86,7 +86,7 @@ fn json_is_read_back_as_it_was_and_csv_has_every_measure() {
 }
 
 #[test]
-fn results_that_do_not_say_what_was_judged_are_read() {
+fn results_without_coverage_still_parse() {
     let mut old = serde_json::to_value(&results()[2]).expect("plain data");
     assert!(old.as_object_mut().expect("an object").remove("judged").is_some());
     let old: RunResult = serde_json::from_value(old).expect("the member is optional");
@@ -94,11 +94,11 @@ fn results_that_do_not_say_what_was_judged_are_read() {
 }
 
 #[test]
-fn coverage_counts_only_what_was_judged() {
+fn coverage_counts_only_checked_cases() {
     let all = results();
     let coverage = coverage(&all);
     let of = |checker| coverage.iter().find(|one| one.checker == checker).expect("it has run");
-    // the oracle has no checkers, and gossip promises nothing
+    // the oracle has no checkers, and gossip guarantees nothing
     let [gossip, strict] = [1, 2].map(|run| all[run].judged[0].cases);
     assert!(gossip.judged == 0 && strict.judged >= all[2].measures.admitted.count, "{gossip:?} {strict:?}");
     assert_eq!((of("promise").runs.percent(), of("promise").cases.all), (50.0, gossip.all + strict.all));
@@ -120,7 +120,7 @@ fn a_comparison_says_what_changed_in_words() {
 }
 
 #[test]
-fn the_page_is_complete_in_itself_and_escapes_names() {
+fn the_html_report_is_self_contained_and_escapes_names() {
     let all = results();
     let page = html(&all);
     for outside in ["http://", "https://", "<script", "@import", "url(", "split <&>", "<now>"] {
@@ -142,7 +142,7 @@ fn the_page_is_complete_in_itself_and_escapes_names() {
 }
 
 #[test]
-fn a_page_about_nothing_is_a_page() {
+fn reports_without_runs_are_well_formed() {
     assert!(html(&[]).ends_with("</html>\n"));
     assert_eq!((terminal(&[]), compare(&[], &[])), (String::new(), String::new()));
 }

@@ -6,7 +6,7 @@ use crate::run::RunResult;
 /// The longest line on a terminal, in characters.
 const LINE_CHARS_MAX: usize = 100;
 
-/// The overshoot, the utilisation and the wrong refusals of a run, to follow the strategy's name.
+/// The overshoot, the utilisation and the wrong denials of a run, to follow the strategy's name.
 pub(super) fn outcome(result: &RunResult) -> String {
     let measures = &result.measures;
     let of = |name| value(measures, name);
@@ -37,7 +37,7 @@ pub(super) fn sentence(result: &RunResult) -> String {
     let mut more = String::new();
     if of("false_refusals") > 0.0 {
         more.push_str(&format!(
-            "; {} % of the requests were refused although tokens were left",
+            "; {} % of all requests, including those of keys over their limit, were denied while tokens were left",
             short(of("false_refusals_percent"))
         ));
     }
@@ -50,7 +50,7 @@ pub(super) fn sentence(result: &RunResult) -> String {
     format!("{} {}{more}.", result.strategy, outcome(result))
 }
 
-/// Names the keys with the most refusals. `None` if the run has no refusals, or only one key.
+/// Names the keys with the most denials. `None` if the run has no denials, or only one key.
 pub(super) fn most_refused(result: &RunResult) -> Option<String> {
     let limits = &result.measures.limits;
     let mut keys: Vec<_> = limits.iter().flat_map(|limit| &limit.most_refused).collect();

@@ -11,7 +11,8 @@ pub const BILLED_LIMIT: &str = "billing";
 /// The longest period, in seconds.
 const PERIOD_MAX: u64 = 366 * 86_400;
 
-/// A metered limit beside the scenario's limits. Its plan `gold` has the limit's period, and its plan `long` a longer one.
+/// A metered limit beside the scenario's limits. Its plan `gold` has the limit's period, and its plan `long` a longer
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Billing {
     /// The average time between two actions.
@@ -88,7 +89,8 @@ impl Action {
 }
 
 pub(super) fn read_billing(root: &Table<'_>, limits: &[ScenarioLimit]) -> Option<Billing> {
-    let (is_wanted, table) = (root.has("billing"), root.table("billing"));
+    let is_wanted = root.has("billing");
+    let table = root.table("billing");
     let period = read_period(&table, "period", 1).unwrap_or(2);
     let billing = Billing {
         every: table.duration("every").unwrap_or(Nanos::from_millis(50)).max(Nanos::from_millis(1)),
@@ -117,13 +119,15 @@ fn read_period(table: &Table<'_>, key: &'static str, least: u64) -> Option<u64> 
 
 /// Reads the names of at least one action.
 pub(super) fn read_actions(table: &Table<'_>, key: &'static str) -> Option<Vec<Action>> {
-    let (names, known) = (table.texts(key)?, Action::ALL.map(|(_, name)| name));
+    let names = table.texts(key)?;
+    let known = Action::ALL.map(|(_, name)| name);
     let mut actions = Vec::new();
     for name in &names {
         match Action::ALL.iter().find(|(_, known)| known == name) {
             Some((action, _)) => actions.push(*action),
             None => {
-                let (hint, known) = (suggestion(name, known.into_iter()), known.join("\", \""));
+                let hint = suggestion(name, known.into_iter());
+                let known = known.join("\", \"");
                 table.report(key, &format!("{key} \"{}\" must be of \"{known}\"{hint}", shorten(name)));
             }
         }

@@ -124,6 +124,7 @@ fn read_event_kinds(table: &Table<'_>, kind: &str, nodes: &Nodes, network: &Netw
         table.require("node", "nodes like \"n2\", [\"n1\", \"n2\"] or \"*\"");
         nodes.select_nodes(table, "node").unwrap_or_default().into_iter().map(make).collect()
     };
+
     match kind {
         "join" => {
             // the group was read when the nodes were counted
@@ -182,7 +183,8 @@ fn read_change(table: &Table<'_>, kind: &str, nodes: &Nodes, network: &Network) 
         _ => {
             table.require("from", "nodes like \"n1\"");
             table.require("to", "nodes like \"n2\"");
-            let (from, to) = (nodes.select(table, "from"), nodes.select(table, "to"));
+            let from = nodes.select(table, "from");
+            let to = nodes.select(table, "to");
             let both = kind != "one-way" && table.flag("both").unwrap_or(true);
             let how = match kind {
                 "one-way" => LinkState::Cut,
@@ -192,7 +194,9 @@ fn read_change(table: &Table<'_>, kind: &str, nodes: &Nodes, network: &Network) 
                 }
                 _ => LinkState::Changed(read_profile(table, network.default)),
             };
-            let (from, to) = (from?, to?);
+
+            let from = from?;
+            let to = to?;
             let mut links = pairs(&from, &to);
             if both {
                 links.extend(pairs(&to, &from));
@@ -210,25 +214,22 @@ fn read_change(table: &Table<'_>, kind: &str, nodes: &Nodes, network: &Network) 
 fn read_partition(table: &Table<'_>, nodes: &Nodes) -> Option<LinkChange> {
     table.require("sides", "a list of sides like [[\"n1\", \"n2\"], [\"n3\"]]");
     let mut sides = table.read("sides", "a list of sides like [[\"n1\", \"n2\"], [\"n3\"]]", |v| {
-        let side = |v: &toml::Spanned<toml::de::DeValue<'_>>| -> Option<Vec<Endpoint>> {
-            let names = v.get_ref().as_array()?;
-            let found: Option<Vec<Vec<Endpoint>>> =
-                names.iter().map(|n| nodes.resolve(n.get_ref().as_str()?)).collect();
-            found.map(|all| all.concat())
-        };
-        v.as_array()?.iter().map(side).collect::<Option<Vec<_>>>()
+        v.as_array()?.iter().map(|side| read_side(side.get_ref(), nodes)).collect::<Option<Vec<_>>>()
     })?;
+
     let mut named: Vec<Endpoint> = sides.concat();
     named.sort_unstable();
     if named.windows(2).any(|w| w[0] == w[1]) {
         table.report("sides", "sides must not share a node");
     }
+
     let rest: Vec<Endpoint> = (0..=nodes.store()).filter(|e| !named.contains(e)).collect();
     // if no side lists the store, and only the store is left, it belongs to the first side
     match (rest == [nodes.store()], sides.first_mut()) {
         (true, Some(first)) => first.push(nodes.store()),
         _ => sides.push(rest),
     }
+
     let mut links = Vec::new();
     for (i, side) in sides.iter().enumerate() {
         for (j, other) in sides.iter().enumerate() {
@@ -237,8 +238,15 @@ fn read_partition(table: &Table<'_>, nodes: &Nodes) -> Option<LinkChange> {
             }
         }
     }
+
     let label: Vec<String> = sides.iter().filter(|s| !s.is_empty()).map(|s| names(nodes, s)).collect();
     Some(LinkChange { label: format!("partition {}", label.join(" | ")), links, how: LinkState::Cut })
+}
+
+fn read_side(value: &toml::de::DeValue<'_>, nodes: &Nodes) -> Option<Vec<Endpoint>> {
+    let names = value.as_array()?;
+    let found: Option<Vec<Vec<Endpoint>>> = names.iter().map(|n| nodes.resolve(n.get_ref().as_str()?)).collect();
+    found.map(|all| all.concat())
 }
 
 fn pairs(from: &[Endpoint], to: &[Endpoint]) -> Vec<(Endpoint, Endpoint)> {

@@ -43,7 +43,8 @@ fn read_expect(table: &Table<'_>, strategies: &[&'static Registered]) -> Option<
         }
     }
     let measure = table.choice("measure", MEASURES).map(|place| MEASURES[place]);
-    let (min, max) = (table.number("min", -1e12, 1e12), table.number("max", -1e12, 1e12));
+    let min = table.number("min", -1e12, 1e12);
+    let max = table.number("max", -1e12, 1e12);
     if !table.has("min") && !table.has("max") {
         table.report("measure", "nothing is claimed: give min, max or both");
     }

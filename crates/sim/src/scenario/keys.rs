@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_one_text_are_one_key() {
+    fn keys_with_the_same_text_share_an_index() {
         let mut keys = Keys::default();
         assert_eq!((keys.range("user", 12), keys.range("user", 3)), (0, 0));
         assert_eq!(keys.range("other", 2), 12);

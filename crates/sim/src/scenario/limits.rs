@@ -51,7 +51,8 @@ impl ScenarioLimit {
 
     /// Says which of its keys have no effect.
     pub(super) fn note(&self) -> Option<String> {
-        let (name, keys) = (&self.name, self.unsimulated.join(", "));
+        let name = &self.name;
+        let keys = self.unsimulated.join(", ");
         (!keys.is_empty())
             .then(|| format!("limit {name} is simulated without {keys}; `spillgate replay` has all settings"))
     }
@@ -137,10 +138,12 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     if !table.has("concurrency") {
         table.require("rate", "tokens a period, like \"1000/s\"");
     }
+
     let name = table.text("name").unwrap_or("api");
     let words: Vec<&str> = Algorithm::ALL.iter().map(|a| a.as_str()).collect();
     let algorithm = table.choice("algorithm", &words).map(|i| Algorithm::ALL[i]);
-    let (rate, lease_ttl) = (read_rate(table), table.duration("lease_ttl"));
+    let rate = read_rate(table);
+    let lease_ttl = table.duration("lease_ttl");
     let burst = table.count("burst", 1, CAPACITY_MAX);
     let max_overshoot = table.fraction("max_overshoot").unwrap_or(MAX_OVERSHOOT_DEFAULT);
     let confirm_wait = table.duration("confirm_wait");
@@ -151,24 +154,27 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     let overrides: Vec<Option<OverrideSpec>> = table.tables("override", "key").iter().map(read_override).collect();
     let is_imported = table.flag("import_overrides").unwrap_or(false);
     let is_secret = table.flag("secret").unwrap_or(false);
+
     // each accuracy is a strategy
     table.choice("accuracy", &["strict", "bounded", "gossip"]);
     UNSIMULATED.into_iter().chain(IRRELEVANT).for_each(|key| table.accept(key));
     let unsimulated = UNSIMULATED.into_iter().filter(|key| table.has(key)).collect();
     table.close();
+
     let mut spec = RuleSpec { anchor, ..RuleSpec::new(algorithm.unwrap_or(Algorithm::default_for(rate?)), rate?) };
-    if let (Some(key), false) =
-        (["timezone", "starts"].into_iter().find(|key| table.has(key)), spec.algorithm == Algorithm::CalendarWindow)
+    if let Some(key) = ["timezone", "starts"].into_iter().find(|key| table.has(key))
+        && spec.algorithm != Algorithm::CalendarWindow
     {
         table
             .report(key, &format!("{key} has no meaning for {}: only calendar-window has it", spec.algorithm.as_str()));
     }
     spec.burst = burst;
     spec.lease_ttl = lease_ttl.unwrap_or(spec.lease_ttl);
-    spec.max_delay = max_delay.filter(|_| spec.algorithm == Algorithm::LeakyBucket);
+    spec.max_delay = if spec.algorithm == Algorithm::LeakyBucket { max_delay } else { None };
     spec.accuracy = Accuracy::Bounded { max_overshoot };
     spec.confirm_wait = confirm_wait;
     spec.on_partition = on_partition.map_or(spec.on_partition, |i| policies[i]);
+
     let overrides = overrides.into_iter().collect::<Option<Vec<_>>>()?;
     match ScenarioLimit::new(name, spec, overrides, max_overshoot) {
         Ok(limit) => Some(ScenarioLimit { is_imported, is_secret, unsimulated, ..limit }),
@@ -181,7 +187,8 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
 
 /// Reads `rate` or `concurrency`.
 fn read_rate(table: &Table<'_>) -> Option<Rate> {
-    let (rate, concurrency) = (table.rate("rate"), table.count("concurrency", 1, CONCURRENCY_MAX));
+    let rate = table.rate("rate");
+    let concurrency = table.count("concurrency", 1, CONCURRENCY_MAX);
     if table.has("rate") && table.has("concurrency") {
         table.report("concurrency", "concurrency and rate exclude each other: give one of them");
     }
@@ -197,7 +204,8 @@ fn parsed<T: FromStr<Err = TimeError> + Default>(table: &Table<'_>, key: &'stati
 fn read_override(table: &Table<'_>) -> Option<OverrideSpec> {
     table.require("key", "the key, or a prefix followed by *");
     let key = table.text("key");
-    let (rate, burst) = (read_rate(table), table.count("burst", 1, CAPACITY_MAX));
+    let rate = read_rate(table);
+    let burst = table.count("burst", 1, CAPACITY_MAX);
     if !table.has("rate") && !table.has("burst") && !table.has("concurrency") {
         table.report("key", "the override changes nothing: give it a rate, a burst or both");
     }
@@ -205,7 +213,7 @@ fn read_override(table: &Table<'_>) -> Option<OverrideSpec> {
     Some(OverrideSpec { key: key?.to_owned(), rate, burst })
 }
 
-/// The key in the file whose value the core refused.
+/// The key in the file whose value the core rejected.
 const fn key_at_fault(error: &LimitError) -> &'static str {
     match error {
         LimitError::Name(_) | LimitError::Duplicate(_) => "name",

@@ -63,7 +63,7 @@ const LASTS_MAX: Nanos = Nanos::from_secs(7 * 86_400);
 const PROBE_EVERY: Nanos = Nanos::from_millis(250);
 /// All nodes get their last requests within this time.
 const PROBING: Nanos = Nanos::from_millis(1500);
-/// How long a run goes on after its last request, so that waiting requests get their answers.
+/// How long a run goes on after its last request, so that waiting requests get their responses.
 const ANSWERING: Nanos = Nanos::from_millis(500);
 const SETTLE_DEFAULT: Nanos = Nanos::from_secs(2);
 const SAMPLE_EVERY_DEFAULT: Nanos = Nanos::from_millis(100);
@@ -91,8 +91,8 @@ pub struct Scenario {
     pub settle: Nanos,
     /// The time between samples of the nodes' state.
     pub sample_every: Nanos,
-    /// How often a caller changes a limit, the settings of a key or a ban at some node, while requests come. Without it,
-    /// the nodes exchange no records.
+    /// How often a caller changes a limit, the settings of a key or a ban at some node, while requests come. Without
+    /// it, the nodes exchange no records.
     pub change_every: Option<Nanos>,
     /// The customers of a metered limit. With them, the nodes have disks and exchange records.
     pub billing: Option<Billing>,
@@ -133,7 +133,7 @@ pub enum ScenarioError {
         /// The system's error.
         error: std::io::Error,
     },
-    /// The scenario has mistakes.
+    /// The scenario has errors.
     #[error(transparent)]
     Invalid(#[from] Problems),
 }
@@ -154,7 +154,7 @@ impl Scenario {
     /// Reads the scenario in the file at `path`. It must have no trace.
     ///
     /// # Errors
-    /// [`ScenarioError`] with all mistakes. Each has its line and says what is allowed there.
+    /// [`ScenarioError`] with all errors. Each has its line and says what is allowed there.
     pub fn load(path: &Path) -> Result<Self, ScenarioError> {
         Self::load_with(path, &|_| Err("needs a reader of logs, as `spillgate simulate` has".to_owned()))
     }
@@ -172,7 +172,7 @@ impl Scenario {
     /// Reads a scenario from `text`. `read` reads its traces.
     ///
     /// # Errors
-    /// All mistakes, each with its line.
+    /// All errors, each with its line.
     pub fn parse(name: &str, text: &str, read: &ReadTrace<'_>) -> Result<Self, Problems> {
         parse_with(text, |root| read_scenario(name, root, read))
     }
@@ -278,17 +278,20 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadTrace<'_>) -> Option<S
         root.report("duration", text);
         return None;
     }
+
     root.require("duration", "how long requests come, like \"30s\"");
     let duration = lasting(root, "duration").unwrap_or(Nanos::SECOND);
     let setup = Setup::read(root);
     let limits = limits::read_limits(root);
     let mut keys = Keys::default();
     let workloads = requests::read_workloads(root, &setup.nodes, &limits, &mut keys, duration, read);
+
     let fits = |strategy: &&Registered| strategy.has_leases() || !have_leases(&limits);
     let strategies = read_strategies(root, "strategies").unwrap_or_else(|| names::ALL.iter().filter(fits).collect());
     if !strategies.iter().all(fits) {
         root.report("strategies", NO_LEASES);
     }
+
     let scenario = Scenario {
         name: name.to_owned(),
         question: root.text("question").unwrap_or_default().to_owned(),

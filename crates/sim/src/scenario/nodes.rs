@@ -19,7 +19,7 @@ pub struct Nodes {
     pub all: Vec<NodeSpec>,
     /// The names of groups.
     pub groups: Vec<String>,
-    /// How often a node sends its news to its peers.
+    /// How often a node sends its updates to its peers.
     pub gossip_interval: Nanos,
     /// A peer is no longer asked for tokens after a silence of this length.
     pub stale_after: Nanos,
@@ -29,7 +29,7 @@ pub struct Nodes {
     pub join_timeout: Nanos,
     /// The most keys in a node's table.
     pub max_keys: usize,
-    /// How long a client waits for the answer of a node that stands still.
+    /// How long a client waits for the response of a node that stands still.
     pub client_timeout: Nanos,
     /// Whether a node gets requests even while it is not ready, as from an application beside it. Otherwise they go to
     /// other nodes, as behind a load balancer.
@@ -128,13 +128,8 @@ pub(super) fn read_nodes(root: &Table<'_>) -> Nodes {
         None if groups.is_empty() => 3,
         None => grouped,
     };
-    let positive = |key, default: u64| match table.duration(key) {
-        Some(Nanos::ZERO) => {
-            table.report(key, &format!("{key} must be above 0"));
-            Nanos::from_millis(default)
-        }
-        time => time.unwrap_or(Nanos::from_millis(default)),
-    };
+
+    let positive = |key, default_ms| positive_duration(&table, key, Nanos::from_millis(default_ms));
     let of_group = groups.iter().enumerate().flat_map(|(g, (_, n))| std::iter::repeat_n(Some(g), *n));
     let of_group: Vec<Option<usize>> =
         if groups.is_empty() { vec![None; count] } else { of_group.take(NODES_MAX as usize).collect() };
@@ -150,9 +145,20 @@ pub(super) fn read_nodes(root: &Table<'_>) -> Nodes {
         asks_unready: table.choice("traffic", &["ready", "running"]) == Some(1),
     };
     table.close();
+
     add_joiners(root, &mut nodes);
     read_clocks(root, &mut nodes);
     nodes
+}
+
+fn positive_duration(table: &Table<'_>, key: &'static str, default: Nanos) -> Nanos {
+    match table.duration(key) {
+        Some(Nanos::ZERO) => {
+            table.report(key, &format!("{key} must be above 0"));
+            default
+        }
+        time => time.unwrap_or(default),
+    }
 }
 
 fn node(i: Endpoint, group: Option<usize>, initial: bool) -> NodeSpec {

@@ -45,27 +45,33 @@ pub struct TraceRow {
 /// workloads, so that the logs of several servers stay in step.
 pub(super) fn read_traces(workloads: &[Table<'_>], read: &ReadTrace<'_>) -> Vec<Option<Vec<RecordedRequest>>> {
     let mut has_error = false;
-    let read_one = |table: &Table<'_>| {
-        let mut requests = read(Path::new(table.text("trace")?)).unwrap_or_else(|error| {
-            table.report("trace", &format!("trace {error}"));
-            has_error = true;
-            Vec::new()
-        });
-        if table.has("nodes") || table.has("node_weights") {
-            requests.iter_mut().for_each(|request| request.node = None);
-        }
-        Some(requests)
-    };
-    let mut traces: Vec<_> = workloads.iter().map(read_one).collect();
+    let mut traces: Vec<_> = workloads.iter().map(|table| read_trace(table, read, &mut has_error)).collect();
     let are_all_empty = traces.iter().all(|trace| trace.as_ref().is_some_and(Vec::is_empty));
-    if let Some(table) = workloads.first().filter(|_| are_all_empty && !has_error) {
+    if are_all_empty
+        && !has_error
+        && let Some(table) = workloads.first()
+    {
         table.report("trace", "the trace has no request");
     }
+
     let times = traces.iter_mut().flatten().flatten().map(|request| &mut request.at);
     let unix_times: Vec<&mut Nanos> = times.filter(|at| **at >= UNIX_TIME_MIN).collect();
     let first_second = unix_times.iter().map(|at| at.0 / Nanos::SECOND.0).min().unwrap_or(0);
     unix_times.into_iter().for_each(|at| *at = at.since(Nanos::from_secs(first_second)));
     traces
+}
+
+/// The requests of a workload's trace, if it has one. A trace that can't be read is empty, and sets `has_error`.
+fn read_trace(table: &Table<'_>, read: &ReadTrace<'_>, has_error: &mut bool) -> Option<Vec<RecordedRequest>> {
+    let mut requests = read(Path::new(table.text("trace")?)).unwrap_or_else(|error| {
+        table.report("trace", &format!("trace {error}"));
+        *has_error = true;
+        Vec::new()
+    });
+    if table.has("nodes") || table.has("node_weights") {
+        requests.iter_mut().for_each(|request| request.node = None);
+    }
+    Some(requests)
 }
 
 /// The rows of `requests` in the order of time. Rows with the same time keep their order.

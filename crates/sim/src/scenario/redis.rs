@@ -33,7 +33,8 @@ pub struct RedisFault {
 }
 
 pub(super) fn read_redis(root: &Table<'_>) -> Option<Redis> {
-    let (is_wanted, table) = (root.has("redis"), root.table("redis"));
+    let is_wanted = root.has("redis");
+    let table = root.table("redis");
     let redis = Redis {
         is_fallback: table.choice("mode", &MODES).is_none_or(|mode| MODES[mode] == "fallback"),
         timeout: lasting(&table, "timeout").unwrap_or(Nanos::from_millis(20)),

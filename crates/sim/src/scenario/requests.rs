@@ -1,4 +1,4 @@
-//! `[[workload]]`: where requests come from, what they ask for, and what refused clients do.
+//! `[[workload]]`: where requests come from, what they ask for, and what denied clients do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub struct Workload {
     pub wait: Nanos,
     /// Under a concurrency, how long the client of an allowed request holds its lease.
     pub lasts: Option<Nanos>,
-    /// What refused clients do. `None` if they don't retry.
+    /// What denied clients do. `None` if they don't retry.
     pub retry: Option<Retry>,
 }
 
@@ -213,7 +213,7 @@ impl Cost {
     }
 }
 
-/// How refused clients retry.
+/// How denied clients retry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Retry {
     /// How often a client tries in all, including the first time.
@@ -224,7 +224,7 @@ pub struct Retry {
     pub backoff: f64,
     /// The part of the wait that is random, in both directions.
     pub jitter: f64,
-    /// Whether the client waits for the answer's `retry_after` if that is longer.
+    /// Whether the client waits for the response's `retry_after` if that is longer.
     pub heed: bool,
 }
 
@@ -246,6 +246,7 @@ pub(super) fn read_workloads(
 ) -> Vec<Workload> {
     root.require("workload", "tables under headers [[workload]]");
     let tables = root.tables("workload", "name");
+
     // first adds the longest range of each prefix, so that workloads with the same prefix share keys
     let mut longest: BTreeMap<&str, u64> = BTreeMap::new();
     for table in &tables {
@@ -257,13 +258,16 @@ pub(super) fn read_workloads(
     for (prefix, count) in longest {
         keys.range(prefix, count as u32);
     }
+
     let context = Context { nodes, limits, duration, has_redis: root.has("redis") };
     let mut workloads = Vec::new();
     for (n, (table, requests)) in tables.iter().zip(read_traces(&tables, read)).enumerate() {
         let trace = requests.map(|requests| rows(&requests, nodes, keys));
         workloads.extend(read_workload(table, n, trace, &context, keys));
     }
-    if let Some(first) = workloads.first().filter(|_| !keys.is_empty())
+
+    if !keys.is_empty()
+        && let Some(first) = workloads.first()
         && workloads.iter().all(|workload| workload.rows_in_span() == Some(0))
     {
         tables[0].report("trace", &format!("no request would run: {}", first.note().unwrap_or_default()));
@@ -285,6 +289,7 @@ fn read_workload(
     } else {
         (read_keys(table, keys), read_cost(table))
     };
+
     let lasts = read_lasts(table, limit.map(|i| &context.limits[i]));
     let rate = if trace.is_some() { 0.0 } else { read_rate(table, limit.map(|i| &context.limits[i]), &cost, lasts) };
     let processes = [Arrivals::Poisson, Arrivals::Constant];
@@ -294,12 +299,14 @@ fn read_workload(
         Some(rows) => Shape::Trace(rows.into()),
         None => read_shape(table),
     };
+
     let per_node = !matches!(shape, Shape::Trace(_)) && table.choice("phases", &["together", "per-node"]) == Some(1);
     let nodes = read_node_choice(table, context.nodes);
     let from = lasting(table, "from").unwrap_or(Nanos::ZERO);
     let until = lasting(table, "until").unwrap_or(context.duration);
     let wait = lasting(table, "wait").unwrap_or(Nanos::ZERO);
     let retry = read_retry(&table.table("retry"));
+
     if from >= until {
         table.report("from", &format!("from {from} must be before until {until}"));
     }
@@ -307,6 +314,7 @@ fn read_workload(
         table.report("phases", "phases \"per-node\" needs nodes by weight: nodes = \"even\", \"zipf\" or weights");
     }
     table.close();
+
     Some(Workload {
         name,
         limit: limit?,
@@ -354,6 +362,7 @@ fn read_lasts(table: &Table<'_>, limit: Option<&ScenarioLimit>) -> Option<Nanos>
 fn read_rate(table: &Table<'_>, limit: Option<&ScenarioLimit>, cost: &Cost, lasts: Option<Nanos>) -> f64 {
     let rate = table.rate("rate").map(|r| r.per_second());
     let load = table.number("load", 0.0, 1e6);
+
     let rate = match (rate, load, limit) {
         (Some(_), Some(_), _) => {
             table.report("load", "load and rate say the same twice: give one of them");
@@ -377,6 +386,7 @@ fn read_rate(table: &Table<'_>, limit: Option<&ScenarioLimit>, cost: &Cost, last
             0.0
         }
     };
+
     if rate > RATE_MAX {
         table.report("rate", &format!("{rate} requests a second are too many; at most {RATE_MAX}"));
     }
@@ -417,13 +427,7 @@ fn read_cost(table: &Table<'_>) -> Cost {
 }
 
 fn read_shape(table: &Table<'_>) -> Shape {
-    let time = |key, default: Nanos| match lasting(table, key) {
-        Some(Nanos::ZERO) => {
-            table.report(key, &format!("{key} must be above 0"));
-            default
-        }
-        time => time.unwrap_or(default),
-    };
+    let time = |key, default| positive_lasting(table, key, default);
     match table.choice("shape", &["steady", "on-off", "diurnal", "flash"]) {
         Some(1) => Shape::OnOff {
             on: time("on", Nanos::SECOND),
@@ -444,6 +448,16 @@ fn read_shape(table: &Table<'_>) -> Shape {
     }
 }
 
+fn positive_lasting(table: &Table<'_>, key: &'static str, default: Nanos) -> Nanos {
+    match lasting(table, key) {
+        Some(Nanos::ZERO) => {
+            table.report(key, &format!("{key} must be above 0"));
+            default
+        }
+        time => time.unwrap_or(default),
+    }
+}
+
 /// Reads `nodes = "even" | "zipf" | "round-robin" | "sticky" | "moving" | "n2"`, the name of a group, or
 /// `node_weights`.
 fn read_node_choice(table: &Table<'_>, nodes: &Nodes) -> NodeChoice {
@@ -453,6 +467,7 @@ fn read_node_choice(table: &Table<'_>, nodes: &Nodes) -> NodeChoice {
         format!("one of \"{}\", a group, or a node like \"n1\" (or give node_weights instead)", words.join("\", \""));
     let is_known = |word: &&str| words.contains(word) || *word != STORE && nodes.resolve(word).is_some();
     let word = table.read("nodes", &expected, |v| v.as_str().filter(is_known));
+
     let weights = table.weights("node_weights");
     if let Some(mut weights) = weights {
         if weights.len() > n {
@@ -464,6 +479,7 @@ fn read_node_choice(table: &Table<'_>, nodes: &Nodes) -> NodeChoice {
         weights.resize(n, 0.0);
         return NodeChoice::Weighted(weights);
     }
+
     match word.unwrap_or("even") {
         "even" => NodeChoice::Weighted(vec![1.0; n]),
         "zipf" => zipf(n, table.number("node_skew", 0.0, 5.0).unwrap_or(1.0)),

@@ -61,6 +61,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
     let seeds = root.count("seeds", 1, 1_000_000).unwrap_or(1000);
     let default = || ["strict", "bounded"].into_iter().filter_map(names::find).collect();
     let strategies = read_strategies(root, "strategies").unwrap_or_else(default);
+
     let table = root.table("swarm");
     let swarm = Swarm {
         nodes: table.counts("nodes", 1, NODES_MAX).unwrap_or((2, 6)),
@@ -73,8 +74,10 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();
+
     let expects = expect::read_expects(root, &strategies);
     root.close();
+
     match swarm.scenario(name, seed) {
         Ok(drawn) => Some(Scenario { question, seed, seeds, expects, swarm: Some(swarm), ..drawn }),
         Err(problems) => {

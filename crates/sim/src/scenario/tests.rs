@@ -1,4 +1,4 @@
-//! Tests which scenarios are accepted, and where mistakes are reported.
+//! Tests which scenarios are accepted, and where errors are reported.
 
 use super::*;
 
@@ -22,6 +22,7 @@ fn files_are_read_in_every_form_that_editors_write() {
         path
     };
     let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+
     let text = "question = 'ä'\nduration = '10s'\n[[limit]]\nrate = '1000/s'\n[[workload]]\ntrace = 'trace.csv'\n";
     let read = |path: &Path| {
         assert_eq!(path, dir.path().join("trace.csv"));
@@ -33,12 +34,14 @@ fn files_are_read_in_every_form_that_editors_write() {
         text.replace('\n', "\r\n").into(),
         text.replace('\n', "\r").into(),
     ];
+
     for bytes in forms {
         let scenario = Scenario::load_with(&file("scenario.toml", bytes), &read).unwrap();
         assert_eq!(scenario.question, "ä");
         let Shape::Trace(rows) = &scenario.workloads[0].shape else { panic!("{scenario:?}") };
         assert_eq!(rows.len(), 2);
     }
+
     let path = file("latin.toml", b"duration = '1s'\n# \xe4".to_vec());
     let error = Scenario::load(&path).unwrap_err().to_string();
     assert_eq!(error, format!("{}:2: not TOML: the text is not UTF-8; save it as UTF-8", path.display()));
@@ -51,7 +54,7 @@ fn problems_of_event(keys: &str) -> String {
 }
 
 #[test]
-fn a_key_is_known_whatever_is_wrong_with_others() {
+fn an_error_in_one_key_does_not_make_others_unknown() {
     for wrong in ["kind = 'partition'\nsides = 5", "kind = 'isolate'\nnode = 'n9'", "kind = 'crash'\nnode = 'n9'"] {
         let problems = problems_of_event(&format!("{wrong}\nfor = '1s'\nstagger = '1s'"));
         assert!(!problems.contains("not a known key") && problems.lines().count() == 1, "{problems}");
@@ -64,7 +67,7 @@ fn a_key_is_known_whatever_is_wrong_with_others() {
 }
 
 #[test]
-fn mistakes_in_billing_are_named() {
+fn errors_in_billing_are_reported() {
     let base = "duration = '1s'\n[[limit]]\nrate = '9/s'\n[[workload]]\nload = 1\n[billing]\n";
     assert!(parse(base).unwrap().billing.is_some_and(|billing| billing.actions.len() == 10));
     for (text, problem) in [

@@ -1,4 +1,5 @@
-//! Requests that another endpoint decides. A node sends them over a stream and waits for the answer for a limited time.
+//! Requests that another endpoint decides. A node sends them over a stream and waits for the response for a limited
+//! time.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use crate::observe::{Reason, Request, Verdict};
 use crate::scenario::Endpoint;
 use crate::world::{Message, World};
 
-/// How long a node waits for the answer: as long as gubernator's batches by default, and no longer than Redis clients
+/// How long a node waits for the response: as long as gubernator's batches by default, and no longer than Redis clients
 /// usually do.
 pub(super) const PATIENCE: Nanos = Nanos::from_millis(500);
-/// The timer of a leaving node, which waits for the answers to its requests first. No request has this number.
+/// The timer of a leaving node, which waits for the responses to its requests first. No request has this number.
 pub(super) const LEAVE: u64 = 0;
-/// About how many bytes a question and an answer take, with framing but without the key.
+/// About how many bytes a request and a response take, with framing but without the key.
 const ASK_BYTES: usize = 64;
 const ANSWER_BYTES: usize = 48;
 
@@ -26,12 +27,12 @@ pub(crate) enum Call {
     Answer(Request, Verdict),
 }
 
-/// The requests of all nodes that wait for an answer of another endpoint.
+/// The requests of all nodes that wait for a response of another endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Calls(BTreeMap<u64, Request>);
 
 impl Calls {
-    /// Asks `whom` to decide a request. Without an answer, the request is refused after [`PATIENCE`].
+    /// Asks `whom` to decide a request. Without a response, the request is denied after [`PATIENCE`].
     pub fn ask(&mut self, world: &mut World<'_, Call>, whom: Endpoint, request: &Request) {
         let bytes = ASK_BYTES + world.scenario().keys.text(request.key).len();
         world.send(request.node, whom, Message::stream(bytes, Call::Ask(*request)));
@@ -39,19 +40,19 @@ impl Calls {
         self.0.insert(request.id, *request);
     }
 
-    /// Sends an answer back.
+    /// Sends a response back.
     pub fn reply(world: &mut World<'_, Call>, by: Endpoint, request: &Request, verdict: Verdict) {
         world.send(by, request.node, Message::stream(ANSWER_BYTES, Call::Answer(*request, verdict)));
     }
 
-    /// Answers the client, unless the answer came too late.
+    /// Answers the client, unless the response came too late.
     pub fn answered(&mut self, world: &mut World<'_, Call>, request: &Request, verdict: Verdict) {
         if self.0.remove(&request.id).is_some() {
             world.decide(request, verdict);
         }
     }
 
-    /// Refuses a request that got no answer in time, or ends the process of a leaving node.
+    /// Denies a request that got no response in time, or ends the process of a leaving node.
     pub fn timer(&mut self, world: &mut World<'_, Call>, node: Endpoint, token: u64) {
         if token == LEAVE {
             world.end_leaving(node);

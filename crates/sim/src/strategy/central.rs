@@ -11,7 +11,7 @@ use crate::world::World;
 ///
 /// Source: the common pattern, in which one script or command in Redis reads, decides and writes at once. Kong's and
 /// Spring Cloud Gateway's limiters use a Lua script, and redis-cell is a module. The store is exact: it uses the core's
-/// own arithmetic, and its clock is right. If the answer takes longer than 500 ms, the request is refused as
+/// own arithmetic, and its clock is right. If the response takes longer than 500 ms, the request is denied as
 /// `unreachable`, although the store may have charged it. Many limiters can be configured to allow such requests
 /// instead, and some do by default, like Envoy's. Then nothing keeps the limit while the store can't be reached.
 ///

@@ -157,7 +157,8 @@ impl<D: Design> Strategy for Limiters<D> {
     }
 
     fn deliver(&mut self, world: &mut World<'_, Self::Message>, _from: Endpoint, to: Endpoint, all: &Arc<[Estimate]>) {
-        let (members, now) = (self.peers.members(to), world.clock(to).at.since_start());
+        let members = self.peers.members(to);
+        let now = world.clock(to).at.since_start();
         // ignore estimates of this node itself, of members that are gone and of earlier processes
         let counts = |e: &&Estimate| self.peers.run(to, e.member) == Some(e.version.0);
         // the estimates of a key are next to each other
@@ -201,7 +202,8 @@ impl<D: Design> Strategy for Limiters<D> {
 
 impl<D: Design> Limiters<D> {
     fn estimate(&mut self, world: &World<'_, Arc<[Estimate]>>, node: Endpoint) {
-        let (members, now) = (self.peers.members(node), world.clock(node).at.since_start());
+        let members = self.peers.members(node);
+        let now = world.clock(node).at.since_start();
         let process = &mut self.nodes[node];
         let passed = now.since(std::mem::replace(&mut process.estimated, now)).as_secs_f64();
         process.estimates += 1;
@@ -228,6 +230,7 @@ impl<D: Design> Limiters<D> {
             targets.swap(next, drawn);
         }
         targets.truncate(branches);
+
         let most = (world.scenario().network.datagram_bytes - HEADER_BYTES) / ENTRY_BYTES;
         let all: Vec<Estimate> = self.nodes[node]
             .keys
@@ -241,6 +244,7 @@ impl<D: Design> Limiters<D> {
                 })
             })
             .collect();
+
         for some in all.chunks(most) {
             let estimates: Arc<[Estimate]> = some.into();
             let bytes = HEADER_BYTES + ENTRY_BYTES * estimates.len();

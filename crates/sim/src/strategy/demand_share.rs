@@ -25,7 +25,7 @@ const HOLD_DOWN: Nanos = Nanos::from_secs(10);
 /// The part of an even share that a cold key gets.
 const ALPHA: f64 = 0.5;
 
-/// What a node says in a probe or in the answer to one: its demand for the keys that are hot at this node.
+/// What a node says in a probe or in the response to one: its demand for the keys that are hot at this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     run: u64,
@@ -98,7 +98,8 @@ impl Strategy for DemandShare {
     }
 
     fn arrival(&mut self, world: &mut World<'_, Report>, request: &Request) {
-        let (rule, now) = (world.rule(request), world.clock(request.node).at.since_start());
+        let rule = world.rule(request);
+        let now = world.clock(request.node).at.since_start();
         if let Some(verdict) = too_large(rule, request.cost) {
             return world.decide(request, verdict);
         }
@@ -189,6 +190,7 @@ impl DemandShare {
         let members = self.counted(node, now);
         let stale = PERIOD.times((3 * members as u64).max(10));
         let live: Vec<Endpoint> = self.peers.of(node).collect();
+
         let process = &mut self.nodes[node];
         for peer in &mut process.others {
             // the last demand of a dead peer counts as long as the peer does
@@ -197,9 +199,11 @@ impl DemandShare {
                 peer.demands.clear();
             }
         }
+
         let heard = live.iter().map(|peer| process.others[*peer].heard).collect::<Option<Vec<_>>>();
         let learning = heard.is_none() && now.since(process.started) < stale;
         let as_of = heard.and_then(|all| all.into_iter().min());
+
         let Process { keys, others, .. } = process;
         keys.retain(|key, state| {
             let of_others: Vec<f64> = others.iter().filter_map(|p| p.demands.get(key).copied()).collect();

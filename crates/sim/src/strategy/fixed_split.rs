@@ -16,7 +16,7 @@ use crate::world::World;
 /// Source: the manuals of load balancers and proxies, which advise to divide a limit without shared state by the number
 /// of instances (nginx `limit_req`, Envoy's local rate limit). Here, that is the number of all nodes that the scenario
 /// ever has, so the parts never add up to more than the limit. The rate of a bucket is divided exactly. If a burst or
-/// the capacity of a window can't be divided evenly, the first nodes get one token more. A node whose part is 0 refuses
+/// the capacity of a window can't be divided evenly, the first nodes get one token more. A node whose part is 0 denies
 /// all requests.
 ///
 /// Simplified: the division stays the same when nodes come and go.

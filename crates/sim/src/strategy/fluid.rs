@@ -41,7 +41,7 @@ impl Fluid {
     }
 }
 
-/// Refuses a cost that is above the capacity of the whole limit.
+/// Denies a cost that is above the capacity of the whole limit.
 pub(super) fn too_large(rule: &Rule, cost: u64) -> Option<Verdict> {
     (cost > rule.capacity()).then_some(Verdict { retry_after: Nanos::MAX, ..Verdict::denied(Reason::TooLarge) })
 }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_fills_to_its_size_and_drains_to_none() {
+    fn a_fluid_bucket_fills_to_its_capacity_and_drains_to_zero() {
         let mut bucket = Fluid::full(5.0, Nanos::ZERO);
         assert!(bucket.take(5, 10.0).allowed);
         bucket.settle(Nanos::from_millis(150), 10.0, 5.0);

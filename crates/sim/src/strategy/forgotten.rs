@@ -18,6 +18,7 @@ pub(super) fn forgotten(
 ) -> Vec<(LimitIndex, KeyIndex, u64)> {
     let is_last = !survivors.iter().any(|node| node.summary().may_grant());
     let alone = dying.audit().known_only_here(survivors, now);
+
     let mut all = Vec::new();
     for (limit, spec) in scenario.limits.iter().enumerate() {
         let name = LimitRef::Named(spec.name());

@@ -51,8 +51,8 @@ pub trait Strategy: Sized {
         let _ = (world, node, token);
     }
 
-    /// Something happens to a node, or membership tells it about a peer. The strategy must call [`World::end_leaving`] for a
-    /// leaving node sooner or later.
+    /// Something happens to a node, or membership tells it about a peer. The strategy must call [`World::end_leaving`]
+    /// for a leaving node sooner or later.
     fn fault(&mut self, world: &mut World<'_, Self::Message>, fault: Fault) {
         if let Fault::Leaving(node) = fault {
             world.end_leaving(node);

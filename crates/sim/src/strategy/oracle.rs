@@ -19,7 +19,8 @@ impl Strategy for Oracle {
     }
 
     fn arrival(&mut self, world: &mut World<'_, ()>, request: &Request) {
-        let (rule, now) = (world.rule(request), world.clock(world.store()));
+        let rule = world.rule(request);
+        let now = world.clock(world.store());
         let verdict = self.0.decide(rule, now, request.limit, request.key, request.cost);
         world.decide(request, verdict);
     }

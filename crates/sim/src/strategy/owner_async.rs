@@ -68,7 +68,8 @@ impl Strategy for OwnerAsync {
     }
 
     fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
-        let (node, key) = (request.node, key_of(request));
+        let node = request.node;
+        let key = key_of(request);
         let process = &mut self.nodes[node];
         let verdict = process.meters.decide(world.rule(request), world.clock(node), request);
         world.decide(request, verdict);
@@ -86,7 +87,8 @@ impl Strategy for OwnerAsync {
     }
 
     fn deliver(&mut self, world: &mut World<'_, PeerMessage>, _from: Endpoint, to: Endpoint, word: &PeerMessage) {
-        let (scenario, now) = (world.scenario(), world.clock(to));
+        let scenario = world.scenario();
+        let now = world.clock(to);
         let process = &mut self.nodes[to];
         match word {
             PeerMessage::Hits(hits) => {
@@ -154,7 +156,8 @@ impl OwnerAsync {
     }
 
     fn broadcast(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let (scenario, now) = (world.scenario(), world.clock(node));
+        let scenario = world.scenario();
+        let now = world.clock(node);
         let process = &mut self.nodes[node];
         let mut used = Vec::new();
         for key in std::mem::take(&mut process.changed) {

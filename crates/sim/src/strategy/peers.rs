@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_about_an_earlier_process_removes_no_peer() {
+    fn an_update_about_an_earlier_process_removes_no_peer() {
         let mut peers = Peers::new(3);
         peers.note(Fault::PeerUp { node: 0, peer: 2, incarnation: 1 });
         peers.note(Fault::PeerUp { node: 0, peer: 2, incarnation: 2 });

@@ -19,7 +19,8 @@ pub(super) struct Side {
     pub cluster: Option<u64>,
     /// Whether the node has a share.
     pub has_share: bool,
-    /// Whether the node has slices. It has some without a share while it borrows, divides for the first time, or leaves.
+    /// Whether the node has slices. It has some without a share while it borrows, divides for the first time, or
+    /// leaves.
     pub has_slices: bool,
     /// The division that the node's slices belong to, unless they are closed.
     pub division: Option<u64>,
@@ -57,6 +58,7 @@ impl Sides {
             let is_unheard = |other: &&Side| side.counts(other) && !other.knows(side);
             self.too_early += self.all.iter().flatten().filter(is_unheard).count();
         }
+
         for other in (0..self.all.len()).filter(|other| *other != node) {
             let pair = (node.min(other), node.max(other));
             let is_apart = match (&self.all[node], &self.all[other]) {
@@ -90,8 +92,8 @@ impl Sides {
 
     /// How many sides there are, each with its own whole limit. This counts nodes of which every two are apart.
     ///
-    /// A node that leaves during a long partition is a side too, although it grants no more. The other side has forgotten
-    /// it, and grants again what only that node has counted.
+    /// A node that leaves during a long partition is a side too, although it grants no more. The other side has
+    /// forgotten it, and grants again what only that node has counted.
     pub fn count(&self) -> usize {
         let mut first: Vec<Endpoint> = Vec::new();
         for node in (0..self.all.len()).filter(|node| self.all[*node].as_ref().is_some_and(Side::may_grant)) {

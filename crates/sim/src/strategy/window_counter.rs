@@ -97,7 +97,8 @@ impl Strategy for WindowCounter {
     }
 
     fn arrival(&mut self, world: &mut World<'_, Self::Message>, request: &Request) {
-        let (node, rule) = (request.node, world.rule(request));
+        let node = request.node;
+        let rule = world.rule(request);
         let wall = world.clock(node).wall;
         let process = &mut self.nodes[node];
         let count = process.counts.entry(key_of(request)).or_default();

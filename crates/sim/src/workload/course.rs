@@ -75,7 +75,8 @@ impl<'s> Course<'s> {
     }
 
     fn flash(&self, at: Nanos, (from, lasts, ramp): (Nanos, Nanos, Nanos), factor: f64) -> (f64, Nanos) {
-        let (up, down) = (from.plus(ramp), from.plus(lasts));
+        let up = from.plus(ramp);
+        let down = from.plus(lasts);
         let end = down.plus(ramp);
         if at < from {
             return (self.base, from);

@@ -31,8 +31,8 @@ struct Source<'s> {
     workload: usize,
     spec: &'s Workload,
     course: Course<'s>,
-    /// When the next burst begins, since the start of the workload, with the remaining fraction of a nanosecond. A single
-    /// request is a burst of one.
+    /// When the next burst begins, since the start of the workload, with the remaining fraction of a nanosecond. A
+    /// single request is a burst of one.
     next: Option<(Nanos, f64)>,
     /// The times and keys of the remaining requests of the bursts that have begun.
     pending: BinaryHeap<Reverse<(Nanos, KeyIndex)>>,
@@ -74,6 +74,7 @@ impl<'s> Sources<'s> {
             }
             retries.push(Place::new(&spec.nodes, scenario.nodes.all.len()));
         }
+
         Self { scenario, sources, retries, requests: 0 }
     }
 
@@ -102,6 +103,7 @@ impl<'s> Sources<'s> {
             let check = Request { id, first: id, ..check };
             return if cluster.nodes[check.node].serving { Ok(check) } else { Err(check) };
         }
+
         let at = source.next_at().unwrap_or_default();
         let pending_key = source.take_pending(at);
         let key = pending_key.unwrap_or_else(|| source.draw_key());
@@ -112,6 +114,7 @@ impl<'s> Sources<'s> {
             source.begin_burst(at, key);
             source.advance();
         }
+
         let request = Request {
             id,
             first: id,
@@ -170,6 +173,7 @@ impl<'s> Source<'s> {
         let course = Course::new(&spec.shape, bursts_per_second, phase, &mut random);
         let KeyChoice { count, skew, .. } = spec.keys;
         let popularity = (count > 1 && skew > 0.0).then(|| Weighted::zipf(count as usize, skew));
+
         let mut source = Self {
             workload,
             spec,
@@ -182,6 +186,7 @@ impl<'s> Source<'s> {
             popularity,
             random,
         };
+
         if let Shape::Trace(rows) = &spec.shape {
             source.row = rows.partition_point(|row| row.at < spec.span.0);
             source.next = rows.get(source.row).map(|row| (row.at, 0.0));
@@ -287,7 +292,8 @@ impl<'s> Source<'s> {
                 break;
             }
             requests -= room.max(0.0);
-            (at, rest) = (self.course.until, 0.0);
+            at = self.course.until;
+            rest = 0.0;
             if self.course.until < self.spec.span.1 {
                 self.course.advance(&mut self.random);
             }

@@ -34,7 +34,7 @@ pub struct Cell {
     /// Which of [`DEMANDS`].
     demand: usize,
     pub load: f64,
-    /// For how long an answer may wait for a confirmation.
+    /// For how long a response may wait for a confirmation.
     pub wait_ms: u32,
 }
 
@@ -96,7 +96,7 @@ impl Cell {
         enough.then_some(if self.loss == 0 { goal } else { goal - 4.0 })
     }
 
-    /// How many checks that one central bucket would grant `bounded` may refuse, in per cent of those offered.
+    /// How many checks that one central bucket would grant `bounded` may deny, in per cent of those offered.
     pub fn false_refusals(&self) -> Option<f64> {
         match (self.delay_us, self.burst) {
             // ten times a load of 0.7 is none
@@ -107,7 +107,8 @@ impl Cell {
         }
     }
 
-    /// The scenario, with its claims: a cell that was short of its goal when it was `recorded` is held to what it came to.
+    /// The scenario, with its claims: a cell that was short of its goal when it was `recorded` is held to what it came
+    /// to.
     pub fn scenario(&self, recorded: &[Row]) -> Scenario {
         let Self { nodes, burst, delay_us, loss, load, wait_ms, .. } = self;
         // a cold flash has ten times the load from nothing
@@ -120,6 +121,7 @@ impl Cell {
             f64::from(*loss) / 100.0,
             DEMANDS[self.demand].1
         );
+
         let mut claim = |strategy: &str, measure: &str, bound: &str, value: f64| {
             text += &format!(
                 "[[expect]]\nstrategy = '{strategy}'\nmeasure = '{measure}'\n{bound} = {value:?}\nwhy = 'the goal, or what was'\n"
@@ -130,6 +132,7 @@ impl Cell {
         // rounding: each slice may lack 20 millionths of a token and still grant
         claim("strict", "overshoot", "max", f64::from(*nodes) * 20e-6);
         claim("bounded", "overshoot", "max", most);
+
         for strategy in ["strict", "bounded"] {
             let row = recorded.iter().find(|row| row.cell == self.to_string() && row.strategy == strategy);
             let was = row.map_or(f64::INFINITY, |row| row.utilisation - MARGIN);
@@ -137,10 +140,12 @@ impl Cell {
                 claim(strategy, "utilisation_percent", "min", was.min(goal));
             }
         }
+
         let row = recorded.iter().find(|row| row.cell == self.to_string() && row.strategy == "bounded");
         if let Some(most) = self.false_refusals() {
             claim("bounded", "false_refusals_percent", "max", row.map_or(most, |row| most.max(row.refused + MARGIN)));
         }
+
         Scenario::parse(&format!("matrix {self}"), &text, &|_| Err(String::new())).expect("it can be read")
     }
 }

@@ -29,8 +29,8 @@ impl Agreement {
         }
     }
 
-    /// Judges the rows of one customer. `is_complete` says whether the node must have heard of all that the customer has
-    /// done.
+    /// Checks the rows of one customer. `is_complete` says whether the node must have heard of all that the customer
+    /// has done.
     pub fn judge(
         &mut self,
         knowledge: &Knowledge<'_>,
@@ -48,6 +48,7 @@ impl Agreement {
                 }
             }
         }
+
         if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list.at), 0.0) {
             return Ok(());
         }

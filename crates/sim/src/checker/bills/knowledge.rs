@@ -13,8 +13,8 @@ use crate::checker::extremes::wall_jumps;
 use crate::observe::{Fate, Fault, Observation};
 use crate::scenario::{Action, Billing, Endpoint, Scenario};
 
-/// A settlement goes to the lease's keeper, and its booking then goes to all nodes. That takes up to this much longer than
-/// a grant does.
+/// A settlement goes to the lease's keeper, and its booking then goes to all nodes. That takes up to this much longer
+/// than a grant does.
 const SETTLED_WITHIN: Nanos = Nanos::SECOND;
 
 pub(super) struct Knowledge<'s> {
@@ -140,8 +140,8 @@ impl<'s> Knowledge<'s> {
         grant.refunded.is_some() && !self.must_have(&grant.granted, list)
     }
 
-    /// Whether two nodes may have booked a settlement of the grant, and neither has taken its booking back yet. That needs
-    /// a fault around the time of the settlement, through which the nodes differ on who keeps the lease.
+    /// Whether two nodes may have booked a settlement of the grant, and neither has taken its booking back yet. That
+    /// needs a fault around the time of the settlement, through which the nodes differ on who keeps the lease.
     pub fn may_be_booked_twice(&self, grant: &Grant) -> bool {
         let is_open = |posting: &Posting| {
             posting.is_settlement && !self.state.has_divided(posting.at) && !self.has_spread(posting)
@@ -187,7 +187,8 @@ impl<'s> Knowledge<'s> {
     /// When a change has reached all nodes, if no further fault happens. See the checker `same-records`.
     fn same_records_from(&self, changed: Nanos) -> Nanos {
         let turns = COMPARE_EVERY.max(self.state.way()).times(self.state.scenario.nodes.all.len() as u64 - 1);
-        let within = self.state.settling().filter(|_| self.state.whole()).unwrap_or(Nanos::MAX);
+        let settling = self.state.settling().unwrap_or(Nanos::MAX);
+        let within = if self.state.whole() { settling } else { Nanos::MAX };
         changed.max(self.troubled).plus(within).plus(PULL_TIMEOUT).plus(turns)
     }
 }

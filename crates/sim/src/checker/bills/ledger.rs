@@ -34,15 +34,15 @@ pub(super) struct Grant {
     pub may_be_reset: bool,
     /// The running processes that have listed it.
     pub listed_by: BTreeSet<Endpoint>,
-    /// Its row ends after this wall-clock time. That is the time of the grant, or of an earlier change that its node may have
-    /// missed. Such a change takes the whole count of that node into a period that may have ended since.
+    /// Its row ends after this wall-clock time. That is the time of the grant, or of an earlier change that its node
+    /// may have missed. Such a change takes the whole count of that node into a period that may have ended since.
     pub ends_after: u64,
     /// The earliest wall-clock time at which a row is dropped that has had it. `None` until a node has listed it.
     pub kept_until: Option<u64>,
     /// The least length of its row's period, in nanoseconds.
     pub shortest: u64,
-    /// Whether it was refunded outside a lease, at a node that may have missed a change. Such a refund names no grant, and
-    /// lowers the node's running row. The change may take the grant out of that row.
+    /// Whether it was refunded outside a lease, at a node that may have missed a change. Such a refund names no grant,
+    /// and lowers the node's running row. The change may take the grant out of that row.
     pub may_part_from_refund: bool,
 }
 
@@ -70,8 +70,8 @@ impl Grant {
     }
 }
 
-/// Returns the row of each grant in the rows of one customer, who has had `grants` grants. Fails if the rows are not made
-/// of whole grants, each counted once.
+/// Returns the row of each grant in the rows of one customer, who has had `grants` grants. Fails if the rows are not
+/// made of whole grants, each counted once.
 pub(super) fn rows_by_grant<'r>(rows: &[&'r UsageRow], grants: u32) -> Result<BTreeMap<u32, &'r UsageRow>, String> {
     let mut found = BTreeMap::new();
     for row in rows {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_name_their_grants_unless_one_is_doubled_split_or_made_up() {
+    fn rows_decode_to_their_grants_unless_one_is_doubled_split_or_made_up() {
         assert_eq!(grants_in(&[17, 4]), Ok(vec![0, 1, 2]));
         assert_eq!(grants_in(&[16]), Ok(vec![2]));
         assert_eq!(grants_in(&[17, 16]), Err("grant 2 in two rows".to_owned()));

@@ -75,6 +75,7 @@ impl<'s> Bills<'s> {
     fn note(&mut self, at: Nanos, node: Endpoint, wall: u64, event: BillingEvent<'_>) {
         self.latest_wall = self.latest_wall.max(wall);
         self.knowledge.note_billing(at, node, wall, event);
+
         let posting =
             |is_settlement| Posting { at, wall, node, is_settlement, may_be_lost: false, on_disks: Vec::new() };
         match event {
@@ -126,12 +127,12 @@ impl<'s> Bills<'s> {
             let rows: Vec<&UsageRow> = list.rows.iter().filter(|row| row.customer == customer).collect();
             let is_complete = !self.resets.is_spreading(&self.knowledge, customer)
                 && self.of(customer).all(|grant| self.knowledge.is_everywhere(grant, list));
-            let judged = self.judge_grants(list, customer, &rows).and_then(|()| {
+            let checked = self.check_grants(list, customer, &rows).and_then(|()| {
                 let is_kept = |row: &&UsageRow| self.kept_until(row) > self.listed.1 + Nanos::SECOND.0;
                 let rows: Vec<&UsageRow> = rows.iter().copied().filter(is_kept).collect();
                 self.agreement.judge(&self.knowledge, list, (customer, &rows), is_complete)
             });
-            if let Err(what) = judged {
+            if let Err(what) = checked {
                 let what = format!("{} lists {what}: {}", self.scenario.nodes.name(list.node), describe(&rows));
                 self.found.get_or_insert(Finding {
                     at: list.at,
@@ -151,7 +152,7 @@ impl<'s> Bills<'s> {
         row.ends + u64::from(self.billing.history) * (row.ends - row.starts)
     }
 
-    fn judge_grants(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
+    fn check_grants(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
         // a refund that arrives without its grant takes tokens from the customer's other grants
         let is_unclear = |grant| {
             self.knowledge.may_lack_refunded(grant, list)
@@ -162,6 +163,7 @@ impl<'s> Bills<'s> {
         if !self.once.judges(list.at, is_readable, 0.0) {
             return Ok(());
         }
+
         let grants = self.of(customer).count() as u32;
         let found = rows_by_grant(rows, grants);
         // A refund that has gone to other rows than its grant can leave amounts that look like grants in a wrong row.
@@ -172,24 +174,25 @@ impl<'s> Bills<'s> {
             return Ok(());
         }
         if is_mixed && self.of(customer).any(|grant| grant.may_part_from_refund) {
-            return self.judge_sum(list, customer, rows);
+            return self.check_sum(list, customer, rows);
         }
+
         let found = found?;
         for number in 0..grants {
             let is_due = self.is_due(list, (customer, number));
-            let judged = match found.get(&number) {
-                Some(row) => self.judge_listed(list, (customer, number), row),
+            let checked = match found.get(&number) {
+                Some(row) => self.check_listed(list, (customer, number), row),
                 None if is_due => Err("in no row".to_owned()),
                 None => Ok(()),
             };
             let Posting { at, node, .. } = self.grants[&(customer, number)].granted;
-            judged.map_err(|what| format!("grant {number} (of {} at {at}) {what}", self.scenario.nodes.name(node)))?;
+            checked.map_err(|what| format!("grant {number} (of {} at {at}) {what}", self.scenario.nodes.name(node)))?;
         }
         Ok(())
     }
 
-    /// Judges all rows of a customer as one, because a grant and its refund are in different rows.
-    fn judge_sum(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
+    /// Checks all rows of a customer as one, because a grant and its refund are in different rows.
+    fn check_sum(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
         let sum = UsageRow { used: rows.iter().map(|row| row.used).sum(), ..rows[0].clone() };
         let grants = self.of(customer).count() as u32;
         let found = rows_by_grant(&[&sum], grants)?;
@@ -205,11 +208,12 @@ impl<'s> Bills<'s> {
         Ok(())
     }
 
-    fn judge_listed(&mut self, list: List<'_>, id: GrantId, row: &UsageRow) -> Result<(), String> {
+    fn check_listed(&mut self, list: List<'_>, id: GrantId, row: &UsageRow) -> Result<(), String> {
         let kept_until = self.kept_until(row);
         let grant = self.grants.get_mut(&id).expect("the customer has had it");
         grant.kept_until = Some(grant.kept_until.map_or(kept_until, |until| until.min(kept_until)));
         grant.listed_by.insert(list.node);
+
         if grant.refunded.as_ref().is_some_and(|refund| self.knowledge.must_have(refund, list)) {
             return Err("although it was refunded".to_owned());
         }
@@ -223,6 +227,7 @@ impl<'s> Bills<'s> {
         if self.knowledge.has_clock_jumps {
             return Ok(());
         }
+
         let Posting { at, wall, is_settlement, .. } = grant.granted;
         // only a change moves tokens, and a settlement may be counted late
         let may_be_later = is_settlement || self.knowledge.may_have_moved(at);
@@ -233,13 +238,14 @@ impl<'s> Bills<'s> {
         }
     }
 
-    /// Whether the node of `list` must have the grant in some row. Each call is a case of the rule that no token is lost.
+    /// Whether the node of `list` must have the grant in some row. Each call is a case of the rule that no token is
+    /// lost.
     fn is_due(&mut self, list: List<'_>, id: GrantId) -> bool {
         let grant = &self.grants[&id];
         // a change may move the grant into a period that ends at once, but never into a shorter one
         let soonest = grant.ends_after + u64::from(self.billing.history) * grant.shortest;
         let may_have_moved = self.knowledge.may_have_moved(grant.granted.at);
-        let kept_until = grant.kept_until.filter(|_| !may_have_moved).unwrap_or(soonest);
+        let kept_until = if may_have_moved { soonest } else { grant.kept_until.unwrap_or(soonest) };
         if grant.refunded.is_some() || grant.may_be_reset || kept_until <= self.latest_wall + CLOCKS_DIFFER {
             return false;
         }
@@ -280,9 +286,11 @@ impl Checker for Bills<'_> {
     }
 
     fn tallies(&self) -> Vec<&Tally> {
-        let of_redis =
-            [&self.stored.at_least, &self.stored.at_most].into_iter().filter(|_| self.scenario.redis.is_some());
-        [&self.once, &self.kept, &self.agreement.same, &self.agreement.finality].into_iter().chain(of_redis).collect()
+        let mut tallies = vec![&self.once, &self.kept, &self.agreement.same, &self.agreement.finality];
+        if self.scenario.redis.is_some() {
+            tallies.extend([&self.stored.at_least, &self.stored.at_most]);
+        }
+        tallies
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -1,7 +1,8 @@
 //! Compares the counts in Redis with those of the cluster, once everything is quiet.
 //!
-//! Under a limit that takes a minute or more to refill, Redis takes the count of a cluster with two or more members. It never
-//! has less afterwards. It may keep more only if a node was cut off from its peers, or if the cluster has begun anew.
+//! Under a limit that takes a minute or more to refill, Redis takes the count of a cluster with two or more members. It
+//! never has less afterwards. It may keep more only if a node was cut off from its peers, or if the cluster has begun
+//! anew.
 
 use spillgate_core::time::Nanos;
 
@@ -38,7 +39,7 @@ impl Stored {
         }
     }
 
-    /// Judges a count that is `stored` in Redis, and `used` at a node in a `period` of that length.
+    /// Checks a count that is `stored` in Redis, and `used` at a node in a `period` of that length.
     pub fn judge(
         &mut self,
         knowledge: &Knowledge<'_>,

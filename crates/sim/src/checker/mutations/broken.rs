@@ -85,7 +85,10 @@ impl Broken {
         let mut sound = Spillgate::new(name, &scenario);
         sound.denies_when_unavailable = how == SaysNo;
         if how == NeverAgrees {
-            sound.alter_query = |query| (query.agreement, query.resting) = (Agreement::Never, Vec::new());
+            sound.alter_query = |query| {
+                query.agreement = Agreement::Never;
+                query.resting = Vec::new();
+            };
         }
         if how == HandsNothingOver {
             sound.alter_query = |query| query.compare = Compare::Never;
@@ -104,18 +107,23 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
         (Twice, Item::Key { about: KeyItem::Piece(_), .. }) => return vec![item.clone(), item],
         (EmptyPieces, Item::Key { about: KeyItem::Piece(piece), .. }) => piece.amount = piece.amount.scaled(0, 1),
         (Doubles, Item::Key { about: KeyItem::CellUpdate(count), .. }) => {
-            (count.cell.counted, count.increase) = (double(count.cell.counted), count.increase.map(double));
+            count.cell.counted = double(count.cell.counted);
+            count.increase = count.increase.map(double);
         }
         (Deaf | Mute, Item::Key { about: KeyItem::CellUpdate(_), .. }) | (Mute, Item::Reported { .. }) => {
             return Vec::new();
         }
         (DropsReturns, Item::Key { about: KeyItem::Piece(Piece { left: None, .. }), .. }) => return Vec::new(),
-        (Stingy, Item::Key { about: KeyItem::Ask { demand, need, .. }, .. }) => (*demand, *need) = (0.0, Amount::ZERO),
+        (Stingy, Item::Key { about: KeyItem::Ask { demand, need, .. }, .. }) => {
+            *demand = 0.0;
+            *need = Amount::ZERO;
+        }
         (CopiesNoEndedPeriods, Item::Key { about: KeyItem::Ended(_), .. })
         | (Nameless, Item::Key { about: KeyItem::Name(_), .. }) => return Vec::new(),
         (CountsNoRefunds, Item::Key { about: KeyItem::CellUpdate(count), .. }) => {
             let granted = |counted: Counted| Counted { refunded: 0, ..counted };
-            (count.cell.counted, count.increase) = (granted(count.cell.counted), count.increase.map(granted));
+            count.cell.counted = granted(count.cell.counted);
+            count.increase = count.increase.map(granted);
         }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
         _ => {}

@@ -5,8 +5,8 @@ use super::{scenario, violations};
 use crate::checker::all;
 use crate::run::{Options, run_prepared};
 
-/// Whether `promise` finds an overshoot if the nodes refill at `rate`, although the limit is 100/s. The load rises after
-/// twelve seconds. The scenario also has these lines for the `nodes`, and `more` after those of the limit.
+/// Whether `promise` finds an overshoot if the nodes refill at `rate`, although the limit is 100/s. The load rises
+/// after twelve seconds. The scenario also has these lines for the `nodes`, and `more` after those of the limit.
 fn is_found(rate: &str, nodes: &str, more: &str) -> bool {
     let text = format!(
         "duration = '14s'\n[nodes]\ncount = 3\n{nodes}\n[[limit]]\nname = 'api'\nrate = '100/s'\nburst = 100\n{more}\n\

@@ -51,22 +51,27 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let has_outages = seed.is_multiple_of(OUTAGES_EVERY) && swarm.faults.1 > 0;
     let until = if has_outages { OUTAGES_UNTIL } else { FAULTS_UNTIL };
     let mut draw = Draw { random, nodes, joiners: 0, algorithm: swarm.algorithm, until, text: String::new() };
-    let (duration, healed) = (draw.duration(), until + HEALED_AFTER);
+
+    let duration = draw.duration();
+    let healed = until + HEALED_AFTER;
     let strategies = swarm.strategies.join("\", \"");
     draw.line(format_args!("question = \"what does the swarm find under seed {seed}?\"\nseed = {seed}"));
     draw.line(format_args!("strategies = [\"{strategies}\"]"));
     draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\""));
     draw.changes(seed % CHANGES_EVERY == 1 || !swarm.billing.is_empty());
+
     draw.cluster();
     draw.network();
     let limits = draw.limits();
     // a long run has no more requests than a short one
     draw.workloads(&limits, (swarm.rate_max * FAULTS_UNTIL / until).max(10));
+
     let windowed = limits.iter().any(|limit| limit.windowed);
     for n in 0..draw.random.between(swarm.faults.0.max(has_outages.into()), swarm.faults.1) {
         if has_outages && n % 2 == 0 { draw.outage() } else { draw.fault(windowed) }
     }
     draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
+
     if !swarm.billing.is_empty() {
         draw.billing(&swarm.billing);
     }
@@ -156,7 +161,9 @@ impl Draw {
         let latency = self.magnitude(50, 60_000);
         self.line(format_args!("\n[network]\nlatency = [\"{}us\", \"{latency}us\"]", latency / 2));
         if self.random.happens(0.5) {
-            let (loss, double, late) = (self.magnitude(1, 30), self.random.between(0, 20), self.random.between(0, 30));
+            let loss = self.magnitude(1, 30);
+            let double = self.random.between(0, 20);
+            let late = self.random.between(0, 30);
             self.line(format_args!("loss = \"{loss}%\"\nduplicate = \"{double}%\"\nreorder = \"{late}%\""));
             let by = self.magnitude(1, 100);
             self.line(format_args!("reorder_by = \"{by}ms\""));
@@ -180,6 +187,7 @@ impl Draw {
         if self.random.happens(QUOTAS) {
             return self.quota(i, algorithm, rate);
         }
+
         self.line(format_args!("\n[[limit]]\nname = \"l{i}\"\nalgorithm = \"{algorithm}\"\nrate = \"{rate}/s\""));
         let mut capacity = rate;
         if algorithm.ends_with("bucket") {
@@ -191,6 +199,7 @@ impl Draw {
             };
             self.line(format_args!("burst = {capacity}"));
         }
+
         let policy = self.one_of(&["share", "share", "share", "deny"]);
         self.line(format_args!("on_partition = \"{policy}\""));
         if self.random.happens(0.3) {
@@ -216,14 +225,17 @@ impl Draw {
             let cost = if self.random.happens(0.2) { self.random.between(1, limit.capacity.min(10)) } else { 1 };
             let percent = self.magnitude(20, 1000);
             let rate = (limit.rate * percent * keys.min(3) / 100 / cost).clamp(1, rate_max / count);
+
             self.line(format_args!("\n[[workload]]\nlimit = \"l{place}\"\nrate = \"{rate}/s\"\ncost = {cost}"));
             if keys > 1 {
                 self.line(format_args!("keys = {keys}"));
             }
             self.shape();
+
             let spread = self.one_of(&["even", "zipf", "round-robin", "sticky", "moving", "one"]);
             let node = if spread == "one" { format!("n{}", self.node()) } else { spread.to_owned() };
             self.line(format_args!("nodes = \"{node}\""));
+
             if self.random.happens(0.2) {
                 let wait = self.one_of(&[10, 100, 500]);
                 self.line(format_args!("wait = \"{wait}ms\""));
@@ -239,11 +251,13 @@ impl Draw {
     fn shape(&mut self) {
         match self.random.below(4) {
             0 => {
-                let (on, off) = (self.magnitude(50, 2000), self.magnitude(50, 2000));
+                let on = self.magnitude(50, 2000);
+                let off = self.magnitude(50, 2000);
                 self.line(format_args!("shape = \"on-off\"\non = \"{on}ms\"\noff = \"{off}ms\""));
             }
             1 => {
-                let (at, lasts) = (self.random.between(0, self.duration()), self.magnitude(50, 2000));
+                let at = self.random.between(0, self.duration());
+                let lasts = self.magnitude(50, 2000);
                 self.line(format_args!("shape = \"flash\"\nsurge_at = \"{at}ms\"\nsurge_for = \"{lasts}ms\""));
                 self.line(format_args!("surge_factor = 5"));
             }
@@ -256,7 +270,8 @@ impl Draw {
         self.joiners += 1;
         let new = self.nodes + self.joiners;
         self.line(format_args!("\n[[event]]\nat = \"{at}ms\"\nkind = \"join\"\nnode = \"n{new}\""));
-        let (next, node) = (at + self.random.between(0, 40), self.node());
+        let next = at + self.random.between(0, 40);
+        let node = self.node();
         match self.random.below(4) {
             0 if self.joiners < JOINERS_MAX => self.join(next),
             1 => self.line(format_args!("\n[[event]]\nat = \"{next}ms\"\nkind = \"leave\"\nnode = \"n{node}\"")),
@@ -270,10 +285,12 @@ impl Draw {
     fn fault(&mut self, windowed: bool) {
         let at = self.random.between(FAULTS_FROM, self.until - 100);
         let lasts = self.magnitude(20, self.until - at);
-        let (node, other) = (self.node(), self.node());
+        let node = self.node();
+        let other = self.node();
         if self.joiners < JOINERS_MAX && self.random.happens(0.15) {
             return self.join(at);
         }
+
         self.line(format_args!("\n[[event]]\nat = \"{at}ms\""));
         match self.random.below(11) {
             // all nodes crash: the first one that is back starts the cluster
@@ -301,7 +318,8 @@ impl Draw {
             }
             7 => self.line(format_args!("kind = \"clog\"\nfrom = \"n{node}\"\nto = \"*\"\nfor = \"{lasts}ms\"")),
             8 => {
-                let (loss, latency) = (self.random.between(0, 90), self.magnitude(1, 200));
+                let loss = self.random.between(0, 90);
+                let latency = self.magnitude(1, 200);
                 self.line(format_args!("kind = \"network\"\nfrom = \"n{node}\"\nto = \"*\"\nfor = \"{lasts}ms\""));
                 self.line(format_args!("loss = \"{loss}%\"\nlatency = \"{latency}ms\""));
             }

@@ -1,4 +1,4 @@
-//! `global-random-drop`: requests are refused at random, more of them the further the total demand exceeds the limit.
+//! `global-random-drop`: requests are denied at random, more of them the further the total demand exceeds the limit.
 
 use super::{Design, View};
 use crate::observe::{Reason, Verdict};
@@ -6,7 +6,7 @@ use crate::random::Random;
 
 /// The state of one key at one limiter.
 ///
-/// Source: the paper named at [`Limiters`](super::Limiters), section on global random drop. A request is refused with
+/// Source: the paper named at [`Limiters`](super::Limiters), section on global random drop. A request is denied with
 /// the probability `max(0, (demand - limit) / demand)`. The demand is the sum of all limiters' estimated arrival rates.
 /// There is no bucket, so a burst passes until the estimates include it.
 #[derive(Debug)]

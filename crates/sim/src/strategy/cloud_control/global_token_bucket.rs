@@ -12,8 +12,8 @@ use crate::strategy::fluid::Fluid;
 /// act as one. Each has a bucket of its own. Its own requests take tokens at once, and those of the others at their
 /// estimated rate.
 ///
-/// All arrivals count, granted or not, as in the paper. Its clients are TCP flows, which send less after a refusal. If
-/// clients do not slow down, refused requests at other nodes still drain a node's bucket, and the cluster stays below
+/// All arrivals count, granted or not, as in the paper. Its clients are TCP flows, which send less after a denial. If
+/// clients do not slow down, denied requests at other nodes still drain a node's bucket, and the cluster stays below
 /// its limit.
 #[derive(Debug)]
 pub(crate) struct GlobalTokenBucket {

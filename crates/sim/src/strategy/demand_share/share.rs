@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_of_one_view_come_to_the_limit() {
+    fn shares_of_one_view_add_up_to_the_limit() {
         let demands = [1200.0, 150.0, 0.0, 30.0];
         let total: f64 = demands.iter().sum();
         let share = |own: &f64| View { limit: 1000.0, members: 4, own: *own, others: total - own }.share();

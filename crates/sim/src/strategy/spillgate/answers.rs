@@ -1,4 +1,4 @@
-//! Gives a node's decisions to its clients, and reports what nodes without a share refuse.
+//! Gives a node's decisions to its clients, and reports what nodes without a share deny.
 
 use spillgate_core::decision::{self, Decision};
 use spillgate_core::node::ClusterSummary;
@@ -33,13 +33,18 @@ pub(super) enum Ruling {
 impl Spillgate {
     /// Answers a request with the decision of its node.
     pub(super) fn answer(&mut self, world: &mut World<'_, PeerMessage>, request: &Request, decision: &Decision) {
-        let (mut verdict, at) = (verdict(decision), world.stage().scenario_time());
+        let mut verdict = verdict(decision);
+        let at = world.stage().scenario_time();
         if self.denies_when_unavailable && verdict.reason == Reason::Unavailable {
             verdict.reason = Reason::Unconfirmed;
         }
         self.report_evictions(world, request.node);
         world.decide(request, verdict);
-        let Some(process) = self.processes[request.node].as_mut().filter(|_| !verdict.allowed) else { return };
+        if verdict.allowed {
+            return;
+        }
+
+        let Some(process) = &mut self.processes[request.node] else { return };
         process.standing.note(process.node.summary(), at);
         let is_since_arrival = |time: Option<Nanos>| time.is_some_and(|time| time >= request.at);
         if !is_since_arrival(process.standing.had_share) {

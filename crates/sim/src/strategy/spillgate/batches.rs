@@ -30,8 +30,8 @@ impl Spillgate {
     }
 }
 
-/// The number and the decision of each check in an answer. A check that was refused only because of another one gets that
-/// one's reason.
+/// The number and the decision of each check in a response. A check that was denied only because of another one gets
+/// that one's reason.
 pub(super) fn by_request((ticket, decisions): &(u64, Vec<Decision>)) -> impl Iterator<Item = (u64, Decision)> {
     let of_batch = decisions.iter().find_map(|decision| decision.reason);
     let with_reason = move |decision: &Decision| Decision { reason: decision.reason.or(of_batch), ..*decision };

@@ -20,7 +20,8 @@ pub(super) struct Disk {
     records: Vec<Record>,
     usage: File,
     snapshot: File,
-    /// The table that the log of usage belongs to, and whether a limit was metered. The log is written anew if they change.
+    /// The table that the log of usage belongs to, and whether a limit was metered. The log is written anew if they
+    /// change.
     logged: Option<(TableOrigin, bool)>,
     writes: u64,
 }

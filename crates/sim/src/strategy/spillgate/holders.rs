@@ -33,7 +33,8 @@ impl Spillgate {
     ) {
         let terms = Terms { id: lease_of(request), ..Terms::default() };
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
-        let (mut out, now) = (Out::default(), super::time(world, request.node, &process.node));
+        let mut out = Out::default();
+        let now = super::time(world, request.node, &process.node);
         match process.node.acquire(&LeaseRequest { check, wait, terms }, Some(request.id), now, &mut out) {
             Ok(Acquired::Decided(decision)) => out.answers.push((request.id, vec![decision])),
             Ok(Acquired::Waiting(_)) => {}
@@ -47,14 +48,16 @@ impl Spillgate {
     pub(super) fn begin_work(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let workload = world.scenario().workloads.get(usize::from(request.workload));
         let Some(lasts) = workload.and_then(|workload| workload.lasts) else { return };
-        let (now, ttl) = (world.now(), world.rule(request).spec().lease_ttl);
+        let now = world.now();
+        let ttl = world.rule(request).spec().lease_ttl;
         self.go_on(world, Holder { request: *request, done: now.plus(lasts), expires: now.plus(ttl) });
     }
 
     /// A client renews its lease or releases it. If its lease has ended, it stops.
     pub(super) fn work(&mut self, world: &mut World<'_, PeerMessage>, id: u64) {
         let Some(mut holder) = self.holders.remove(&id) else { return };
-        let (request, now) = (holder.request, world.now());
+        let request = holder.request;
+        let now = world.now();
         if now < holder.done.min(holder.expires) {
             match self.change(world, &request, Change::Renew) {
                 Ok(()) => holder.expires = now.plus(world.rule(&request).spec().lease_ttl),
@@ -82,7 +85,8 @@ impl Spillgate {
         request: &Request,
         change: Change,
     ) -> Result<(), LeaseError> {
-        let (nodes, mut result) = (&world.stage().cluster.nodes, Err(LeaseError::Unavailable));
+        let nodes = &world.stage().cluster.nodes;
+        let mut result = Err(LeaseError::Unavailable);
         let mut ring = (0..nodes.len()).map(|n| (request.node + n) % nodes.len());
         if let Some(node) = ring.find(|node| nodes[*node].serving && !nodes[*node].paused) {
             self.call(world, node, |node, now, out| {
@@ -94,7 +98,8 @@ impl Spillgate {
 
     /// Reports the leases at work that no running node knows, after a process has ended.
     pub(super) fn tell_lost_leases(&self, world: &mut World<'_, PeerMessage>, node: usize) {
-        let (at, now) = (world.stage().scenario_time(), world.clock(node));
+        let at = world.stage().scenario_time();
+        let now = world.clock(node);
         for Holder { request, .. } in self.holders.values() {
             if self.processes.iter().flatten().all(|process| process.node.lease(lease_of(request), now).is_none()) {
                 let Request { limit, key, cost: tokens, .. } = *request;

@@ -56,7 +56,7 @@ const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
 const KEYS_PER_SHARD: usize = 256;
 const SHARDS_MAX: usize = 256;
 
-/// The answer of a node that keeps no more leases.
+/// The response of a node that keeps no more leases.
 const TOO_MANY: Verdict = Verdict::denied(Reason::Unanswered);
 
 #[derive(Clone, Debug)]
@@ -156,6 +156,7 @@ impl Strategy for Spillgate {
             "gossip" => Accuracy::Gossip,
             _ => Accuracy::Bounded { max_overshoot: limit.max_overshoot() },
         });
+
         let nodes = &scenario.nodes;
         Self {
             limits: scenario
@@ -170,7 +171,11 @@ impl Strategy for Spillgate {
             holders: BTreeMap::new(),
             batch: Vec::new(),
             callers: Callers::default(),
-            disks: nodes.all.iter().filter(|_| scenario.billing.is_some()).map(|_| Disk::default()).collect(),
+            disks: if scenario.billing.is_some() {
+                nodes.all.iter().map(|_| Disk::default()).collect()
+            } else {
+                Vec::new()
+            },
             server: scenario.redis.map(|_| Server::new(scenario)),
             sides: Sides::new(nodes.all.len()),
             sliced: name != "gossip",
@@ -190,10 +195,12 @@ impl Strategy for Spillgate {
 
     fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let scenario = world.scenario();
-        let (check, wait) = (check_of(scenario, request), wait_of(scenario, request));
+        let check = check_of(scenario, request);
+        let wait = wait_of(scenario, request);
         if scenario.has_leases() {
             return self.acquire(world, request, check, wait);
         }
+
         let batch = scenario.workloads.get(usize::from(request.workload)).map_or(1, |workload| workload.burst.batch);
         if batch > 1 {
             return self.add_to_batch(world, request, batch as usize);
@@ -202,6 +209,7 @@ impl Strategy for Spillgate {
             let task = Task::Check { request: *request, attempt: Attempt::First, since: world.clock(request.node).at };
             return self.ask(world, request.node, (&check, StoreOp::Check), task);
         }
+
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
         let now = time(world, request.node, &process.node);
         let decision = process.node.check(&check, now, Attempt::First);
@@ -211,6 +219,7 @@ impl Strategy for Spillgate {
         } else {
             self.answer(world, request, &decision);
         }
+
         let is_busy = |process: &Process| process.node.needs_peers() || !process.waiting.is_empty();
         if self.processes[request.node].as_ref().is_some_and(is_busy) {
             self.carry(world, request.node, Out::default());
@@ -222,7 +231,8 @@ impl Strategy for Spillgate {
             PeerMessage::Core(run, topic, bytes) => (run, topic, bytes),
             PeerMessage::Redis(message) => return self.deliver_redis(world, (from, to), message),
         };
-        let (peer, scenario) = (self.id(from, *run), world.scenario());
+        let peer = self.id(from, *run);
+        let scenario = world.scenario();
         self.call(world, to, |node, now, out| {
             // a message that the node can't accept is dropped, as in the daemon
             match topic {
@@ -245,7 +255,9 @@ impl Strategy for Spillgate {
             billing::COMPARE => self.compare_with_redis(world),
             _ if node == world.store() => self.work(world, token),
             TICK => {
-                self.processes[node].iter().for_each(|process| process.node.set_clock(world.clock(node)));
+                if let Some(process) = &self.processes[node] {
+                    process.node.set_clock(world.clock(node));
+                }
                 self.call(world, node, Node::tick);
                 self.route_traffic(world, node);
                 world.timer(node, self.pace.interval, TICK);
@@ -282,7 +294,8 @@ impl Strategy for Spillgate {
                 self.save(world, node, true);
                 let now = world.clock(node).at;
                 let Some(process) = &mut self.processes[node] else { return };
-                (process.leaving, process.patience) = (true, now.plus(LAST_WORD_MAX));
+                process.leaving = true;
+                process.patience = now.plus(LAST_WORD_MAX);
                 self.call(world, node, |node, now, out| {
                     node.answer_all(out);
                     node.leave(now, out);
@@ -311,6 +324,7 @@ impl Strategy for Spillgate {
         self.tell_records(world);
         self.tell_rows(world);
         (0..self.processes.len()).for_each(|node| self.tell_slices(world, node));
+
         let at = world.stage().scenario_time();
         let scenario = world.scenario();
         for (node, process) in self.processes.iter().enumerate() {
@@ -322,11 +336,14 @@ impl Strategy for Spillgate {
                     world.observe(&Observation::Bound { at, node, limit, tokens });
                 }
             }
+
             for took in core.take_converged() {
                 world.observe(&Observation::Converged { at, node, took });
             }
-            let (keys, evictions) = (core.table().len(), core.table().evictions());
+            let keys = core.table().len();
+            let evictions = core.table().evictions();
             world.observe(&Observation::Table { at, node, keys, evictions });
+
             // as in the daemon, a starting node tells nothing of a key
             if core.summary().knowledge < Knowledge::Counts {
                 continue;
@@ -352,7 +369,7 @@ impl Spillgate {
         ReplicaId { node: Arc::clone(&self.names[node]), incarnation }
     }
 
-    /// Calls the node, then sends its messages and answers.
+    /// Calls the node, then sends its messages and responses.
     fn call(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, call: impl FnOnce(&Node, Now, &mut Out)) {
         let Some(process) = &mut self.processes[at] else { return };
         let mut out = Out { carries_records: records::has_any(world.scenario()), ..Out::default() };
@@ -370,9 +387,12 @@ impl Spillgate {
     /// Reports the members that the node counts, if they have changed.
     fn tell_side(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
-        let (audit, name) = (process.node.audit(), Arc::clone(&self.names[node]));
-        let ((list, run), has_share) = (audit.members(), process.node.summary().has_share);
-        let (has_slices, division) = (audit.paying_division().is_some(), audit.division());
+        let audit = process.node.audit();
+        let name = Arc::clone(&self.names[node]);
+        let (list, run) = audit.members();
+        let has_share = process.node.summary().has_share;
+        let has_slices = audit.paying_division().is_some();
+        let division = audit.division();
         let side = Side { name, list, run, cluster: None, has_share, has_slices, division };
         if !self.sides.is(node, &side) {
             let cluster = process.node.origin().map(|origin| origin.lineage.cluster);
@@ -382,15 +402,24 @@ impl Spillgate {
     }
 
     fn tell_sides(&self, world: &mut World<'_, PeerMessage>) {
-        let (at, all) = (world.stage().scenario_time(), &self.sides);
-        let (with_share, apart, sides, too_early) = (all.with_share(), all.apart(), all.count(), all.too_early());
+        let at = world.stage().scenario_time();
+        let all = &self.sides;
+        let with_share = all.with_share();
+        let apart = all.apart();
+        let sides = all.count();
+        let too_early = all.too_early();
         world.observe(&Observation::Sides { at, with_share, apart, sides, too_early });
     }
 
     /// Reports what the node holds of the watched keys.
     fn tell_slices(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let (Some(process), true) = (&self.processes[node], self.sliced) else { return };
-        let (at, now, scenario) = (world.stage().scenario_time(), time(world, node, &process.node), world.scenario());
+        if !self.sliced {
+            return;
+        }
+        let Some(process) = &self.processes[node] else { return };
+        let at = world.stage().scenario_time();
+        let now = time(world, node, &process.node);
+        let scenario = world.scenario();
         for (limit, key) in self.watched.iter().copied() {
             let name = LimitRef::Named(scenario.limits[limit].name());
             if let Ok(slice) = process.node.audit().slice(name, scenario.keys.text(key), now) {
@@ -399,8 +428,8 @@ impl Spillgate {
         }
     }
 
-    /// Lets the node ask its peers, and sends its messages and answers. Then reports its slices, because asking may also
-    /// hand a piece to a peer whose request is older.
+    /// Lets the node ask its peers, and sends its messages and responses. Then reports its slices, because asking may
+    /// also hand a piece to a peer whose request is older.
     fn carry(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, mut out: Out) {
         let Some(process) = &mut self.processes[from] else { return };
         let now = time(world, from, &process.node);
@@ -445,7 +474,8 @@ impl Spillgate {
 }
 
 fn check_of<'s>(scenario: &'s Scenario, request: &Request) -> Check<'s> {
-    let (limit, key) = (LimitRef::Named(scenario.limits[request.limit].name()), scenario.keys.text(request.key));
+    let limit = LimitRef::Named(scenario.limits[request.limit].name());
+    let key = scenario.keys.text(request.key);
     Check { limit, key, cost: request.cost, priority: "normal" }
 }
 

@@ -29,10 +29,12 @@ impl Spillgate {
             clustered,
             pace: self.pace,
         };
+
         // every node has all others as seeds, except a node that begins a cluster alone
         let nodes = &world.scenario().nodes;
         let alone = nodes.initial() <= 1 && nodes.all[node].initial;
-        let patience = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
+        let timeout = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
+
         let core = Node::new(config, self.limits.clone());
         // far less than the daemon's day, so that runs get to drop cells
         core.metering().keep_cells_for(Nanos::from_secs(10));
@@ -40,27 +42,31 @@ impl Spillgate {
         if !std::mem::replace(&mut self.has_imported, true) {
             records::import_overrides(world.scenario(), &core, time(world, node, &core));
         }
+
         let redis = world.scenario().redis.map(|redis| self.attach_redis(world, node, &core, redis));
         if let Some(billing) = &world.scenario().billing {
             self.disks[node].restore(&core, billing, time(world, node, &core));
             world.timer(node, disk::SAVE_EVERY, SAVE);
             self.callers.begin(world);
         }
+
         self.processes[node] = Some(Process {
             node: core,
             waiting: BTreeMap::new(),
             due: None,
             ready: !clustered,
-            patience: world.clock(node).at.plus(patience),
+            patience: world.clock(node).at.plus(timeout),
             leaving: false,
             standing: Standing::default(),
             redis,
         });
+
         self.report_evictions(world, node);
         if clustered {
             self.route_traffic(world, node);
             world.timer(node, LOOK_EVERY, LOOK);
         }
+
         let phase = Nanos(world.random().below(self.pace.interval.0));
         world.timer(node, phase, TICK);
         records::plan_change(world, node);

@@ -14,9 +14,15 @@ const UNUSED_KEY: &str = "\0unused";
 impl Spillgate {
     /// Reports what each node can reach, if some limit is divided equally among all nodes.
     pub(super) fn tell_reach(&self, world: &mut World<'_, PeerMessage>) {
-        let (scenario, stage, nodes) = (world.scenario(), world.stage(), self.processes.len());
+        if !self.sliced {
+            return;
+        }
+        let scenario = world.scenario();
+        let stage = world.stage();
+        let nodes = self.processes.len();
         let equal = scenario.limits.iter().find(|limit| limit.own_rule().capacity() >= nodes as u64);
-        let Some(limit) = equal.filter(|_| self.sliced) else { return };
+        let Some(limit) = equal else { return };
+
         let serving = |node: Endpoint| {
             let is_awake = !stage.cluster.nodes[node].paused;
             self.processes[node].as_ref().filter(|process| is_awake && !process.leaving)
@@ -26,6 +32,7 @@ impl Spillgate {
             let slice = core.audit().slice(LimitRef::Named(limit.name()), UNUSED_KEY, time(world, node, core)).ok()?;
             Some(f64::from(slice.share) / f64::from(WHOLE))
         };
+
         let is_member = |node: Endpoint| {
             serving(node)
                 .map(|process| process.node.audit().members())
@@ -33,10 +40,12 @@ impl Spillgate {
         };
         let members: Vec<Endpoint> = (0..nodes).filter(|node| is_member(*node)).collect();
         let near = |node: Endpoint| members.iter().copied().filter(move |peer| stage.links.talk(node, *peer));
+
         let shares: Vec<f64> = (0..nodes).map(|node| share(node).unwrap_or(0.0)).collect();
         let sums: Vec<f64> = (0..nodes).map(|node| near(node).map(|peer| shares[peer]).sum()).collect();
         let running: Vec<Endpoint> = (0..nodes).filter(|node| serving(*node).is_some()).collect();
         let is_bridged = |a, b| running.iter().any(|via| stage.links.talk(a, *via) && stage.links.talk(*via, b));
+
         let reach = |node: Endpoint| {
             let Process { node: core, .. } = serving(node)?;
             Some(Reach {
@@ -50,7 +59,9 @@ impl Spillgate {
                 division: core.audit().division(),
             })
         };
-        let (at, all): (_, Vec<_>) = (stage.scenario_time(), (0..nodes).map(reach).collect());
+
+        let at = stage.scenario_time();
+        let all: Vec<_> = (0..nodes).map(reach).collect();
         for (node, reach) in all.into_iter().enumerate() {
             world.observe(&Observation::Reach { at, node, reach });
         }

@@ -1,5 +1,5 @@
-//! Callers who import the settings of keys, or who change limits, settings and bans at random. The random changes are of
-//! none of the scenario's limits, so they change no decision.
+//! Callers who import the settings of keys, or who change limits, settings and bans at random. The random changes are
+//! of none of the scenario's limits, so they change no decision.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub(super) fn has_any(scenario: &Scenario) -> bool {
         || scenario.limits.iter().any(|limit| limit.is_imported)
 }
 
-/// Gives `node` the settings of the keys whose overrides are imported. All other processes must get them from their peers.
+/// Gives `node` the settings of the keys whose overrides are imported. All other processes must get them from their
+/// peers.
 pub(super) fn import_overrides(scenario: &Scenario, node: &Node, now: Now) {
     for limit in scenario.limits.iter().filter(|limit| limit.is_imported) {
         for key in (0..scenario.keys.len()).map(|key| scenario.keys.text(key as KeyIndex)) {
@@ -57,10 +58,14 @@ impl Spillgate {
         if world.stage().scenario_time() >= world.scenario().duration {
             return;
         }
+
         let [kind, name, tokens, removal] = [3, NAMES, 1000, 3].map(|choices| world.random().below(choices));
-        let (name, rate) = (format!("changed-{name}"), (removal > 0).then(|| format!("{tokens}/s")));
+        let name = format!("changed-{name}");
+        let rate = (removal > 0).then(|| format!("{tokens}/s"));
+
         self.call(world, at, |node, now, out| {
-            let (all, subject) = (node.records(), |kind| Subject { kind, limit: "(changed)", key: &name });
+            let all = node.records();
+            let subject = |kind| Subject { kind, limit: "(changed)", key: &name };
             let removed = rate.is_none().then_some(0);
             let record = match kind {
                 0 => all.make(
@@ -80,6 +85,7 @@ impl Spillgate {
                     all.prepare_limit(change, now).expect("there is room for so few limits").record()
                 }
             };
+
             node.merge(vec![record], Source::Own, now);
             node.flush(now, out);
         });
@@ -88,13 +94,15 @@ impl Spillgate {
 
     /// Reports the records of each node. The hash does not rely on the core's digest.
     pub(super) fn tell_records(&self, world: &mut World<'_, PeerMessage>) {
-        let (at, scenario) = (world.stage().scenario_time(), world.scenario());
+        let at = world.stage().scenario_time();
+        let scenario = world.scenario();
         if scenario.change_every.is_none() || at < scenario.duration {
             return;
         }
         for (node, process) in self.processes.iter().enumerate() {
             let Some(process) = process else { continue };
-            let (all, mut hash) = (process.node.records().chunks().flatten().collect::<Vec<_>>(), WordHash::default());
+            let all = process.node.records().chunks().flatten().collect::<Vec<_>>();
+            let mut hash = WordHash::default();
             encode(&all).into_iter().for_each(|byte| hash.word(byte.into()));
             world.observe(&Observation::Records { at, node, count: all.len(), hash: hash.value() });
         }

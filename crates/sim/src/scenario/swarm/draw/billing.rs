@@ -8,7 +8,8 @@ impl Draw {
     pub(super) fn billing(&mut self, allowed: &[Action]) {
         // a limit whose period is a minute or more is reported sooner, and its tokens are recounted
         let (period, long_period) = self.one_of(&[(1, 4), (2, 6), (3, 3600), (60, 3600), (86_400, 30 * 86_400)]);
-        let (every, history) = (self.magnitude(15, 150), self.one_of(&[1, 2, 36, 36]));
+        let every = self.magnitude(15, 150);
+        let history = self.one_of(&[1, 2, 36, 36]);
         self.line(format_args!("\n[billing]\nevery = \"{every}ms\"\nhistory = {history}"));
         self.line(format_args!("period = \"{period}s\"\nlong_period = \"{long_period}s\""));
         let mut actions = vec![Action::Check.as_str(); 4];

@@ -9,6 +9,7 @@ impl Draw {
     pub(super) fn outage(&mut self) {
         let at = self.random.between(FAULTS_FROM, BEGUN_BY);
         let lasts = if self.random.happens(0.6) { self.until - at } else { self.random.between(2000, self.until - at) };
+
         match self.random.below(7) {
             0..=2 => {
                 self.silence(at, lasts);
@@ -39,7 +40,8 @@ impl Draw {
     }
 
     fn silence(&mut self, at: u64, lasts: u64) {
-        let (node, side) = (self.node(), self.side());
+        let node = self.node();
+        let side = self.side();
         match self.one_of(&["crash", "crash", "pause", "isolate", "partition"]) {
             "partition" => self.event(at, "partition", format_args!("sides = [[{side}]]\nfor = \"{lasts}ms\"")),
             kind => self.event(at, kind, format_args!("node = \"n{node}\"\nfor = \"{lasts}ms\"")),
@@ -48,10 +50,12 @@ impl Draw {
 
     /// Some nodes restart one after the other, and new ones may join, while a fault lasts.
     fn change_members(&mut self, at: u64, lasts: u64) {
-        let (first, mut next) = (self.node(), at);
+        let first = self.node();
+        let mut next = at;
         for n in 0..self.random.between(1, self.nodes) {
             next += self.random.between(0, 2500);
-            let (node, back) = ((first - 1 + n) % self.nodes + 1, self.magnitude(20, 500));
+            let node = (first - 1 + n) % self.nodes + 1;
+            let back = self.magnitude(20, 500);
             if next + back >= at + lasts {
                 return;
             } else if self.joiners < JOINERS_MAX && self.random.happens(0.2) {
@@ -68,18 +72,21 @@ impl Draw {
         let next = format!("\"n{}\"", node % self.nodes + 1);
         let others = if self.random.happens(0.7) { next } else { self.side() };
         let ends = [format!("\"n{node}\""), format!("[{others}]")];
-        for from in self.one_of(&[&[0][..], &[1], &[0, 1]]) {
-            let (from, to) = (&ends[*from], &ends[1 - from]);
+        for sender in self.one_of(&[&[0][..], &[1], &[0, 1]]) {
+            let from = &ends[*sender];
+            let to = &ends[1 - sender];
             self.event(at, "one-way", format_args!("from = {from}\nto = {to}\nfor = \"{lasts}ms\""));
         }
     }
 
     /// One machine after the other vanishes for good, and a new one takes its place.
     fn vanishing_machines(&mut self, at: u64) {
-        let (first, every) = (self.node(), self.random.between(1500, 4500));
+        let first = self.node();
+        let every = self.random.between(1500, 4500);
         for n in 0..JOINERS_MAX.saturating_sub(self.joiners).min(self.nodes) {
             self.joiners += 1;
-            let (old, new) = ((first - 1 + n) % self.nodes + 1, self.nodes + self.joiners);
+            let old = (first - 1 + n) % self.nodes + 1;
+            let new = self.nodes + self.joiners;
             let later = self.random.between(0, 1000);
             self.event(at + n * every, "crash", format_args!("node = \"n{old}\""));
             self.event(at + n * every + later, "join", format_args!("node = \"n{new}\""));
@@ -88,7 +95,8 @@ impl Draw {
 
     /// A wall clock jumps into another day, because a run begins at midnight. It may be repaired.
     fn wrong_clock(&mut self, at: u64, lasts: u64) {
-        let (node, hours) = (self.node(), self.one_of(&[-2i64, -50, 26, 800]));
+        let node = self.node();
+        let hours = self.one_of(&[-2i64, -50, 26, 800]);
         self.event(at, "clock", format_args!("node = \"n{node}\"\nwall_jump = \"{hours}h\""));
         if self.random.happens(0.7) {
             self.event(at + lasts, "clock", format_args!("node = \"n{node}\"\nwall_jump = \"{}h\"", -hours));

@@ -4,7 +4,8 @@ use super::{Draw, FAULTS_FROM};
 
 impl Draw {
     pub(super) fn redis(&mut self) {
-        let (mode, timeout) = (self.one_of(&["always", "always", "fallback"]), self.one_of(&[20, 20, 200, 1000]));
+        let mode = self.one_of(&["always", "always", "fallback"]);
+        let timeout = self.one_of(&[20, 20, 200, 1000]);
         self.line(format_args!("\n[redis]\nmode = \"{mode}\"\ntimeout = \"{timeout}ms\""));
         // a node that falls back as soon as it lacks one peer asks Redis in many more runs
         let min_peers = self.one_of(&[1, (self.nodes - 1).max(1)]);
@@ -22,7 +23,9 @@ impl Draw {
 
     fn redis_fault(&mut self) {
         let at = self.random.between(FAULTS_FROM, self.until - 100);
-        let (lasts, lag, node) = (self.magnitude(20, self.until - at), self.magnitude(1, 5000), self.node());
+        let lasts = self.magnitude(20, self.until - at);
+        let lag = self.magnitude(1, 5000);
+        let node = self.node();
         let callers = if self.random.happens(0.5) { format!("n{node}") } else { "*".to_owned() };
         let link = format!("from = \"{callers}\"\nto = \"store\"\nfor = \"{lasts}ms\"");
         match self.random.below(8) {

@@ -59,7 +59,8 @@ impl Definition {
 
     fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ').map(|number| number.parse::<u64>().ok());
-        let (capacity, billing_day) = (numbers.next()??, numbers.next()??);
+        let capacity = numbers.next()??;
+        let billing_day = numbers.next()??;
         Some(Self { capacity, billing_day, mistake: MISTAKES.get(numbers.next()?? as usize).copied() })
     }
 
@@ -68,7 +69,8 @@ impl Definition {
         let rate = |tokens, seconds| Rate::new(tokens, Nanos::from_secs(seconds)).expect("the periods were checked");
         let period = if self.mistake == Some(Mistake::ShortPeriod) { 1 } else { billing.period };
         let mut spec = RuleSpec::new(Algorithm::TokenBucket, rate(self.capacity, period));
-        (spec.accuracy, spec.lease_ttl) = (model.accuracy, Nanos::from_secs(3600));
+        spec.accuracy = model.accuracy;
+        spec.lease_ttl = Nanos::from_secs(3600);
         if self.mistake != Some(Mistake::Bucket) {
             spec.algorithm = Algorithm::CalendarWindow;
             spec.anchor = Anchor { starts: starts(self.billing_day).parse().expect("a time"), ..Anchor::default() };
@@ -123,7 +125,8 @@ impl Spillgate {
             Action::Upgrade => own.plan = Some("long"),
             _ => own.plan = one_of(world, &[Some("gold"), None]),
         }
-        let (plan, starts) = (own.plan.map(Into::into), own.billing_day.map(starts));
+        let plan = own.plan.map(Into::into);
+        let starts = own.billing_day.map(starts);
         let settings = KeySettings { plan, starts, ..KeySettings::default() };
         let change = KeyChange { key: customer.to_string(), settings, expires_at: None };
         self.administer(world, at, |node, now| {
@@ -143,7 +146,8 @@ impl Spillgate {
         }
         self.callers.is_mistaken = definition.mistake.is_some();
         self.administer(world, at, |node, now| {
-            let (name, own) = (BILLED_LIMIT.to_owned(), node.replica().node.to_string());
+            let name = BILLED_LIMIT.to_owned();
+            let own = node.replica().node.to_string();
             let change = LimitChange { name, node: own, limit: Some(definition.text()), ..LimitChange::default() };
             vec![node.records().prepare_limit(change, now).expect("there is room for so few limits").record()]
         });
@@ -163,7 +167,8 @@ impl Spillgate {
         at: Endpoint,
         prepare: impl FnOnce(&Node, Now) -> Vec<Record>,
     ) {
-        let (billing, mut changed_at) = (world.scenario().billing.as_ref(), None);
+        let billing = world.scenario().billing.as_ref();
+        let mut changed_at = None;
         self.call(world, at, |node, now, out| {
             node.merge(prepare(node, now), Source::Own, now);
             if let Some(billing) = billing {

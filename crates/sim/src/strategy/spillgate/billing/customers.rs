@@ -128,8 +128,8 @@ fn period(node: &Node, key: &str, plan: Option<&str>, now: Now) -> Option<u64> {
     Some(row.period.ends - row.period.starts)
 }
 
-/// Whether a refund that names `plan` would go to the row that has the grant of this `cost`. The running quota also includes
-/// what peers have counted under another calendar, but a refund goes to the running row first.
+/// Whether a refund that names `plan` would go to the row that has the grant of this `cost`. The running quota also
+/// includes what peers have counted under another calendar, but a refund goes to the running row first.
 fn is_refundable(node: &Node, key: &str, plan: Option<&str>, cost: u64, now: Now) -> bool {
     let has_grant = |row: &Row| row.used / cost % 4 == 1;
     let Some(running) = node.metering().running(BILLED_LIMIT, key, plan, now).ok().filter(has_grant) else {
@@ -154,12 +154,14 @@ impl Spillgate {
             _ => Some((own.grants, own.plan)),
         };
         let (Some((grant, plan)), Some(process)) = (wanted, &self.processes[at]) else { return };
+
         let mut order = Order { wish, customer, grant, plan, key: customer.to_string(), last_plan: None };
         if wish == Wish::ChargeOnce && order.as_once(|once| process.node.find_done(once)) != Ok(None) {
             return;
         }
         if self.asks_redis(at) {
-            let (node, now) = (&process.node, time(world, at, &process.node));
+            let node = &process.node;
+            let now = time(world, at, &process.node);
             if !order.suits(node, now) {
                 return;
             }
@@ -167,6 +169,7 @@ impl Spillgate {
                 order.last_plan = node.limiter().last_plan(order.check().limit, &order.key, true, now);
             }
         }
+
         let op = match wish {
             Wish::Check | Wish::Lease => StoreOp::Check,
             Wish::Charge | Wish::ChargeOnce => StoreOp::Charge,
@@ -178,7 +181,8 @@ impl Spillgate {
         self.ask_for_order(world, at, &order, op);
     }
 
-    /// Does the node's part of an order, and reports the result. `ruling` is that of Redis, if it has carried the order out.
+    /// Does the node's part of an order, and reports the result. `ruling` is that of Redis, if it has carried the order
+    /// out.
     pub(in super::super) fn finish_order(
         &mut self,
         world: &mut World<'_, PeerMessage>,
@@ -186,47 +190,18 @@ impl Spillgate {
         order: &Order,
         ruling: Option<Ruling>,
     ) {
-        let (&Order { wish, customer, grant, plan, ref key, .. }, mut told) = (order, None);
+        let Order { wish, customer, grant, plan, .. } = *order;
         let is_repeated = grant < self.callers.customers[customer as usize].grants;
+        let mut told = None;
         self.call(world, at, |node, now, out| {
-            let event = match (wish, ruling) {
-                (Wish::Compare, Some(Ruling::Changed(stored))) => {
-                    let running = node.metering().running(BILLED_LIMIT, key, plan.or(Some("")), now).ok();
-                    running.map(|row| {
-                        let period = row.period.ends - row.period.starts;
-                        BillingEvent::Compared { customer, stored: stored.used, used: row.used, period }
-                    })
-                }
-                (Wish::Compare, _) => None,
-                (Wish::Reset, _) => {
-                    node.finish_reset(&order.check(), ruling.and_then(Ruling::result), now).expect("the limit exists");
-                    node.flush(now, out);
-                    Some(BillingEvent::Reset { customer })
-                }
-                (Wish::ChargeOnce, _) => {
-                    period(node, key, plan, now).filter(|_| order.grant(node, ruling, now, out)).map(|period| {
-                        order.as_once(|once| node.note_done(once, once.cost, now, out)).expect("the limit exists");
-                        if is_repeated {
-                            BillingEvent::Repeated { customer, grant }
-                        } else {
-                            BillingEvent::Granted { customer, grant, is_settlement: true, period }
-                        }
-                    })
-                }
-                (Wish::Refund, _) => (order.suits(node, now) && order.refund(node, ruling, now)).then(|| {
-                    node.flush(now, out);
-                    BillingEvent::Refunded { customer, grant, is_settlement: false }
-                }),
-                _ => period(node, key, plan, now)
-                    .filter(|_| order.grant(node, ruling, now, out))
-                    .map(|period| BillingEvent::Granted { customer, grant, is_settlement: false, period }),
-            };
-            told = event.map(|event| (now, event));
+            told = apply_order(node, order, ruling, is_repeated, now, out).map(|event| (now, event));
         });
+
         let own = &mut self.callers.customers[customer as usize];
         own.waits_at = None;
         let Some((now, event)) = told else { return };
         tell(world, at, now, event);
+
         match wish {
             Wish::Check | Wish::Charge => own.refundable.push((grant, plan)),
             Wish::Lease => own.leased = Some(grant),
@@ -236,13 +211,15 @@ impl Spillgate {
         own.grants += 1;
     }
 
-    /// Settles a lease for nothing, for its estimate, or for its estimate and the customer's next grant. The customer gives
-    /// up a lease that the node does not know.
+    /// Settles a lease for nothing, for its estimate, or for its estimate and the customer's next grant. The customer
+    /// gives up a lease that the node does not know.
     fn settle(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32, grant: u32) {
         let own = &mut self.callers.customers[customer as usize];
-        let (estimate, next) = (cost_of(grant), own.grants);
+        let estimate = cost_of(grant);
+        let next = own.grants;
         own.leased = None;
-        let (cost, mut settled_at) = (one_of(world, &[0, 0, estimate, estimate + cost_of(next)]), None);
+        let cost = one_of(world, &[0, 0, estimate, estimate + cost_of(next)]);
+        let mut settled_at = None;
         self.call(world, at, |node, now, out| {
             if let Some(period) = period(node, &customer.to_string(), None, now)
                 && node.change_lease(lease_of(customer, grant), Change::Settle(cost), now, out).is_ok()
@@ -256,6 +233,58 @@ impl Spillgate {
         } else if cost > estimate {
             tell(world, at, now, BillingEvent::Granted { customer, grant: next, is_settlement: true, period });
             self.callers.customers[customer as usize].grants += 1;
+        }
+    }
+}
+
+/// Does the node's part of an order. Returns what the checkers should hear of it.
+fn apply_order(
+    node: &Node,
+    order: &Order,
+    ruling: Option<Ruling>,
+    is_repeated: bool,
+    now: Now,
+    out: &mut Out,
+) -> Option<BillingEvent<'static>> {
+    let Order { wish, customer, grant, plan, ref key, .. } = *order;
+
+    match (wish, ruling) {
+        (Wish::Compare, Some(Ruling::Changed(stored))) => {
+            let row = node.metering().running(BILLED_LIMIT, key, plan.or(Some("")), now).ok()?;
+            let period = row.period.ends - row.period.starts;
+            Some(BillingEvent::Compared { customer, stored: stored.used, used: row.used, period })
+        }
+        (Wish::Compare, _) => None,
+        (Wish::Reset, _) => {
+            node.finish_reset(&order.check(), ruling.and_then(Ruling::result), now).expect("the limit exists");
+            node.flush(now, out);
+            Some(BillingEvent::Reset { customer })
+        }
+        (Wish::ChargeOnce, _) => {
+            let period = period(node, key, plan, now)?;
+            if !order.grant(node, ruling, now, out) {
+                return None;
+            }
+            order.as_once(|once| node.note_done(once, once.cost, now, out)).expect("the limit exists");
+            if is_repeated {
+                Some(BillingEvent::Repeated { customer, grant })
+            } else {
+                Some(BillingEvent::Granted { customer, grant, is_settlement: true, period })
+            }
+        }
+        (Wish::Refund, _) => {
+            if !order.suits(node, now) || !order.refund(node, ruling, now) {
+                return None;
+            }
+            node.flush(now, out);
+            Some(BillingEvent::Refunded { customer, grant, is_settlement: false })
+        }
+        _ => {
+            let period = period(node, key, plan, now)?;
+            if !order.grant(node, ruling, now, out) {
+                return None;
+            }
+            Some(BillingEvent::Granted { customer, grant, is_settlement: false, period })
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The customers of a metered limit, and their administrator. They outlive the nodes, so their timer is that of the store.
+//! The customers of a metered limit, and their administrator. They outlive the nodes, so their timer is that of the
+//! store.
 
 mod administrator;
 mod customers;
@@ -77,17 +78,20 @@ impl Spillgate {
     /// Does one action at a node that accepts requests, if the workload has not ended.
     pub(super) fn act(&mut self, world: &mut World<'_, PeerMessage>) {
         let scenario = world.scenario();
-        let Some(billing) = scenario.billing.as_ref().filter(|_| world.stage().scenario_time() < scenario.duration)
-        else {
+        let Some(billing) = &scenario.billing else { return };
+        if world.stage().scenario_time() >= scenario.duration {
             return;
-        };
+        }
+
         let after = Nanos(1000 + world.random().below(billing.every.min(scenario.duration).times(2).0));
         world.timer(world.store(), after, ACT);
+
         let node = world.random().below(scenario.nodes.all.len() as u64) as usize;
         let state = &world.stage().cluster.nodes[node];
         if !state.serving || state.paused {
             return;
         }
+
         let customer = self.callers.pick(world);
         match one_of(world, &billing.actions) {
             Action::Check => self.send(world, node, customer, Wish::Check),
@@ -109,7 +113,10 @@ impl Spillgate {
     pub(super) fn compare_with_redis(&mut self, world: &mut World<'_, PeerMessage>) {
         let is_asked = |at: &Endpoint| self.asks_redis(*at) && world.stage().cluster.nodes[*at].serving;
         let nodes: Vec<Endpoint> = (0..world.nodes()).filter(is_asked).collect();
-        for customer in (0..self.callers.customers.len() as u32).filter(|_| !nodes.is_empty()) {
+        if nodes.is_empty() {
+            return;
+        }
+        for customer in 0..self.callers.customers.len() as u32 {
             let node = one_of(world, &nodes);
             self.send(world, node, customer, Wish::Compare);
         }

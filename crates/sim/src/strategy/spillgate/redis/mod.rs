@@ -1,5 +1,5 @@
-//! Carries the messages between the nodes and Redis, as the daemon does. The core decides what is sent, and what follows from
-//! a reply.
+//! Carries the messages between the nodes and Redis, as the daemon does. The core decides what is sent, and what
+//! follows from a reply.
 
 mod requests;
 mod server;
@@ -22,7 +22,7 @@ use crate::scenario::{Endpoint, Redis};
 use crate::world::{Message, World};
 
 /// How long a report waits for its reply at least.
-const PATIENCE_LEAST: Nanos = Nanos::SECOND;
+const REPORT_TIMEOUT_MIN: Nanos = Nanos::SECOND;
 /// After this time without a reply, the connection counts as broken.
 const REPLY_WITHIN: Nanos = Nanos::from_secs(10);
 /// The chance that a node asks the Sentinels at a tick. The daemon asks them twice a second.
@@ -46,7 +46,8 @@ pub(super) struct Client {
     primary: usize,
     /// The calls without a reply, by their numbers.
     exchanges: BTreeMap<u64, Exchange>,
-    /// The requests that wait for some time, by numbers like those of the calls. One without a ruling gets another attempt.
+    /// The requests that wait for some time, by numbers like those of the calls. One without a ruling gets another
+    /// attempt.
     held: BTreeMap<u64, (Task, Option<Ruling>)>,
     next_number: u64,
     backlog: Option<Backlog>,
@@ -94,9 +95,11 @@ impl Spillgate {
         } else {
             When::Always { patience: self.join_timeout }
         };
+
         node.attach_store(when, time(world, at, node));
         world.timer(at, Nanos(1000), BEAT);
         world.timer(at, Nanos(1000), REDIS_TICK);
+
         let wall = world.clock(world.store()).wall;
         Client {
             caller: Caller {
@@ -218,7 +221,7 @@ impl Spillgate {
         let (Some(client), Some(server)) = (client, &mut self.server) else { return };
         let call = make_call(&client.caller, exchange.query.as_ref());
         let is_report = matches!(exchange.task, Some(Task::Report));
-        let timeout = if is_report { client.timeout.max(PATIENCE_LEAST) } else { client.timeout };
+        let timeout = if is_report { client.timeout.max(REPORT_TIMEOUT_MIN) } else { client.timeout };
         let number = client.set_timer(world, at, timeout);
         client.exchanges.insert(number, exchange);
         let connection = server.connect(client.primary, world.clock(world.store()).wall);
@@ -233,7 +236,9 @@ impl Spillgate {
         (from, to): (Endpoint, Endpoint),
         message: &RedisMessage,
     ) {
-        let (wall, Some(server)) = (world.clock(world.store()).wall, &mut self.server) else { return };
+        let wall = world.clock(world.store()).wall;
+        let Some(server) = &mut self.server else { return };
+
         match message {
             RedisMessage::Call(number, connection, call) => {
                 let reply = connection.and_then(|connection| Some((connection, server.run(connection, call, wall)?)));
@@ -247,7 +252,7 @@ impl Spillgate {
                 while let Some((_, client, _)) = self.client(world, to)
                     && let Some(first) = client.exchanges.first_entry().filter(|first| first.key() <= number)
                 {
-                    let words = reply.filter(|_| first.key() == number).map(|(_, words)| &words[..]);
+                    let words = if first.key() == number { reply.map(|(_, words)| &words[..]) } else { None };
                     let exchange = first.remove();
                     self.end_exchange(world, to, exchange, words);
                 }
@@ -282,7 +287,9 @@ impl Spillgate {
         words: Option<&[String]>,
     ) {
         let Some((node, client, now)) = self.client(world, at) else { return };
-        let (store, mut ruling) = (store_of(node), None);
+
+        let store = store_of(node);
+        let mut ruling = None;
         match (&query, words, &task) {
             (Some((key, query)), Some(words), task) => {
                 let reply = replies(std::slice::from_ref(query), words).expect("the script has written it")[0];
@@ -295,6 +302,7 @@ impl Spillgate {
             (Some((_, query)), None, _) => store.note_unanswered(query),
             (None, ..) => {}
         }
+
         let Some(task) = task else { return };
         if words.is_none() {
             client.note_failure(node, &task, false, now);

@@ -32,7 +32,8 @@ pub(in super::super) enum Task {
 
 /// Applies a reply that has come in time. Returns `None` if the node must still carry the request out.
 pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task: &Task, now: Now) -> Option<Ruling> {
-    let (store, (_, query, reply)) = (store_of(node), answer);
+    let store = store_of(node);
+    let (_, query, reply) = answer;
     if !matches!(task, Task::Report) {
         store.note_response();
     }
@@ -57,7 +58,8 @@ impl Spillgate {
         self.processes[at].as_ref().is_some_and(|own| own.redis.is_some() && own.node.limiter().store_decides())
     }
 
-    /// Lets Redis carry out `op`, if it is to decide and is up. The `task` is finished afterwards, or at once without Redis.
+    /// Lets Redis carry out `op`, if it is to decide and is up. The `task` is finished afterwards, or at once without
+    /// Redis.
     pub(in super::super) fn ask(
         &mut self,
         world: &mut World<'_, PeerMessage>,
@@ -117,11 +119,13 @@ impl Spillgate {
             }
             _ => ruling,
         };
+
         match task {
             Task::Heartbeat => self.beat_later(world, at),
             Task::Report => self.report_backlog(world, at),
             Task::Check { request, attempt, since } => {
-                let (check, mut decided) = (check_of(world.scenario(), &request), None);
+                let check = check_of(world.scenario(), &request);
+                let mut decided = None;
                 self.call(world, at, |node, now, _| {
                     decided = match ruling {
                         Some(Ruling::Decided(decision)) => Some(decision),
@@ -147,7 +151,8 @@ impl Spillgate {
         decision: &Decision,
     ) {
         let wait = wait_of(world.scenario(), &request);
-        if let Some((_, client, now)) = self.client(world, request.node).filter(|_| decision.reason.is_some())
+        if let Some((_, client, now)) = self.client(world, request.node)
+            && decision.reason.is_some()
             && let Some(next) = waiting::next(&[*decision], since, wait, now.at)
         {
             let number =
