@@ -30,7 +30,7 @@ impl Amount {
     /// The tolerance for rounding errors: 20 millionths of a token.
     ///
     /// A slice may lack this much and still grant a request. It then goes into debt by the difference. Without the
-    /// tolerance, a slice that rounding has left at 0.999999 tokens would refuse a request for one token.
+    /// tolerance, a slice that rounding has left at 0.999999 tokens would deny a request for one token.
     pub const SLACK: Self = Self(20);
 
     /// That many whole tokens.

@@ -1,7 +1,7 @@
-//! Makes the [`records`](crate::records) that ban keys, either on request or automatically after repeated refusals.
+//! Makes the [`records`](crate::records) that ban keys, either on request or automatically after repeated denials.
 //!
-//! For automatic bans, each refusal of a key is counted as a grant of one token under a second, hidden key. That key
-//! has an expiring counter. It is replicated like any other key, so the refusals at all nodes add up.
+//! For automatic bans, each denial of a key is counted as a grant of one token under a second, hidden key. That key
+//! has an expiring counter. It is replicated like any other key, so the denials at all nodes add up.
 
 use std::sync::Arc;
 
@@ -83,17 +83,17 @@ pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -
     all.get(limit.ban_of(key), now).map(|_| all.make(limit.ban_of(key), Vec::new(), Some(0), now))
 }
 
-/// The id under which the refusals of `key` are counted.
+/// The id under which the denials of `key` are counted.
 pub(crate) const fn refusals_of(key: KeyHash) -> KeyId {
     KeyId(!key.main_count().0)
 }
 
-/// Counts the refusals of one key.
+/// Counts the denials of one key.
 pub(crate) struct RefusalCounter {
     id: KeyId,
     ban: Ban,
     /// The rule of the hidden key. Its origin is `Inline`, so eviction treats the counters as a separate limit. A flood
-    /// of refusals then evicts counters, and not the keys of the real limit.
+    /// of denials then evicts counters, and not the keys of the real limit.
     rule: Arc<Rule>,
 }
 
@@ -110,7 +110,7 @@ impl RefusalCounter {
         Some(Self { id: refusals_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
     }
 
-    /// Counts a refusal, and returns whether the key has now been refused often enough for a ban.
+    /// Counts a denial, and returns whether the key has now been denied often enough for a ban.
     ///
     /// `shard` must be the shard of the id that [`refusals_of`] returns for the key.
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
@@ -134,7 +134,7 @@ impl RefusalCounter {
     }
 }
 
-/// Resets a key's counter of refusals, which has the id `id`.
+/// Resets a key's counter of denials, which has the id `id`.
 ///
 /// A node with peers passes `reset_stage` (see `reset.rs`), and reports the reset to them. A node without peers passes
 /// `None`.

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_follows_most_clocks_there_and_back() {
+    fn cluster_time_follows_the_majority_of_clocks_forward_and_back() {
         let mut time = Clock::default();
         set(&mut time, 0, 0, &[0, 0]);
         assert_eq!(set(&mut time, 1, 0, &[5, 5]), (5, Some(Jump { is_return: false, moves_back: false })));

@@ -187,14 +187,14 @@ impl CheckError {
     }
 }
 
-/// Why a request was refused.
+/// Why a request was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     /// There are not enough tokens.
     OverLimit,
-    /// Peers may have tokens, and have not answered in time.
+    /// Peers may have tokens, and have not responded in time.
     Unconfirmed,
-    /// A peer is silent and the others have no tokens, or the limit refuses while a peer is silent.
+    /// A peer is silent and the others have no tokens, or the limit denies requests while a peer is silent.
     Partition,
     /// The cost can never be granted. It is above the capacity, less the reserve that the request must leave. In a
     /// batch, the costs of one key are added up.
@@ -216,7 +216,7 @@ impl Reason {
     /// The reasons by which a limit's statistics count denials, in the order of their discriminants.
     pub const ALL: [Self; 5] = [Self::OverLimit, Self::Unconfirmed, Self::Partition, Self::TooLarge, Self::Banned];
 
-    /// The name in answers and metrics.
+    /// The name in responses and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -241,9 +241,9 @@ impl Reason {
 /// The decision on a [`Check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether the caller may proceed. A dry run always allows; `reason` then says why it would have refused.
+    /// Whether the caller may proceed. A dry run always allows; `reason` then says why it would have denied.
     pub allowed: bool,
-    /// Why the request was refused, or would have been. `None` if it was granted, or if it was refused only because
+    /// Why the request was denied, or would have been. `None` if it was granted, or if it was denied only because
     /// another check of its batch was.
     pub reason: Option<Reason>,
     /// Requested tokens.
@@ -266,7 +266,7 @@ pub struct Decision {
     pub delay: Nanos,
     /// How long the request may wait for tokens from peers. Zero unless waiting can help.
     pub confirm_wait: Nanos,
-    /// Whether the request is refused although its key has the tokens, according to the counts of the cluster. The
+    /// Whether the request is denied although its key has the tokens, according to the counts of the cluster. The
     /// tokens are then at other nodes, or in transit.
     pub has_tokens: bool,
 }

@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_greedy_user_leaves_half_of_the_rest() {
+    fn each_greedy_user_of_a_pool_leaves_half_of_the_rest() {
         let mut all = 0;
         for expected in [8, 4, 2, 1, 1, 0] {
             let own = (0..).take_while(|own| has_room(*own, all + own, 16)).count();

@@ -29,7 +29,7 @@ impl KeyChange {
     }
 }
 
-/// Why a list of changes was refused as a whole. The `usize` in a variant is the index of the offending change.
+/// Why a list of changes was rejected as a whole. The `usize` in a variant is the index of the offending change.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeysError {
     /// The limit is unknown.
@@ -72,7 +72,7 @@ pub struct Prepared {
 /// Checks new settings for keys of a configured limit. Changes nothing.
 ///
 /// # Errors
-/// [`KeysError`], for the first mistake.
+/// [`KeysError`], for the first error.
 pub fn prepare(
     limits: &Limits,
     all: &Records,
@@ -90,7 +90,7 @@ pub fn prepare(
 /// Like [`prepare`], but a change that sets nothing removes the settings of its key, if the key has any.
 ///
 /// # Errors
-/// [`KeysError`], for the first mistake.
+/// [`KeysError`], for the first error.
 pub fn prepare_or_remove(
     limits: &Limits,
     all: &Records,
@@ -103,6 +103,7 @@ pub fn prepare_or_remove(
     let mut records = Vec::with_capacity(changes.len());
     let mut new = 0;
     let mut removed = 0;
+
     for (index, change @ KeyChange { key, settings, expires_at }) in changes.iter().enumerate() {
         validate(key, 0).map_err(|error| KeysError::Key(index, error))?;
         let settings = if change.is_empty() {
@@ -113,6 +114,7 @@ pub fn prepare_or_remove(
         if !keys.insert(key) {
             return Err(KeysError::Repeated(index));
         }
+
         let subject = Subject { kind: Kind::Settings, limit, key };
         let has_settings = all.get(subject, now).is_some();
         if let Some(settings) = settings {
@@ -124,6 +126,7 @@ pub fn prepare_or_remove(
             records.push(removal(all, limit, key, now));
         }
     }
+
     let counts = all.counts();
     // New settings may take only half of the remaining room for records. The other half is kept for deletions, bans and
     // the changes of peers.

@@ -39,7 +39,7 @@ impl PeerState {
     /// Every state.
     pub const ALL: [Self; 3] = [Self::Joining, Self::Alive, Self::Silent];
 
-    /// The name in answers and metrics.
+    /// The name in responses and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

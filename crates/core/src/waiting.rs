@@ -1,4 +1,4 @@
-//! How long a refused request may wait, and when it is tried again.
+//! How long a denied request may wait, and when it is tried again.
 
 use crate::decision::{Decision, Reason};
 use crate::limit::CONFIRM_WAIT_DEFAULT;
@@ -12,11 +12,11 @@ pub const PAUSE_MAX: Nanos = Nanos::from_millis(250);
 pub(crate) const SOONEST: Nanos = Nanos(100_000);
 /// The shortest and the longest time until a request that waits for peers is retried.
 ///
-/// Within these bounds, the time is the refusal's `retry_after`. On a fast network, the retry comes earlier, as soon as
+/// Within these bounds, the time is the denial's `retry_after`. On a fast network, the retry comes earlier, as soon as
 /// a peer's response is overdue. The node can then ask the next peer.
 const LOOK_AGAIN: (Nanos, Nanos) = (Nanos::from_millis(20), Nanos::from_millis(200));
 
-/// How long a refused request may wait in total, if its caller is willing to wait for `wait`.
+/// How long a denied request may wait in total, if its caller is willing to wait for `wait`.
 #[must_use]
 pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
     match decision.reason {
@@ -38,15 +38,15 @@ pub(crate) fn awaited(decisions: &[Decision]) -> impl Iterator<Item = &Decision>
     decisions.iter().filter(move |d| if is_granted { d.awaits_peers() } else { !d.allowed && d.reason.is_some() })
 }
 
-/// When to retry after these refusals. `None` if waiting any longer is useless.
+/// When to retry after these denials. `None` if waiting any longer is useless.
 #[must_use]
-pub fn next(refused: &[Decision], start: Instant, wait: Nanos, now: Instant) -> Option<Instant> {
+pub fn next(denied: &[Decision], start: Instant, wait: Nanos, now: Instant) -> Option<Instant> {
     // A batch needs all its checks granted, so it gives up when the first of them may wait no longer.
-    let until = awaited(refused).map(|d| start.plus(hold_time(d, wait))).min()?;
+    let until = awaited(denied).map(|d| start.plus(hold_time(d, wait))).min()?;
     // `bounded` may use its overshoot then, even if the request can wait for longer
     let overdraft = start.plus(CONFIRM_WAIT_DEFAULT);
     let overdraft = if overdraft > now { overdraft } else { Instant::NEVER };
-    let again = awaited(refused).map(|d| match d.reason {
+    let again = awaited(denied).map(|d| match d.reason {
         Some(Reason::OverLimit) => now.plus(d.retry_after.max(SOONEST)),
         // The retries below are only a fallback, because a response from a peer triggers a retry at once.
         Some(Reason::Partition) => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1)),

@@ -149,17 +149,20 @@ impl Meter {
     }
 
     /// Converts the meter from the rule `from` to the rule `to`. `capacities` are its capacities under these two rules.
-    /// The number of used tokens stays the same.
+    /// The number of used tokens stays the same: from 100/s to 50/s, a bucket with 70 tokens left then has 20.
     pub fn convert(&mut self, (from, to): (&Rule, &Rule), capacities: (Amount, Amount), now: Now) {
         if from.algorithm().windowed() && from.has_same_parts(to) {
+            // a window stores the used tokens, which do not depend on the capacity
             return;
         }
-        let used = capacities.0 - self.level(from, capacities.0, now);
-        *self = Self::full(to, capacities.1, now);
+
+        let (old_capacity, new_capacity) = capacities;
+        let used = old_capacity - self.level(from, old_capacity, now);
+        *self = Self::full(to, new_capacity, now);
         if used > Amount::SLACK {
             self.set_span(Span::default().begun(to, now));
         }
-        self.set(to, capacities.1, now, capacities.1 - used);
+        self.set(to, new_capacity, now, new_capacity - used);
     }
 
     /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if `amount` exceeds the

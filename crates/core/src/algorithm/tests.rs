@@ -242,12 +242,13 @@ proptest! {
 
     /// With any numbers, nothing panics, a slice never holds more than its capacity, and waits are exact.
     #[test]
-    fn no_number_is_too_large(
+    fn meters_do_not_overflow_on_extreme_amounts_and_times(
         rule in any_rule(),
         steps in prop::collection::vec((0u8..5, any_u64(), any_u64(), any_u64(), 0..=WHOLE), 0..30),
     ) {
         let mut capacity = rule.whole();
         let mut meter = Meter::full(&rule, capacity, Now::default());
+
         for (step, at, wall, amount, share) in steps {
             let now = Now { at: Instant::after_start(Nanos(at)), wall };
             let level = meter.level(&rule, capacity, now);
@@ -264,6 +265,7 @@ proptest! {
                     capacity = to;
                 }
             }
+
             prop_assert!(meter.level(&rule, capacity, now) <= capacity);
             prop_assert_eq!(meter.wait_for(&rule, capacity, now, capacity + Amount::from_millionths(1)), Nanos::MAX);
             let need = capacity.scaled(1, 2);
@@ -336,12 +338,14 @@ proptest! {
         let mut slices = [WHOLE / 2, WHOLE / 4, WHOLE / 4].map(|share| Slice::full(&rule, share, now));
         let mut pieces: Vec<(usize, Share, Amount, u64)> = Vec::new();
         let mut grants = Vec::new();
+
         for (from, to, share, amount, wait, arrives) in steps {
             now = after(now, wait * 1_000_000);
             if arrives && !pieces.is_empty() {
                 let (to, share, amount, stamp) = pieces.remove(0);
                 slices[to].add(&rule, now, share, amount, stamp);
             }
+
             let slice = &mut slices[from];
             let level = slice.level(&rule, now);
             prop_assert!(level >= Amount::ZERO && level <= slice.capacity(&rule));
@@ -356,6 +360,7 @@ proptest! {
                 pieces.push((to, share, amount, slice.cut(&rule, now, share, amount)));
             }
         }
+
         assert_central(&rule, &grants)?;
     }
 }

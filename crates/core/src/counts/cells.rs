@@ -179,7 +179,7 @@ mod tests {
         /// Compares the list with a vector of full cells. The only difference allowed is that the time of an old cell
         /// is rounded down.
         #[test]
-        fn both_forms_return_what_was_stored(changes in proptest::collection::vec((0..12usize, cell()), 1..30)) {
+        fn cells_return_what_was_stored(changes in proptest::collection::vec((0..12usize, cell()), 1..30)) {
             let (mut cells, mut model, mut newest) = (Cells::default(), Vec::new(), 0);
             for (index, cell) in changes {
                 if index < model.len() {

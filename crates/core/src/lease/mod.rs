@@ -125,7 +125,7 @@ pub enum OnceError {
 pub enum Acquired {
     /// The final decision. The lease exists if the decision allows the request.
     Decided(Decision),
-    /// The request waits after this refusal. [`crate::node::Outbox::answer`] receives the final decision.
+    /// The request waits after this denial. [`crate::node::Outbox::answer`] receives the final decision.
     Waiting(Decision),
     /// The limit has a rate. The caller decides the check as any other, and then calls [`crate::node::Node::reserve`].
     NeedsCheck,

@@ -201,6 +201,7 @@ mod tests {
     fn records() -> impl Strategy<Value = LeaseState> {
         let end = proptest::option::of((0..3u64, proptest::option::of(0..3u64)));
         let bookings = proptest::collection::vec((0..3u64, 0..3u64, 0..3u64), 0..4);
+
         (0..3u64, end, bookings, 0..3u64).prop_map(|(renewed, end, bookings, granted)| {
             let mut record = LeaseState {
                 id: LeaseId(1),

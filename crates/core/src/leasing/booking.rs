@@ -104,15 +104,10 @@ impl Leases {
         }
         let is_of_key = |lease: &&Lease| *lease.record.key == *key && lease.rule.limit() == limit;
         let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
-        let outcome = |lease: &Lease| {
-            let mut shard = cx.table().lock(count);
-            let (holder, of) = count_of(&mut shard, lease, false, now);
-            let entry = shard.find(count, now)?;
-            let until = if holder == count { entry.cancelled_until(&of, lease.record.part, now) } else { 0 };
-            Some((lease.record.id, entry.reset().mark(), lease.record.is_cancelled(until)))
-        };
-        let outcomes: Vec<_> =
-            leases.filter(|lease| lease.rule.origin() != Origin::Inline).filter_map(outcome).collect();
+        let outcomes: Vec<_> = leases
+            .filter(|lease| lease.rule.origin() != Origin::Inline)
+            .filter_map(|lease| reset_outcome(cx, lease, count, now))
+            .collect();
         for (id, mark, is_cancelled) in outcomes {
             let Some(lease) = self.registry.get_mut(id) else { continue };
             if lease.record.note_reset(mark, is_cancelled) {
@@ -129,6 +124,10 @@ impl Leases {
 
     /// Books a settlement that has waited for a central store. Returns the tokens that were refunded to the key's
     /// running period.
+    ///
+    /// For example, a lease has reserved 100 tokens and ends with a cost of 60. The store is asked to refund 40, and
+    /// `stored` is its result, or `None` if it has not counted the settlement. If it has refunded only 25, this node
+    /// refunds 25 too, unless the cluster knows the key's usage better than the store.
     pub fn book_settlement(
         &mut self,
         cx: &mut Context<'_>,
@@ -136,21 +135,27 @@ impl Leases {
         stored: Option<&StoreResult>,
         now: Now,
     ) -> u64 {
-        // A store may have lost tokens that the cluster knows of. It never reduces a metered refund, nor a slow one while
-        // the cluster's count is complete.
-        let is_slow_and_complete = of.rule.is_slow() && !self.may_lack_records(cx, now);
-        let cluster_knows_usage = cx.limiter.is_clustered() && (of.rule.is_metered() || is_slow_and_complete);
-        let store_rules = !of.op.takes() && !cluster_knows_usage;
+        let trusts_cluster = self.cluster_knows_usage(cx, &of.rule, now);
+        let is_refund = !of.op.takes();
         let due = match (stored, self.registry.get(of.lease)) {
-            (Some(stored), _) if store_rules => Counted { granted: 0, refunded: stored.refunded },
+            (Some(stored), _) if is_refund && !trusts_cluster => Counted { granted: 0, refunded: stored.refunded },
             // The amount is computed again, because the lease's period may have ended while the store was asked.
             (_, Some(lease)) => due(cx, lease, of.unbooked, now).1,
             (_, None) => Counted::default(),
         };
+
+        // The lease no longer waits for the store. Apply the amount to its key, and note that in the lease.
         self.at_store.remove(&of.lease);
         let refunded = self.count_booking(cx, of.lease, of.unbooked, due, now);
         self.review(cx, of.lease, now);
         refunded
+    }
+
+    /// Whether the cluster's count decides a refund, and not the store, which may have lost tokens. That holds for a
+    /// metered limit, and for a slow one while the cluster's count is complete.
+    fn cluster_knows_usage(&self, cx: &Context<'_>, rule: &Rule, now: Now) -> bool {
+        let is_slow_and_complete = rule.is_slow() && !self.may_lack_records(cx, now);
+        cx.limiter.is_clustered() && (rule.is_metered() || is_slow_and_complete)
     }
 
     /// Charges or refunds `unbooked`, and books the result in the lease's state.
@@ -166,6 +171,7 @@ impl Leases {
         let entry = shard.at(index, now);
         let key = entry.key;
         let has_ended = entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now);
+
         let mut written_to = hash_of(stay);
         let mut written = Counted::grant(unbooked.granted);
         if due.granted > 0 {
@@ -183,6 +189,7 @@ impl Leases {
         } else if !has_ended && due.refunded > 0 {
             written.refunded = refund_lease(cx, &mut shard, index, (lease, stay), due, now);
         }
+
         let run = booker(&cx.peers.membership().run_id());
         match (lease.record.overrun(), written_to) {
             (Some(_), Some(stay)) => lease.record.book(Booking::in_stay(run, stay), written),
@@ -192,6 +199,7 @@ impl Leases {
         if !may_lack_grant {
             lease.record.waive(unbooked.refunded.saturating_sub(written.refunded));
         }
+
         self.registry.log(id);
         self.outcomes.booked.push(key);
         self.await_reports(cx, id, now);
@@ -201,6 +209,15 @@ impl Leases {
         }
         if has_ended { 0 } else { written.refunded }
     }
+}
+
+/// The lease's id, the mark of the last reset of `count`, and whether that reset has cancelled the lease.
+fn reset_outcome(cx: &Context<'_>, lease: &Lease, count: KeyId, now: Now) -> Option<(LeaseId, u64, bool)> {
+    let mut shard = cx.table().lock(count);
+    let (holder, of) = count_of(&mut shard, lease, false, now);
+    let entry = shard.find(count, now)?;
+    let until = if holder == count { entry.cancelled_until(&of, lease.record.part, now) } else { 0 };
+    Some((lease.record.id, entry.reset().mark(), lease.record.is_cancelled(until)))
 }
 
 /// Returns the hash that identifies a stay in the bookings of a lease. `None` unless the stay is metered.

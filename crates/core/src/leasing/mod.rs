@@ -127,6 +127,7 @@ impl Leases {
         } else if decision.delay > Nanos::ZERO {
             lease.record.window_end = now.wall.saturating_add(decision.delay.0);
         }
+
         let mut shard = cx.table().lock(key);
         if let Some(entry) = shard.find(key, now) {
             // A lease that is older than the key's last reset is not refunded. This one is newer, so its grant time
@@ -136,12 +137,14 @@ impl Leases {
             lease.record.part = entry.part();
             lease.rule = lease.rule.with_stay(entry.rule.stay());
         }
+
         // The grant is reported before the lease is sent. Otherwise a peer could refund tokens that it has never
         // counted.
         if cx.peers.membership().table().is_some() {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
         drop(shard);
+
         self.add_own(cx, lease, now);
         Ok(())
     }
@@ -236,16 +239,11 @@ impl Leases {
     /// - If the node `brings_counts`, leases that are too young for the cluster to have forgotten them. The cluster may
     ///   never have heard of such a lease, and gets its estimated cost with those counts.
     pub fn forget_outdated(&mut self, brings_counts: bool, now: Now) {
-        let is_kept = |lease: &&Lease| {
-            let is_booked = !lease.record.bookings.is_empty() && lease.is_booked(now.at);
-            let is_young = Nanos(now.wall).since(Nanos(lease.record.granted)) < REMEMBERED;
-            let is_finished = is_booked && lease.record.end.is_some();
-            let may_be_news = brings_counts && is_young;
-            lease.rule.is_metered() && (is_finished || may_be_news)
-        };
         let known = std::mem::take(&mut self.registry);
         self.registry.idempotency_keys = known.idempotency_keys;
-        for Lease { record, key, rule, until, .. } in known.after(None).filter(is_kept) {
+        for Lease { record, key, rule, until, .. } in
+            known.after(None).filter(|lease| is_kept(lease, brings_counts, now))
+        {
             self.registry.merge(Lease::new(record.clone(), *key, Arc::clone(rule), *until, false));
             self.registry.log(record.id);
             self.registry.count(record.id, false, false, now.at, now.at);
@@ -281,6 +279,15 @@ impl Leases {
             self.review(cx, id, now);
         }
     }
+}
+
+/// Whether `forget_outdated` keeps the lease.
+fn is_kept(lease: &Lease, brings_counts: bool, now: Now) -> bool {
+    let is_booked = !lease.record.bookings.is_empty() && lease.is_booked(now.at);
+    let is_young = Nanos(now.wall).since(Nanos(lease.record.granted)) < REMEMBERED;
+    let is_finished = is_booked && lease.record.end.is_some();
+    let may_be_unknown = brings_counts && is_young;
+    lease.rule.is_metered() && (is_finished || may_be_unknown)
 }
 
 /// The lease for a check that `decision` allows.

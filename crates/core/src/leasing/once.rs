@@ -70,11 +70,13 @@ impl Leases {
         if request.is_refund && tokens == 0 && self.may_lack_records(cx, now) {
             return Ok(());
         }
+
         let last_plan = cx.table().last_plan(request.limit, request.key, true, now);
         let limit = request.limit.or_plan(last_plan.as_deref());
         let rule = cx.table().catalog().rule(limit, request.key, now)?.into_owned();
         let rule = rule.for_counting().unwrap_or(rule);
         let key = cx.table().key_id(limit, request.key);
+
         let mut record = new_record(cx, request, now);
         let mut shard = cx.table().lock(key);
         // The entry's own rule is used if there is one. For example, the entry of a key whose rate is now 0 keeps the
@@ -94,14 +96,17 @@ impl Leases {
         } else {
             describable(&rule)
         };
+
         let counted = if request.is_refund { Counted { granted: 0, refunded: tokens } } else { Counted::grant(tokens) };
         record.book_request(booker(&record.run), counted);
+
         // The change is reported before the lease is sent. Otherwise a peer could undo a duplicate that it has never
         // counted.
         if cx.peers.membership().table().is_some() {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
         drop(shard);
+
         self.add_own(cx, Lease::new(record, key, rule, now.at.plus(REMEMBERED), true), now);
         Ok(())
     }

@@ -275,6 +275,7 @@ impl Registry {
             self.has_changed = true;
             return true;
         };
+
         let until = if lease.record.renewed == known.record.renewed { known.until } else { lease.until };
         // The state that wins may have another key and rule, so the lease is counted anew.
         let is_superseded = lease.record.supersedes(&known.record);
@@ -283,12 +284,14 @@ impl Registry {
         if is_superseded {
             self.set_held(id, false, false);
         }
+
         let Some(known) = self.leases.get_mut(&id) else { return false };
-        let has_news = known.record.merge(&lease.record);
-        if !has_news && until <= known.until {
+        let has_updates = known.record.merge(&lease.record);
+        if !has_updates && until <= known.until {
             debug_assert!(!is_superseded, "a superseded lease must be counted anew");
             return false;
         }
+
         known.until = known.until.max(until);
         known.source = lease.source;
         self.has_changed = true;
@@ -298,6 +301,7 @@ impl Registry {
             known.rule = lease.rule;
             self.set_held(id, was_held, was_paid);
         }
+
         if differs {
             // The merged state differs from the sender's, so this node has to send it. No other node may have it.
             self.log(id);
@@ -374,10 +378,12 @@ impl Registry {
         if is_first_review {
             lease.known_since = now;
         }
+
         if let Some(before) = lease.due.replace(due) {
             self.due.remove(&(before, id));
         }
         self.due.insert((due, id));
+
         let has_ended = !is_held && (lease.is_held || is_first_review);
         let is_once = lease.record.is_once();
         let granted = lease.record.granted;
@@ -385,6 +391,7 @@ impl Registry {
         if !has_ended {
             return;
         }
+
         let oldest = if is_once {
             self.done.insert((granted, id));
             let is_full = self.done.len() > self.idempotency_keys.max;
@@ -415,6 +422,7 @@ impl Registry {
                 self.held_by_key.remove(&lease.key);
             }
         }
+
         let is_changed = lease.is_held != is_held || lease.is_paid != is_paid;
         if lease.takes_slots() && is_changed {
             let new = || Taken { rule: Arc::clone(&lease.rule), held: 0, paid: Vec::new() };
@@ -424,6 +432,7 @@ impl Registry {
                 self.taken.remove(&lease.key);
             }
         }
+
         lease.is_held = is_held;
         lease.is_paid = is_paid;
     }
@@ -436,8 +445,8 @@ impl Registry {
         let is_needed = self.get(oldest).is_some_and(|lease| {
             let is_known = self.lagging_since.is_some_and(|since| lease.known_since <= since.plus(NOTICED_WITHIN));
             // A plain expiry need not be kept for peers, because every node sees a lease expire by itself.
-            let has_news = lease.record.end.is_some() || lease.record.refunds_on_expiry;
-            let may_be_missed = is_known && has_news;
+            let has_updates = lease.record.end.is_some() || lease.record.refunds_on_expiry;
+            let may_be_missed = is_known && has_updates;
             may_be_missed || !lease.is_booked(now)
         });
         let dropped = if is_needed {
@@ -480,17 +489,20 @@ impl Registry {
     /// this node. The slice pays in full for the leases that this node has granted in `division`. It pays `share` of
     /// the leases from other divisions.
     pub fn paid(&self, key: KeyId, division: Option<u64>, share: Share) -> Amount {
-        let own_part = |paid: &Paid| {
-            let tokens = Amount::tokens(paid.tokens);
-            if Some(paid.division) != division {
-                part_of(tokens, share)
-            } else if paid.is_own {
-                tokens
-            } else {
-                Amount::ZERO
-            }
-        };
-        self.taken.get(&key).map_or(Amount::ZERO, |taken| taken.paid.iter().map(own_part).sum())
+        let Some(taken) = self.taken.get(&key) else { return Amount::ZERO };
+        taken.paid.iter().map(|paid| own_part(paid, division, share)).sum()
+    }
+}
+
+/// The tokens of `paid` that this node's slice pays for, if the slice has that `share` in that `division`.
+fn own_part(paid: &Paid, division: Option<u64>, share: Share) -> Amount {
+    let tokens = Amount::tokens(paid.tokens);
+    if Some(paid.division) != division {
+        part_of(tokens, share)
+    } else if paid.is_own {
+        tokens
+    } else {
+        Amount::ZERO
     }
 }
 

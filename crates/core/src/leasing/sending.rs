@@ -28,7 +28,7 @@ pub(super) struct Batch {
     sent: u64,
     /// How often changes were sent since the last tick.
     pub sent_at_once: u8,
-    /// Whether the latest change must be sent immediately, because a peer could refuse a request without it.
+    /// Whether the latest change must be sent immediately, because a peer could deny a request without it.
     ///
     /// That is so if the lease has at least a twentieth of its key's slots, or if at least half of the slots are held.
     pub is_urgent: bool,
@@ -79,6 +79,7 @@ impl Leases {
         if !takes_reports || !peers.expects(peer, now) {
             return;
         }
+
         let has_joined = peers.member(peer).is_some_and(|member| member.status.division.is_some());
         let room = if has_joined { DEFERRED_BACKLOG_MAX } else { JOINING_BACKLOG_MAX };
         let link = &mut peers[peer];
@@ -87,6 +88,7 @@ impl Leases {
             let is_catching_up = number <= began || lease.is_relayed;
             lease.record.end.is_some() && is_catching_up
         };
+
         for (number, lease) in self.registry.logged_after(link.feed().leases.queued) {
             if link.backlog() >= BACKLOG_MAX {
                 return;
@@ -97,6 +99,7 @@ impl Leases {
             }
             link.feed_mut().leases.queued = number;
         }
+
         for (number, lease) in self.registry.logged_after(link.feed().leases.deferred) {
             if is_deferred(number, lease) {
                 if link.backlog() >= room {
@@ -106,6 +109,7 @@ impl Leases {
             }
             link.feed_mut().leases.deferred = number;
         }
+
         if !link.feed().leases.has_sent_all {
             link.feed_mut().leases.has_sent_all = true;
             link.queue(&Item::LeasesSent);

@@ -48,6 +48,7 @@ impl Leases {
         if let Some(until) = rule.banned_until() {
             return banned(rule, check.cost, until, now);
         }
+
         let cost = check.cost;
         let rate = rule.rate();
         let held = self.registry.held(key);
@@ -62,6 +63,7 @@ impl Leases {
             let levels = self.slots_of(cx, &mut shard, key, rule, now).levels(now);
             verdict(rule, levels, cost, ahead, cx.limiter.summary().at(now.at)).err()
         };
+
         let taken = if reason.is_none() && !rate.is_fixed() { Amount::tokens(cost) } else { Amount::ZERO };
         let decision = decision(rule, cost, held + taken, reason);
         let retry_after = cx.limiter.at_most_until_forgotten(decision.retry_after, reason, now);
@@ -163,6 +165,7 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
     if summary.silent > 0 && on_partition == OnPartition::Deny {
         return Err(Reason::Partition);
     }
+
     let left = levels.own + rounding(summary) - need;
     let is_next = ahead.here == 0;
     let has_slots = levels.total.covers(need) && left >= Amount::ZERO;
@@ -175,12 +178,14 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
     if !levels.total.covers(need + Amount::tokens(ahead.here + ahead.elsewhere)) {
         return Err(Reason::OverLimit);
     }
+
     // after this time, the responding peers have given what they can, so the missing tokens are at silent peers
-    let patience = CONFIRM_WAIT_DEFAULT.plus(Nanos::from_millis(2 * u64::from(summary.trip_ms)));
-    let peers_may_give = summary.silent == 0 || ahead.waited < patience.min(rule.spec().base_wait());
+    let timeout = CONFIRM_WAIT_DEFAULT.plus(Nanos::from_millis(2 * u64::from(summary.trip_ms)));
+    let peers_may_give = summary.silent == 0 || ahead.waited < timeout.min(rule.spec().base_wait());
     if peers_may_give || !is_next {
         return Err(Reason::Unconfirmed);
     }
+
     let may_overdraw = summary.has_share && left >= -overdraft(rule, summary.members);
     let continues = summary.has_dead && on_partition == OnPartition::Continue;
     if may_overdraw || continues { Ok(()) } else { Err(Reason::Partition) }

@@ -32,6 +32,7 @@ impl Leases {
         if is_bookable && cx.is_keeper(&lease.record.run, now.at) {
             self.book(cx, id, now);
         }
+
         let Some(lease) = self.registry.get(id) else { return };
         let is_over = now.at >= lease.until;
         let is_booked = lease.is_booked(now.at);
@@ -41,6 +42,7 @@ impl Leases {
         } else {
             self.booked_twice.remove(&(lease.key, id));
         }
+
         if lease.rule.is_metered()
             && let Some(unsaved) = &mut self.unsaved
             && unsaved.len() < 4 * LEASES_MAX
@@ -48,6 +50,7 @@ impl Leases {
             unsaved.insert(id);
         }
         self.update_held(cx, id, now);
+
         // A joining node keeps an unbooked lease beyond its time, because it may have to book the lease once it has
         // joined.
         let may_book_later = !is_booked && !cx.keeps_leases();

@@ -27,7 +27,7 @@ fn shown(text: &str) -> String {
     text.chars().take(64).collect()
 }
 
-/// A time zone of the IANA database that is built into the program.
+/// A time zone of the IANA database that is built into the binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(TimeZone);
 
@@ -98,7 +98,7 @@ impl FromStr for LocalTime {
 
     /// Reads `2026-01-31T08:30:00`. The seconds or the whole time may be missing, and a space may replace the `T`.
     fn from_str(text: &str) -> Result<Self, TimeError> {
-        // jiff's parser would silently ignore an offset or a time zone, so such a text is refused here.
+        // jiff's parser would silently ignore an offset or a time zone, so such a text is rejected here.
         let has_offset = text.contains(['+', '[']) || text.matches('-').count() != 2;
         let malformed = || TimeError::Local(shown(text));
         let time = text.trim().parse::<DateTime>().map_err(|_| malformed())?;
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zones_are_read_as_people_type_them_and_unknown_ones_are_refused() {
+    fn zones_are_read_as_people_type_them_and_unknown_ones_are_rejected() {
         for (text, name) in [("asia/tokyo", "Asia/Tokyo"), (" America/New York ", "America/New_York"), ("utc", "UTC")] {
             assert_eq!(text.parse::<Zone>().expect("a zone").name(), name);
         }

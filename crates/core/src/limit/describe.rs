@@ -152,6 +152,7 @@ impl WireRule {
             Rate::new(self.tokens, Nanos(self.period))
         };
         let rate = rate.ok()?;
+
         let mut spec = own.cloned().unwrap_or_else(|| RuleSpec::new(algorithm, rate));
         spec.algorithm = algorithm;
         spec.rate = rate;
@@ -165,6 +166,7 @@ impl WireRule {
             2 => Accuracy::Gossip,
             _ => return None,
         };
+
         let has_same_algorithm = own.is_some_and(|own| own.algorithm == algorithm);
         if !has_same_algorithm {
             spec.history = None;
@@ -195,7 +197,7 @@ pub fn describe(rule: &Rule) -> WireRule {
         period: rate.period().0,
         capacity,
         accuracy,
-        // a peer would refuse `bounded` with no overshoot
+        // a peer would reject `bounded` with no overshoot
         overshoot_ppm: ((overshoot * 1e6) as u32).max(u32::from(overshoot > 0.0)),
         calendar: rule.anchor().map(calendar),
     }

@@ -52,7 +52,7 @@ pub enum LimitError {
     /// The name of a plan is invalid, or another plan has the same name, ignoring case.
     #[error("plan name {0:?} must be 1 to {NAME_BYTES_MAX} letters, digits, '-', '_', '.' or ':', and be given once")]
     PlanName(String),
-    /// The number of refusals or the time of a ban is out of range.
+    /// The number of denials or the time of a ban is out of range.
     #[error("a ban must come after 1 to {COST_MAX} refusals, and last from 1ms to {PERIOD_MAX}")]
     Ban,
     /// Too many ended periods are to be kept.

@@ -101,7 +101,7 @@ mod tests {
     proptest! {
         /// The amount is refilled after the returned time and not earlier. No refill exceeds what the rate gives.
         #[test]
-        fn time_and_amount_agree(
+        fn refill_time_and_refilled_amount_agree(
             tokens in 1..=CAPACITY_MAX, period in PERIOD_MIN.0..=PERIOD_MAX.0, capacity in 1..=CAPACITY_MAX,
             part in 1..1_000u64, amount in 0.0..1.0f64, passed in 0..=PERIOD_MAX.0,
         ) {

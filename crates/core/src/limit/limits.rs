@@ -73,6 +73,7 @@ impl Limit {
         let mut exact = BTreeMap::new();
         let mut patterns = BTreeMap::new();
         let mut prefixes: Vec<(String, Arc<Rule>)> = Vec::new();
+
         for o in overrides {
             let (text, is_prefix) = match o.key.strip_suffix('*') {
                 Some(prefix) => (prefix, true),
@@ -82,6 +83,7 @@ impl Limit {
             if is_malformed {
                 return Err(LimitError::Pattern(o.key.chars().take(KEY_BYTES_MAX).collect()));
             }
+
             let rule = Rule::new(name, Origin::Configured, spec.with_rate(o.rate, o.burst))?;
             let pattern = fnv(0, o.key.bytes());
             let rule = Arc::new(rule.chosen_by(RuleSource { pattern: Some(pattern), ..RuleSource::default() }, None));
@@ -97,6 +99,7 @@ impl Limit {
                 return Err(LimitError::DuplicatePattern(o.key.clone()));
             }
         }
+
         prefixes.sort_by_key(|(p, _)| std::cmp::Reverse(p.len()));
         let rule = Arc::new(Rule::new(name, Origin::Configured, spec)?);
         Ok(Self {

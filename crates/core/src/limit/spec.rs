@@ -75,7 +75,7 @@ impl Algorithm {
         !matches!(self, Self::TokenBucket | Self::LeakyBucket)
     }
 
-    /// The name in configuration and answers.
+    /// The name in configuration and responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -106,7 +106,7 @@ pub enum Accuracy {
 }
 
 impl Accuracy {
-    /// The name in configuration and answers.
+    /// The name in configuration and responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -131,12 +131,12 @@ pub enum OnPartition {
     Share,
     /// Also grants the tokens of silent peers, once the failure detector considers a peer dead.
     Continue,
-    /// Refuses.
+    /// Denies requests.
     Deny,
 }
 
 impl OnPartition {
-    /// The name in configuration and answers.
+    /// The name in configuration and responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -156,10 +156,10 @@ pub struct Reserve {
     pub fraction: f64,
 }
 
-/// When a key is banned for its refusals.
+/// When a key is banned for its denials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ban {
-    /// The number of refusals for `over_limit`, at all nodes together, within one period of the rate.
+    /// The number of denials for `over_limit`, at all nodes together, within one period of the rate.
     pub after: u64,
     /// How long the ban lasts.
     pub time: Nanos,
@@ -180,7 +180,7 @@ pub struct RuleSpec {
     pub confirm_wait: Option<Nanos>,
     /// What to do while peers are silent.
     pub on_partition: OnPartition,
-    /// Whether requests are refused. If not, the rule is a dry run.
+    /// Whether requests are denied. If not, the rule is a dry run.
     pub enforce: bool,
     /// The longest delay of a request under a leaky bucket. `None` means as long as the queue.
     pub max_delay: Option<Nanos>,
@@ -190,7 +190,7 @@ pub struct RuleSpec {
     pub lease_ttl: Nanos,
     /// Where the periods of a calendar window begin. Other algorithms ignore it.
     pub anchor: Anchor,
-    /// When a key is banned for its refusals. `None` means never.
+    /// When a key is banned for its denials. `None` means never.
     pub ban: Option<Ban>,
     /// How many ended periods of each key are kept. A configured limit that keeps any is *metered*. `None` means 1 for
     /// a calendar window, and else 0.

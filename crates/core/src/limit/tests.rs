@@ -66,7 +66,7 @@ fn ten_parts_of_a_sliding_window_are_never_shorter_than_the_window() {
 }
 
 #[test]
-fn settings_of_another_algorithm_are_refused() {
+fn settings_of_another_algorithm_are_rejected() {
     for algorithm in [Algorithm::FixedWindow, Algorithm::SlidingWindow] {
         assert!(algorithm.windowed());
         let with_burst = RuleSpec { burst: Some(5), ..spec(algorithm, "5/s") };
@@ -80,11 +80,11 @@ fn settings_of_another_algorithm_are_refused() {
 }
 
 #[test]
-fn fractions_out_of_range_are_refused() {
+fn fractions_out_of_range_are_rejected() {
     for max_overshoot in [0.0, -0.1, 1.01, f64::NAN, f64::INFINITY] {
         let accuracy = Accuracy::Bounded { max_overshoot };
-        let refused = rule(RuleSpec { accuracy, ..bucket("1/s", None) });
-        assert!(matches!(refused, Err(LimitError::MaxOvershoot(_))), "{max_overshoot}");
+        let rejected = rule(RuleSpec { accuracy, ..bucket("1/s", None) });
+        assert!(matches!(rejected, Err(LimitError::MaxOvershoot(_))), "{max_overshoot}");
     }
     for max_overshoot in [f64::MIN_POSITIVE, 0.05, 1.0] {
         assert!(rule(RuleSpec { accuracy: Accuracy::Bounded { max_overshoot }, ..bucket("1/s", None) }).is_ok());
@@ -159,7 +159,7 @@ fn override_inherits_missing_settings_from_the_limit() {
 }
 
 #[test]
-fn invalid_overrides_are_refused() {
+fn invalid_overrides_are_rejected() {
     let with = |overrides: &[OverrideSpec]| Limit::new("api", bucket("1/s", None), overrides);
     for key in ["", "a*b", "a**", "*a", "**", &"k".repeat(KEY_BYTES_MAX + 1)] {
         assert!(matches!(with(&[over(key, None, None)]), Err(LimitError::Pattern(_))), "{key:?}");

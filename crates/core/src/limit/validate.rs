@@ -23,7 +23,7 @@ impl RuleSpec {
     pub(super) fn validate_leases(&self) -> Result<(), LimitError> {
         let is_concurrency = self.algorithm == Algorithm::Concurrency;
         let rate_fits_algorithm = is_concurrency == self.rate.concurrency().is_some() || self.rate.is_fixed();
-        let refuse = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
+        let reject = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
         if self.lease_ttl == Nanos::ZERO || self.lease_ttl > LEASE_TTL_MAX {
             Err(LimitError::LeaseTtl(self.lease_ttl))
         } else if !rate_fits_algorithm {
@@ -31,11 +31,11 @@ impl RuleSpec {
         } else if !is_concurrency {
             Ok(())
         } else if self.burst.is_some() {
-            refuse("burst", "the concurrency is all that can be held")
+            reject("burst", "the concurrency is all that can be held")
         } else if self.accuracy == Accuracy::Gossip {
-            refuse("accuracy", "under \"gossip\" all nodes would grant each free token; use \"strict\" or \"bounded\"")
+            reject("accuracy", "under \"gossip\" all nodes would grant each free token; use \"strict\" or \"bounded\"")
         } else if !self.reserve.is_empty() {
-            refuse("reserve", "requests are served in order of arrival")
+            reject("reserve", "requests are served in order of arrival")
         } else {
             Ok(())
         }

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_of_two_sides_stays() {
+    fn exactly_one_side_of_a_partition_stays_and_the_other_rejoins() {
         let (one, two) = (list(&[(0, 1, false)]), list(&[(1, 1, false), (2, 1, false)]));
         assert!(two.outranks(&one) && !one.outranks(&two));
         let other = list(&[(1, 1, false)]);

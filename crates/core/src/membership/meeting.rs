@@ -28,6 +28,7 @@ impl Membership {
         if self.phase == Phase::Left {
             return Verdict::Taken;
         }
+
         let is_leaving = theirs.has_ended(node, status.run);
         // A run that began during a partition is missing from the other side's list. If the two sides are in different
         // divisions, they have recounted separately, and the run lacks the other side's counts. Such a run is treated
@@ -40,6 +41,7 @@ impl Membership {
         // member here, both runs count as ended, so that the sizes of the sides decide who rejoins.
         let is_ended_by_stranger = self_ended && !self.list.has(node, status.run);
         let peer_ended = is_ended(&self.list, node, status.run) || is_ended_by_stranger;
+
         let is_either_out = is_leaving || self.is_out();
         if is_either_out && peer_ended {
             return Verdict::Taken;
@@ -47,6 +49,7 @@ impl Membership {
         if self.is_out() {
             return self.take_status(node, status, theirs, now);
         }
+
         if let Some(own) = self.own.table
             && let Some(other) = status.table
             && own.cluster != other.cluster
@@ -54,6 +57,7 @@ impl Membership {
             let outranks = own.rank() > other.rank() || is_leaving;
             return if outranks { Verdict::Outdated } else { Verdict::Rejoin };
         }
+
         if self_ended && peer_ended {
             self.compare_sides(status, theirs)
         } else if self_ended && self.link_broken.is_some() {
@@ -112,11 +116,13 @@ impl Membership {
                 ended = ended.with(node, Run { number: peer.status.run, state: RunState::Silent }, now);
             }
         }
+
         // The driver stops looking for other nodes once this node is ready, and won't clear the flag again. So a node
         // that has had a table clears it here.
         if self.own.table.is_some() {
             self.own.is_discovering = false;
         }
+
         self.own.run = run_after(self.own.run.max(known));
         self.own.table = None;
         self.own.saved = saved;
@@ -144,10 +150,10 @@ impl Membership {
 
     /// Whether this node has to begin a new cluster. It does so if all members have its list, none has a table or
     /// expects to meet another node, and this node has the newest saved counts. A node that has just lost a peer first
-    /// waits for `patience`, so that it can find other nodes.
-    pub fn should_bootstrap(&self, patience: Nanos, now: Instant) -> bool {
+    /// waits for `timeout`, so that it can find other nodes.
+    pub fn should_bootstrap(&self, timeout: Nanos, now: Instant) -> bool {
         let has_searched = self.phase == Phase::Joining && !self.own.is_discovering;
-        let has_waited = self.lost_peer.is_none_or(|since| now.since(since) >= patience);
+        let has_waited = self.lost_peer.is_none_or(|since| now.since(since) >= timeout);
         let awaits_cluster = |peer: &Peer| peer.agrees && peer.status.table.is_none() && !peer.status.is_discovering;
         has_searched
             && has_waited

@@ -14,8 +14,8 @@
 //! key takes the place of `1/n`, see [`Portion`].
 //!
 //! If a member fails between steps 2 and 3, the others would stay closed until that member is forgotten. So each node
-//! has a time limit for closing, called its *patience*. A node that misses the limit does not close, but begins another
-//! round of the recount. Once the longest patience has passed, no member can still close. The closed slices are then
+//! has a timeout for closing, `Status::patience`. A node that exceeds it does not close, but begins another
+//! round of the recount. Once the longest timeout has passed, no member can still close. The closed slices are then
 //! *widened*: each gets its share back, up to the share that the recount would give it.
 
 use std::collections::BTreeMap;
@@ -29,10 +29,10 @@ use crate::slice::portion::Portion;
 use crate::slice::{Step, StepKind};
 use crate::time::{Instant, Nanos, Now};
 
-/// A node's initial time limit for closing, see [`super::Status::patience`]. The node doubles the limit after each
+/// A node's initial timeout for closing, see [`super::Status::patience`]. The node doubles it after each
 /// round in which it could not close in time.
 pub(super) const PATIENCE: Nanos = Nanos::SECOND;
-const PATIENCE_MAX: Nanos = Nanos::from_secs(64);
+const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
 /// The shortest time from the end of a recount to one that [`Membership::request_recount`] has asked for.
 const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
 
@@ -152,13 +152,13 @@ impl Membership {
     }
 
     fn close(&mut self, synced: Instant, now: Now) -> Action {
-        let patience = Nanos::from_millis(self.own.patience);
-        if now.at.since(synced) > patience && self.slices != Slices::None {
-            self.own.patience = patience.times(2).min(PATIENCE_MAX).as_millis_ceil();
+        let timeout = Nanos::from_millis(self.own.patience);
+        if now.at.since(synced) > timeout && self.slices != Slices::None {
+            self.own.patience = timeout.times(2).min(CLOSING_TIMEOUT_MAX).as_millis_ceil();
             return self.begin_round(now.at);
         }
         let longest = Nanos::from_millis(self.peers.values().map(|peer| peer.status.patience).max().unwrap_or(0));
-        // The node waits a quarter longer than the longest patience. That allows for clocks that differ in speed, and
+        // The node waits a quarter longer than the longest timeout. That allows for clocks that differ in speed, and
         // for the time that closing takes.
         let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
         let recount = self.own.recount;

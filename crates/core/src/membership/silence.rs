@@ -109,9 +109,14 @@ impl Membership {
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
     ///
-    /// `news` is how long a peer may take to report that it does not hear a member either. Until then, a dead member
+    /// `report_delay` is how long a peer may take to report that it misses a member too. Until then, a dead member
     /// looks like a broken link. `is_heard_outside` says whether a node that has stepped out hears a member.
-    pub fn act_on_silence(&mut self, news: Nanos, is_heard_outside: impl Fn(&str, u64) -> bool, now: Instant) -> bool {
+    pub fn act_on_silence(
+        &mut self,
+        report_delay: Nanos,
+        is_heard_outside: impl Fn(&str, u64) -> bool,
+        now: Instant,
+    ) -> bool {
         let unheard = self.peers.iter().filter(|(_, peer)| !self.has_left() && !self.is_heard(peer, now));
         let (cut_off, gone): (Vec<_>, Vec<_>) =
             unheard.partition(|(node, peer)| self.is_heard_elsewhere(node, peer.status.run, now));
@@ -122,15 +127,18 @@ impl Membership {
             }
             return false;
         }
+
         let is_minority = 2 * (cut_off.len() + gone.len()) >= self.members();
         let is_stranded = is_minority && gone.iter().any(|(node, peer)| is_heard_outside(node, peer.status.run));
         let is_broken = is_stranded || !cut_off.is_empty();
         // A node that hears only a minority and has a broken link can't tell which members are dead, so it ends none.
         let is_in_doubt = is_minority && is_broken;
         let is_doubt_confirmed = is_in_doubt && self.heard_peers(now).all(Peer::has_told_hearing);
+
         let is_early = is_doubt_confirmed || self.must_end_early(now);
         let longest = if is_early { self.forget_after.min(EARLY) } else { self.forget_after };
         let is_due = |peer: &Peer| now.since(peer.heard) >= longest;
+
         let own = (cut_off.len(), self.own.run, &self.me);
         let is_worse_off = cut_off.iter().all(|(node, peer)| {
             let broken = 1 + self.heard_peers(now).filter(|other| other.misses(node, peer.status.run)).count();
@@ -139,11 +147,13 @@ impl Membership {
         let is_cut_off_too_long = is_worse_off && cut_off.iter().any(|(_, peer)| is_due(peer));
         let is_stranded_too_long = is_stranded && gone.iter().any(|(_, peer)| is_due(peer));
         let must_step_out = is_cut_off_too_long || is_stranded_too_long;
+
         let mut ended: Option<List> = None;
         for (node, peer) in gone.iter().filter(|(_, peer)| is_due(peer)) {
             let run = Run { number: peer.status.run, state: RunState::Silent };
             ended = Some(ended.unwrap_or_default().with(node, run, now));
         }
+
         if is_broken {
             self.link_broken.get_or_insert(now);
         } else {
@@ -155,8 +165,9 @@ impl Membership {
             }
             self.adopt(&list, now);
         }
-        let time_for_news = news.plus(self.unheard_after().max(UNHEARD_AFTER));
-        must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= time_for_news)
+
+        let report_timeout = report_delay.plus(self.unheard_after().max(UNHEARD_AFTER));
+        must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= report_timeout)
     }
 
     /// Ends this node's run and its use of the table, until [`Self::rejoin`]. The node still merges its peers' lists.

@@ -101,6 +101,7 @@ impl Audit<'_> {
         let is_unknown = |run: &RunId| others.iter().all(|other| other.lock().replication.runs().find(run).is_none());
         let mut progress = cluster.replication.runs().progress(now.at);
         let has_folded_alone = progress.any(|of| of.is_folded && of.highest > 0 && is_unknown(&of.run));
+
         for mut shard in self.0.table().each_shard() {
             for index in shard.indices() {
                 let entry = shard.at(index, now);

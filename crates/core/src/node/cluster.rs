@@ -93,7 +93,7 @@ impl Cluster {
         outcomes
     }
 
-    /// Updates the state that decisions read. Returns whether a refused request may now get another decision.
+    /// Updates the state that decisions read. Returns whether a denied request may now get another decision.
     pub fn publish(&self, limiter: &Limiter, now: Instant) -> bool {
         let shared = limiter.summary();
         let is_free = self.suspensions.is_empty();

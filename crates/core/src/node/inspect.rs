@@ -68,6 +68,7 @@ impl Node {
                 *changed = cell.changed_at().max(*changed);
             }
         }
+
         let count = |replica, Counted { granted, refunded }, demand, age| ReplicaCount {
             replica,
             granted,

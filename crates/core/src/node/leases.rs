@@ -21,7 +21,7 @@ impl Node {
     /// the request is only validated, and the result is `Acquired::NeedsCheck`.
     ///
     /// If the request has to wait, [`Outbox::answer`] later receives its decision with `ticket`. Without a ticket, the
-    /// request is refused instead.
+    /// request is denied instead.
     ///
     /// # Errors
     /// [`LeaseError`].

@@ -60,7 +60,7 @@ impl Node {
         self.finish_call(cluster, now, outbox);
     }
 
-    /// Whether a starting node may stop waiting for nodes that don't answer.
+    /// Whether a starting node may stop waiting for nodes that don't respond.
     ///
     /// It may if the nodes that it hears are a majority of the members in its snapshot. It also may if one of those
     /// nodes has a newer snapshot, because that node then does the waiting.

@@ -188,18 +188,10 @@ impl Metering<'_> {
         now: Now,
         raised: &mut usize,
     ) -> Result<(), (usize, UsageError)> {
-        let rule_of = |import: &Import<'_>| {
-            let rule = self.rule(limit, import.key, import.plan, now);
-            if import.used > USAGE_MAX {
-                return Err(UsageError::TooMany(import.used));
-            }
-            match rule {
-                Err(UsageError::Blocked) if import.used == 0 => Ok(None),
-                rule => rule.map(Some),
-            }
-        };
-        let rules = keys.iter().enumerate().map(|(i, import)| rule_of(import).map_err(|error| (i, error)));
+        let rules =
+            keys.iter().enumerate().map(|(i, import)| self.import_rule(limit, import, now).map_err(|error| (i, error)));
         let valid: Vec<_> = keys.iter().zip(rules.collect::<Result<Vec<_>, _>>()?).enumerate().collect();
+
         for some in valid.chunks(IMPORTED_PER_LOCK) {
             let cluster = self.0.lock();
             // An import needs a node that has joined, and whose slices are not closed for a recount. Otherwise the
@@ -210,6 +202,7 @@ impl Metering<'_> {
             if self.0.limiter.is_clustered() && !has_settled_division {
                 return Err((some[0].0, UsageError::Unavailable));
             }
+
             for (i, (import, rule)) in some {
                 let Some(rule) = rule else { continue };
                 if import.used == 0 {
@@ -227,6 +220,18 @@ impl Metering<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Validates an import, and returns its rule. `None` if the key is blocked and has no usage to import.
+    fn import_rule(&self, limit: &str, import: &Import<'_>, now: Now) -> Result<Option<Arc<Rule>>, UsageError> {
+        let rule = self.rule(limit, import.key, import.plan, now);
+        if import.used > USAGE_MAX {
+            return Err(UsageError::TooMany(import.used));
+        }
+        match rule {
+            Err(UsageError::Blocked) if import.used == 0 => Ok(None),
+            rule => rule.map(Some),
+        }
     }
 
     /// Makes the record that gives a key's running period a top-up of `tokens`, in place of an earlier one. Merging the

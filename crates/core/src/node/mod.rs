@@ -106,7 +106,7 @@ pub struct NodeConfig {
 ///    message. [`set_discovering`](Self::set_discovering) with `false` once no more peers are expected. The node is
 ///    ready while [`ClusterSummary::is_ready`] says so. Send it no change until it has the [`Knowledge`] for that.
 /// 3. **Serve.** [`check`](Self::check), [`check_all`](Self::check_all), [`charge`](Self::charge),
-///    [`refund`](Self::refund), [`reset`](Self::reset). After a refusal, [`wait`](Self::wait). After any call,
+///    [`refund`](Self::refund), [`reset`](Self::reset). After a denial, [`wait`](Self::wait). After any call,
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
 ///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).

@@ -30,16 +30,18 @@ impl Node {
         outbox: &mut impl Outbox,
     ) -> Result<(), DecodeError> {
         let (header, mut items) = wire::decode(bytes)?;
-        // An outdated peer's first message is refused before the link sees it. A link processes messages only in order,
+        // An outdated peer's first message is rejected before the link sees it. A link takes messages only in order,
         // so it accepts none of the peer's later messages either.
         if let Some(revision) = items.peek_hello() {
             revision.check()?;
         }
+
         let mut guard = self.lock();
         let cluster = &mut *guard;
         let limiter = &self.limiter;
         cluster.rejoin_after_pause(limiter, now);
         let peer = cluster.peers.meet(from, now.at);
+
         // counts and pieces from a live peer can't change the members, so such a message ends with less work
         let mut may_change_members = !cluster.peers.is_live(peer, now.at);
         let mut gained = Vec::new();
@@ -59,6 +61,7 @@ impl Node {
         if cluster.peers.end_message(peer, &header, now.at) {
             cluster.replication.take_header(&mut cluster.peers, peer, header.reports);
         }
+
         cluster.queues.wake(gained);
         let may_have_steps_due = may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving;
         if may_have_steps_due {
@@ -76,6 +79,7 @@ impl Cluster {
         let peers = &mut self.peers;
         let replication = &mut self.replication;
         let table = limiter.table();
+
         match item {
             Item::Hello(revision) => peers[peer].take_hello(revision),
             Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
@@ -155,6 +159,7 @@ impl Cluster {
         let peers = &mut self.peers;
         let replication = &mut self.replication;
         let table = limiter.table();
+
         match item {
             KeyItem::Ask { demand, share, need } => {
                 let ask = (Ask { demand: demand.into(), share, need }, self.queues.has_turns(key));
@@ -209,6 +214,7 @@ impl Cluster {
     ) {
         let peers = &mut self.peers;
         let table = limiter.table();
+
         match item {
             KeyItem::Move { at, from, part } => {
                 let moves = rule.is_metered().then(|| Move::new(at, from, Numbered { rule, part }));

@@ -71,9 +71,9 @@ impl Node {
         self.renew_keys(records, false, now);
     }
 
-    /// Like [`Self::renew_rules`]. If `are_news` is true, the records have just changed: settings then take effect as
+    /// Like [`Self::renew_rules`]. If `are_updates`, the records have just changed: settings then take effect as
     /// of the time of their change, and top-ups are added.
-    fn renew_keys(&self, records: &[Record], are_news: bool, now: Now) {
+    fn renew_keys(&self, records: &[Record], are_updates: bool, now: Now) {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
@@ -82,12 +82,12 @@ impl Node {
             }
 
             let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
-            let has_new_settings = are_news && kind == Kind::Settings;
+            let has_new_settings = are_updates && kind == Kind::Settings;
             let since =
                 if has_new_settings { Nanos::from_millis(value.changed_at(now.wall_millis())).0 } else { now.wall };
             let hash = self.table().hash(limit, origin, key);
             let mut shard = self.table().lock(hash.main_count());
-            let has_new_top_up = are_news && kind == Kind::TopUp;
+            let has_new_top_up = are_updates && kind == Kind::TopUp;
             if has_new_top_up && let Some(top_up) = TopUp::decode(&value.content) {
                 shard.add_for_top_up(hash, (limit, key), &top_up, now);
             }
@@ -95,7 +95,7 @@ impl Node {
         }
     }
 
-    /// Lifts the ban of a key, and forgets its refusals. That includes a ban that a peer has just made. Returns the
+    /// Lifts the ban of a key, and forgets its denials. That includes a ban that a peer has just made. Returns the
     /// record that the caller has to save, if there is one.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
         let id = refusals_of(self.table().hash(limit.name(), limit.origin(), key));

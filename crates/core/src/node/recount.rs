@@ -17,12 +17,14 @@ impl Cluster {
         if !limiter.is_clustered() {
             return;
         }
+
         let table = limiter.table();
         let has_time = !self.replication.has_table() && self.clock.follows(&self.peers.votes());
         if let Some(id) = self.replication.join(&mut self.peers, table, has_time, now) {
             self.with_leases(limiter, |leases, cx| leases.divide(cx, now));
             self.peers.membership_mut().set_table(id);
         }
+
         loop {
             let is_synced = self.peers.membership().preparation().is_some() && self.catch_up(table, now);
             match self.peers.membership_mut().advance(is_synced, now) {
@@ -35,11 +37,13 @@ impl Cluster {
             // The new status is queued now, because peers read all later items as belonging to the last status.
             self.peers.tell(now.at);
         }
+
         if self.peers.membership().preparation().is_none() {
             self.catch_up(table, now);
         } else if !self.peers.membership().has_share() && self.peers.is_recount_delayed(now.at) {
             self.peers.membership_mut().become_guest();
         }
+
         let waits_to_leave = self.is_leaving && !self.peers.membership().has_left();
         if waits_to_leave && self.may_leave(now.at) {
             self.peers.membership_mut().leave(now.at);

@@ -21,7 +21,7 @@ impl Node {
     }
 
     /// Takes `cost` tokens even if there are fewer, and returns what is left. A negative result means that the key is
-    /// in debt. Then all its checks are refused, even those of cost 0, until refunds or refill have paid the debt.
+    /// in debt. Then all its checks are denied, even those of cost 0, until refunds or refill have paid the debt.
     ///
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
@@ -29,13 +29,13 @@ impl Node {
         self.limiter.charge(limit, key, cost, now)
     }
 
-    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal, updated for the
+    /// Takes the cost of a check that was `denied`, as [`Self::charge`] does. Returns the denial, updated for the
     /// tokens that were taken.
     ///
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
-    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision, now: Now) -> Result<Decision, CheckError> {
-        self.limiter.count_refused(check, refused, now)
+    pub fn count_refused(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
+        self.limiter.count_refused(check, denied, now)
     }
 
     /// Decides several requests, each by itself.
@@ -46,7 +46,7 @@ impl Node {
         self.limiter.check_each(checks, now)
     }
 
-    /// Decides several requests together: if one is refused, none takes tokens.
+    /// Decides several requests together: if one is denied, none takes tokens.
     ///
     /// `before` has the decisions of the last attempt. It is empty for a new batch. If that attempt was granted, only
     /// its dry runs that waited for peers are decided again.
@@ -163,17 +163,17 @@ impl Node {
         self.unlock(guard, outcomes, outbox);
     }
 
-    /// Lets a request that was just `refused` wait until it is granted. Requests for a key are served in order of
+    /// Lets a request that was just `denied` wait until it is granted. Requests for a key are served in order of
     /// arrival.
     ///
     /// The request waits for at most `wait` or the `confirm_wait` of its limits. Then [`Outbox::answer`] receives the
     /// decisions with `ticket`. Each `ticket` must be greater than those before.
     ///
-    /// Returns false if waiting is useless. `refused` is then the final result.
-    pub fn wait(&self, ticket: u64, checks: &[Check<'_>], refused: &[Decision], wait: Nanos, now: Now) -> bool {
+    /// Returns false if waiting is useless. `denied` is then the final result.
+    pub fn wait(&self, ticket: u64, checks: &[Check<'_>], denied: &[Decision], wait: Nanos, now: Now) -> bool {
         let mut cluster = self.lock();
         let is_added =
-            cluster.with_queues(&self.limiter, |queues, _, cx| queues.add(cx, ticket, (checks, refused), wait, now));
+            cluster.with_queues(&self.limiter, |queues, _, cx| queues.add(cx, ticket, (checks, denied), wait, now));
         self.note_next_due(&cluster);
         is_added
     }

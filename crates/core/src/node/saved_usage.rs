@@ -48,23 +48,16 @@ impl Metering<'_> {
     pub fn take_changes(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
         let mut builder = UsageBuilder::new(now.wall);
         let digest = self.digest(now);
-        let mut make_room = |builder: &mut UsageBuilder| {
-            if builder.is_full() {
-                let full = std::mem::replace(builder, UsageBuilder::new(now.wall));
-                if let Some(bytes) = full.finish() {
-                    save(bytes);
-                }
-            }
-        };
+
         let mut has_changes = false;
         for (mut keys, gone) in self.0.table().each_shard().map(|mut shard| shard.take_unsaved()) {
             has_changes |= !keys.is_empty() || !gone.is_empty();
             for key in gone {
-                make_room(&mut builder);
+                save_if_full(&mut builder, now, &mut save);
                 builder.part.gone.push(key.to_bytes());
             }
             while !keys.is_empty() {
-                make_room(&mut builder);
+                save_if_full(&mut builder, now, &mut save);
                 self.add_keys(&mut keys, true, &mut builder, now);
             }
         }
@@ -74,6 +67,7 @@ impl Metering<'_> {
         if let Some(bytes) = builder.finish() {
             save(bytes);
         }
+
         // Leases are saved after the keys. If a lease is refunded in between, a crash loses that refund. In the other
         // order, the refund could be made twice.
         let changed: Vec<LeaseId> = self.0.lock().leases.take_unsaved().into_iter().collect();
@@ -114,6 +108,7 @@ impl Metering<'_> {
                     self.add_summary(digest, &mut builder, now);
                 }
             }
+
             if let Some(bytes) = builder.finish() {
                 return Some(bytes);
             }
@@ -187,6 +182,16 @@ impl Metering<'_> {
         cluster.replication.restore_cells(&mut counters, part.wall, now);
         self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
         Ok(self.0.table().restore_usage((&part, &counters), &rules, now))
+    }
+}
+
+/// If the `builder` is full, saves its part and begins a new one.
+fn save_if_full(builder: &mut UsageBuilder, now: Now, save: &mut impl FnMut(Vec<u8>)) {
+    if builder.is_full() {
+        let full = std::mem::replace(builder, UsageBuilder::new(now.wall));
+        if let Some(bytes) = full.finish() {
+            save(bytes);
+        }
     }
 }
 

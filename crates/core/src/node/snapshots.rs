@@ -215,17 +215,20 @@ impl Node {
                 }
             }
         }
+
         let cluster = &mut *self.lock();
         let mut restored = Restored::default();
         if let Some(unsent) = unsent {
             cluster.replication.restore_unsent(part.wall, bytes, unsent.has_leases, now);
             return Ok(restored);
         }
+
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         if let Some(members) = part.members() {
             cluster.replication.restore_members(&members);
             cluster.saved_members = members;
         }
+
         let catalog = Arc::clone(&self.table().catalog());
         let rules: Vec<_> =
             (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();
@@ -239,6 +242,7 @@ impl Node {
                 restored.dropped += 1;
             }
         }
+
         restored.keys += self.restore_leases(cluster, (leases, &rules), part.wall, now);
         Ok(restored)
     }

@@ -139,10 +139,12 @@ impl Store<'_> {
         let node = self.node;
         let limiter = &self.node.limiter;
         let summary = self.node.summary();
+
         let guard = node.lock();
         let cluster = guard.replication.lineage().cluster;
         let has_joined = guard.replication.has_table();
         drop(guard);
+
         let around = Surroundings {
             peers: node.peers(now.at),
             has_joined,
@@ -151,6 +153,7 @@ impl Store<'_> {
             cluster,
             reset_stage: node.reset_stage(),
         };
+
         let changes = self.link.lock().tick(&around, now.at);
         if changes.decider == Some(Decider::Nodes) {
             limiter.drop_spent_tokens(now);
@@ -205,8 +208,8 @@ impl Store<'_> {
         is_batch_granted: bool,
         now: Now,
     ) -> Result<Decision, CheckError> {
-        let answer = Answer { key, query, reply, is_alone: self.status().is_alone };
-        self.node.limiter.apply_check(answer, attempt, is_batch_granted, now)
+        let response = Answer { key, query, reply, is_alone: self.status().is_alone };
+        self.node.limiter.apply_check(response, attempt, is_batch_granted, now)
     }
 
     /// See [`super::Limiter::apply_change`].

@@ -33,14 +33,14 @@ impl Node {
     pub fn finish_refused(
         &self,
         check: &Check<'_>,
-        refused: &Decision,
+        denied: &Decision,
         stored: Option<StoreResult>,
         now: Now,
     ) -> Result<Decision, CheckError> {
         if let Some(stored) = stored {
-            return Ok(self.with_own_usage(check, stored, now).decision.after_denial(refused, check.cost));
+            return Ok(self.with_own_usage(check, stored, now).decision.after_denial(denied, check.cost));
         }
-        let decision = self.count_refused(check, refused, now)?;
+        let decision = self.count_refused(check, denied, now)?;
         self.owe(check, StoreOp::Charge, now);
         Ok(decision)
     }

@@ -116,6 +116,7 @@ impl Cluster {
         if self.sweeper.begin(now.at) {
             self.replication.expire(now);
         }
+
         // An ended period is closed only if no more counts can arrive for it. A member that is joining, or was ended
         // for its silence, may bring further counts. A node that is alone may yet meet a cluster, and needs its cells
         // to merge its counts.
@@ -129,10 +130,12 @@ impl Cluster {
         };
         let kept_from = Nanos(now.wall).since(self.cells_kept).0;
         let closed_until = if membership.members() > 1 { complete_until.min(kept_from) } else { 0 };
+
         // Old rows wait for a joining or silent member too. It may know of a change of the calendar that moves such a
         // row into a longer period. They wait at most twice `forget_after`, because the member may never return.
         let ended_before = Nanos(now.wall).since(self.peers.pace().forget_after.times(2));
         let expire_until = complete_until.max(ended_before.0);
+
         let members = membership.members();
         let mut last_end = 0;
         let sweep = Sweep { runs: self.replication.runs(), members, closed_until, expire_until, now };

@@ -204,16 +204,19 @@ impl Channel {
         let is_turn = now.at.since(self.sent_at) >= probing.resting && !is_only_response;
         let is_probe = self.is_waiting() || self.backlog > 0 || is_turn;
         let header = Header { number: 0, taken: self.taken, is_probe, at, echo, wall: now.wall / 1000, reports };
+
         if is_probe {
             // If both ends probe all the time, the peer's next message is due one interval after its last. So the wait
             // for it counts from up to one interval ago.
             let expected = if probing.is_constant() { now.at.minus(probing.waiting) } else { now.at };
             self.probe(expected.max(self.heard.unwrap_or(now.at)));
         }
+
         self.sent_at = now.at;
         self.is_due = false;
         self.owes_response = false;
         self.messages_sent += 1;
+
         if self.lost > 0 {
             self.messages_resent += 1;
         } else {
@@ -225,6 +228,7 @@ impl Channel {
             self.lost = 1;
             self.kept.push_back((self.sent, now.at, items));
         }
+
         debug_assert!(self.lost <= self.kept.len(), "only kept messages are sent again");
         let index = self.kept.len() - self.lost;
         self.lost -= 1;
@@ -357,10 +361,10 @@ mod tests {
         let messages: Vec<Vec<u8>> = (1..=4).map(|n| queue(&mut to_b, n)).collect();
         // the second message is lost, so later ones are not accepted yet
         assert_eq!(heard(&mut to_a, &[messages[0].clone(), messages[2].clone()], 5), [1]);
-        let answer = sent(&mut to_a, 60);
-        heard(&mut to_b, &answer, 61);
+        let response = sent(&mut to_a, 60);
+        heard(&mut to_b, &response, 61);
         let again = sent(&mut to_b, 61);
-        heard(&mut to_b, &answer, 62);
+        heard(&mut to_b, &response, 62);
         assert!(sent(&mut to_b, 62).is_empty(), "the same loss is mended once");
         assert_eq!(heard(&mut to_a, &again, 63), [2, 3, 4]);
         assert_eq!(heard(&mut to_a, &messages, 64), [0; 0]);

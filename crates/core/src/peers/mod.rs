@@ -37,7 +37,7 @@ use crate::time::{Instant, Nanos, WallClock};
 use crate::view::{PeerView, ReplicaId};
 
 /// While a node leaves, it waits this long for a silent peer.
-const LEAVING_PATIENCE: Nanos = Nanos::SECOND;
+const LEAVING_TIMEOUT: Nanos = Nanos::SECOND;
 /// In a cluster of up to this many members, all probe each other all the time. So they notice a silence at once.
 const WATCHED_MEMBERS_MAX: usize = 5;
 /// In a larger cluster, an idle node sends one probe in this time, to each peer in turn. The failure detector usually
@@ -197,17 +197,17 @@ impl Peers {
         self[peer].channel.is_live(now, self.pace.stale_after)
     }
 
-    /// The time after which each live member has either answered a message, or counts as silent.
+    /// The time after which each live member has either responded to a message, or counts as silent.
     pub fn longest_patience(&self, now: Instant) -> Nanos {
         let of_members = self.live_members(now).map(|(peer, _)| self[peer].channel.patience(self.pace.stale_after));
         of_members.max().unwrap_or(self.pace.stale_after)
     }
 
     /// Whether the peer may still respond: it is live, or it is not considered dead and has owed a response for less
-    /// than `LEAVING_PATIENCE`.
+    /// than `LEAVING_TIMEOUT`.
     pub fn expects(&self, peer: PeerIndex, now: Instant) -> bool {
         let since = self[peer].channel.awaited().unwrap_or(now);
-        let may_be_late = !self[peer].is_dead && now.since(since) < LEAVING_PATIENCE;
+        let may_be_late = !self[peer].is_dead && now.since(since) < LEAVING_TIMEOUT;
         self.is_live(peer, now) || may_be_late
     }
 

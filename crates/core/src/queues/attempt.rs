@@ -58,6 +58,7 @@ impl Queues {
         if waiter.terms.is_some() {
             return self.attempt_lease(leases, cx, ticket, waiter, now);
         }
+
         let ahead = |key| self.ahead(cx, ticket, waiter, key, now).map(|(here, elsewhere)| here + elsewhere);
         let ahead: Vec<_> = waiter.keys.iter().copied().map(ahead).collect();
         let checks = waiter.checks();
@@ -72,6 +73,7 @@ impl Queues {
         if let Some(decisions) = decisions {
             waiter.note_attempt(decisions, now.at);
         }
+
         let again = waiter.next(now.at);
         if again.is_none() {
             note_unconfirmed(cx, waiter, now.at);

@@ -70,7 +70,7 @@ impl Queues {
         self.timer_slack = slack;
     }
 
-    /// Lets a request that was just `refused` wait under `ticket`, see [`crate::node::Node::wait`].
+    /// Lets a request that was just `denied` wait under `ticket`, see [`crate::node::Node::wait`].
     pub fn add(
         &mut self,
         cx: &Context<'_>,
@@ -90,7 +90,7 @@ impl Queues {
         } else if !is_aside && self.first_in(ticket, &waiter).next().is_none() {
             waiter.deadline()
         } else {
-            // tokens may have arrived since the refusal
+            // tokens may have arrived since the denial
             now.at
         };
         for place in &waiter.places {
@@ -245,6 +245,7 @@ impl Queues {
             turns::give(leases, cx, key, queue, now);
             let Some(ticket) = first else { break };
             let Some((waiter, next)) = self.waiters.get(&ticket) else { break };
+
             // A full bucket stops refilling, so a late timer would waste a part of the rate. The requests are therefore
             // decided as of the time at which the first of them was due.
             let due = *due.get_or_insert_with(|| (*next).clamp(now.at.minus(self.timer_slack), now.at));
@@ -253,6 +254,7 @@ impl Queues {
             let then = Now { at: now.at.minus(late), wall: now.wall.saturating_sub(late.0) };
             self.retry(leases, cx, ticket, then);
         }
+
         self.changed.retain(|changed| *changed != key);
         let Some(mut queue) = self.take_queue(key) else { return };
         let first = queue.tickets().next().and_then(|ticket| self.waiters.get(&ticket)).map(|(waiter, _)| waiter);
@@ -263,7 +265,7 @@ impl Queues {
         self.put_queue(key, queue);
     }
 
-    /// Decides a request again. Responds to it, or lets it wait in the queues of the keys that have refused it.
+    /// Decides a request again. Responds to it, or lets it wait in the queues of the keys that have denied it.
     fn retry(&mut self, leases: &mut Leases, cx: &mut Context<'_>, ticket: u64, now: Now) {
         let Some(mut waiter) = self.remove(cx.table(), ticket) else { return };
         let again = self.attempt(leases, cx, ticket, &mut waiter, now);

@@ -19,8 +19,8 @@ fn granted(queues: &mut Queues, leases: &mut Leases, cx: &mut Context<'_>, ms: u
 fn crowd(queues: &mut Queues, cx: &Context<'_>, burst: u64, requests: u64) {
     assert!(cx.limiter.check(&check(burst), at(0), Attempt::First).unwrap().allowed);
     for ticket in 1..=requests {
-        let refused = cx.limiter.check(&check(1), at(0), Attempt::First).unwrap();
-        assert!(queues.add(cx, ticket, (&[check(1)], &[refused]), Nanos::from_secs(60), at(0)));
+        let denied = cx.limiter.check(&check(1), at(0), Attempt::First).unwrap();
+        assert!(queues.add(cx, ticket, (&[check(1)], &[denied]), Nanos::from_secs(60), at(0)));
     }
 }
 

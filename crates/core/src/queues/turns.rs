@@ -57,6 +57,7 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
     queue.wanted.retain(|wanted| now.at < wanted.until);
     let rank = queue.requests().next().map_or((u64::MAX, u64::MAX), |first| queue.rank(first));
     let earlier = queue.wanted.iter().take_while(|wanted| wanted.precedes(rank, cx.peers.me())).count();
+
     for wanted in queue.wanted.iter_mut().take(earlier).filter(|wanted| wanted.want.need > Amount::ZERO) {
         let Some(peer) = cx.partner(&wanted.run, now.at) else { continue };
         let mut shard = cx.table().lock(key);
@@ -64,6 +65,7 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
         if !entry.rule.is_sliced() {
             return;
         }
+
         let (share, amount) = if entry.rule.algorithm().windowed() {
             piece_of_window(entry, wanted, now)
         } else {
@@ -130,6 +132,7 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
     let own = entry.levels(now).own;
     let (free, kept) = free_and_kept(entry, wanted, now);
     let Want { cost, need, .. } = wanted.want;
+
     // `room` is the capacity that a piece may fill at first. The rest stays empty, so that the peer's slice is not
     // full, and keeps refilling, before the turn has all its tokens.
     let room = whole - kept - Amount::tokens(cost);
@@ -138,6 +141,7 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
         // its turn gets nothing, because it may be dead, and the share would be out of reach.
         return if wanted.is_fresh(now.at) { (own_share, own.max(Amount::ZERO)) } else { (0, Amount::ZERO) };
     }
+
     // Each node gives its share of the need. The turn then has its tokens at the time when one central bucket would
     // have them.
     let part = part_of(need, own_share);
@@ -151,6 +155,7 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
     if !is_due || free <= Amount::ZERO {
         return (0, Amount::ZERO);
     }
+
     let share = share_for(room, free.min(need)).min(own_share);
     // The piece takes more tokens if the rest would not fit into the share that stays here.
     let amount = (free.min(need) + part_of(kept, share)).max(own - part_of(whole, own_share - share));
@@ -176,6 +181,7 @@ pub fn tell(
         let can_borrow = cx.limiter.is_clustered() && rule.is_sliced() && !rule.rate().is_fixed();
         is_long && can_borrow
     });
+
     let (turn, rule) = match (first.zip(queue.requests().next()), &queue.told) {
         (Some(((waiter, place), request)), told) => {
             let earliest = waiter.start.at.plus(GRACE).plus(trip.times(2));
@@ -199,6 +205,7 @@ pub fn tell(
         (None, Some(told)) => (None, Arc::clone(&told.rule)),
         (None, None) => return Instant::NEVER,
     };
+
     let item = match &turn {
         Some(Told { want, reserved: 0, .. }) => KeyItem::Want(*want),
         Some(Told { want, reserved, .. }) => KeyItem::WantAbove(*want, *reserved),
@@ -236,6 +243,7 @@ fn turn(
         last = request.ticket;
         cost += request.cost;
     }
+
     let mut shard = cx.table().lock(*key);
     let entry = entry_of(leases, cx, &mut shard, (*key, rule), now);
     let levels = entry.levels(now);
@@ -253,6 +261,7 @@ fn turn(
         // would serve younger requests before they hear of the next turn.
         cost = queue.cost_of_priority(reserved).min(entry.rule.capacity()).max(cost);
     }
+
     let want = Want { since, cost: cost.min(COST_MAX), need };
     let again = now.at.plus(REPEAT_EVERY);
     Told { want, reserved, tickets: first.ticket..=last, rule: Arc::clone(rule), at: now.at, again }

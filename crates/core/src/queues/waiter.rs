@@ -91,7 +91,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// A request that was refused just now.
+    /// A request that was denied just now.
     pub fn new(
         table: &Table,
         checks: &[Check<'_>],
@@ -221,7 +221,7 @@ impl Waiter {
 
     /// Returns the queues in which the request belongs after its last attempt.
     ///
-    /// A batch waits only in the queues of the keys that have refused it. Otherwise a batch that waits for one
+    /// A batch waits only in the queues of the keys that have denied it. Otherwise a batch that waits for one
     /// customer's key would hold up a key that all customers share.
     ///
     /// A batch does keep its place in a queue if its remaining wait is no longer than that key takes to refill the
@@ -238,14 +238,14 @@ impl Waiter {
         if self.is_overdue(now.at) {
             return Vec::new();
         }
-        let is_refusal = |decision: &Decision| !decision.allowed && decision.reason.is_some();
-        let longest = self.refused.iter().filter(|d| is_refusal(d)).map(|d| d.retry_after).max().unwrap_or(Nanos::MAX);
+        let is_denial = |decision: &Decision| !decision.allowed && decision.reason.is_some();
+        let longest = self.refused.iter().filter(|d| is_denial(d)).map(|d| d.retry_after).max().unwrap_or(Nanos::MAX);
         let is_kept = |key| self.places.iter().any(|at| at.key == key && longest <= at.rule.rate().time_for(at.cost));
         let mut wanted = BTreeMap::new();
         for ((check, key), decision) in checks {
             let (sum, is_needed) = wanted.entry(*key).or_insert((Check { cost: 0, ..check }, is_kept(*key)));
             sum.cost += check.cost;
-            *is_needed |= is_refusal(decision);
+            *is_needed |= is_denial(decision);
         }
         let needed = wanted.into_iter().filter(|(_, (_, is_needed))| *is_needed);
         let places = needed.map(|(key, (check, _))| self.place_under_rate(cx, key, &check, now));

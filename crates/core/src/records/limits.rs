@@ -8,7 +8,7 @@ use crate::time::Now;
 pub const LIMITS_MAX: usize = 1000;
 /// The longest name of the author of a change, in bytes.
 pub const AUTHOR_BYTES_MAX: usize = 255;
-/// A node refuses to set a limit if all limits would then have more bytes than this.
+/// A node rejects a limit if all limits would then have more bytes than this.
 const SET_BYTES_MAX: usize = 512 << 10;
 /// A node accepts limits from peers up to this larger size, because several nodes may have set limits at the same time.
 pub(super) const ACCEPTED_BYTES_MAX: usize = 4 * SET_BYTES_MAX;
@@ -32,7 +32,7 @@ pub struct LimitChange {
     pub is_secret: bool,
     /// See [`crate::limit::Limit::protects_usage`].
     ///
-    /// The flag is stored beside the limit's text, because version 0.3.0 would refuse a text that has it.
+    /// The flag is stored beside the limit's text, because version 0.3.0 would reject a text that has it.
     pub protects_usage: bool,
 }
 

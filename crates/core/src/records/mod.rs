@@ -49,7 +49,7 @@ pub const BANS_MAX: usize = 200_000;
 /// The most records that a node stores. This leaves room for records of deletions, and for records that several nodes
 /// have accepted at the same time.
 pub const RECORDS_MAX: usize = 5_000_000;
-/// The time in which a record reaches all nodes that answer, also if it is lost once.
+/// The time in which a record reaches all nodes that respond, also if it is lost once.
 const TRANSIT_MILLIS_MAX: u64 = 30_000;
 const KEY_BUCKETS: usize = 1024;
 /// The index of the bucket that has the limits.
@@ -71,7 +71,7 @@ pub enum Source {
 pub struct Merged {
     /// The records that have changed the store. The caller should write them to disk.
     pub news: Vec<Record>,
-    /// Why the message, or the last invalid record in it, was refused. All valid records have been merged.
+    /// Why the message, or the last invalid record in it, was rejected. All valid records have been merged.
     pub refused: Option<RecordError>,
 }
 
@@ -227,7 +227,7 @@ impl Records {
     pub(crate) fn merge(&self, mut news: Vec<Record>, now: Now) -> Merged {
         let mut refused = None;
         news.retain_mut(|record| match self.merge_one(record, now) {
-            Ok(is_news) => is_news,
+            Ok(is_update) => is_update,
             Err(error) => {
                 refused = Some(error);
                 false

@@ -173,7 +173,7 @@ fn a_trial_ends_on_time_while_bans_end_in_every_bucket() {
 }
 
 #[test]
-fn more_ends_than_one_call_handles_hold_up_no_bucket() {
+fn a_backlog_of_expiries_starves_no_bucket() {
     let (records, flood) = (Records::default(), 2 * EXPIRED_PER_CALL as u64);
     (0..3 * flood).for_each(|n| _ = set(&records, of(Kind::Ban, &n.to_string()), Some(DAY + 1 + n / flood), at(DAY)));
     (0..500).for_each(|n| _ = set(&records, of(Kind::Settings, &n.to_string()), Some(DAY + 1), at(DAY)));
@@ -206,7 +206,7 @@ fn records_of_other_kinds_are_passed_on_and_count_neither_as_settings_nor_as_ban
 }
 
 #[test]
-fn there_is_room_for_so_many_limits_and_deletions_do_not_take_it() {
+fn stored_limits_are_capped_and_deletions_do_not_count() {
     let (records, now, large) = (Records::default(), at(DAY), "x".repeat(LIMIT_BYTES_MAX));
     let fitting =
         |text, most| (0..most).take_while(|n| limit(&records, &n.to_string(), Some(text), now).is_ok()).count();
@@ -294,7 +294,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_message_or_an_error(kind in 0..4u8, bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
+    fn decoding_arbitrary_bytes_never_panics(kind in 0..4u8, bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
         let records = Records::default();
         match Message::from_bytes(&[&[kind], &bytes[..]].concat()).map(|(message, _)| message) {
             Ok(Message::Changes(all) | Message::Part(all, _)) => {

@@ -62,15 +62,9 @@ impl Replication {
         let compared = membership.preparation().filter(|(recount, _)| {
             !peers[peer].feed().has_compared(*recount) && membership.has_reached(member, Stage::Prepared)
         });
-        let gap = |own: &Progress| {
-            let theirs = member.status.ended.iter().find(|theirs| theirs.run == own.run);
-            let after = theirs.map_or(0, |theirs| theirs.complete);
-            if own.highest <= after {
-                return None;
-            }
-            Some(Gap { run: self.runs.find(&own.run)?, after, until: own.complete })
-        };
+        let gap = |own: &Progress| self.gap(own, &member.status.ended);
         let gaps = compared.map(|(recount, ended)| (recount, ended.iter().filter_map(gap).collect()));
+
         let is_drained = peers[peer].backlog() < SILENT_BACKLOG_MAX / 2;
         let feed = peers[peer].feed_mut();
         feed.cancel_copy();
@@ -80,6 +74,16 @@ impl Replication {
         if let Some((recount, gaps)) = gaps {
             feed.fill_gaps(recount, gaps);
         }
+    }
+
+    /// The reports of an ended run that a peer lacks. `own` is this node's progress, and `ended` has the peer's.
+    fn gap(&self, own: &Progress, ended: &[Progress]) -> Option<Gap> {
+        let theirs = ended.iter().find(|theirs| theirs.run == own.run);
+        let after = theirs.map_or(0, |theirs| theirs.complete);
+        if own.highest <= after {
+            return None;
+        }
+        Some(Gap { run: self.runs.find(&own.run)?, after, until: own.complete })
     }
 
     /// Continues the walks through the table for one peer.

@@ -83,11 +83,13 @@ impl Replication {
         if may_lack_counts {
             return;
         }
+
         // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived
         *reported = now.wall.min(*wanted);
         *moved = now.wall.min(*moved);
         *complete = now.wall.min(*complete);
         *wanted = now.wall.saturating_add(CLOCK_TOLERANCE.0).min(*wanted);
+
         let members: Vec<PeerIndex> = peers.all().filter(|peer| peers.member(*peer).is_some()).collect();
         let has_met_all = members.len() + 1 == peers.membership().members();
         // The times advance only after a recount has finished, because the recount delivers the counts of ended runs.
@@ -97,6 +99,7 @@ impl Replication {
             let others = members.iter().filter(|peer| !peers[**peer].merges_stays());
             *complete = others.map(|peer| peers[*peer].feed().moved_until).fold(*moved, u64::min).max(*complete);
         }
+
         for peer in peers.all() {
             let link = &mut peers[peer];
             if link.feed().flow() != Flow::Complete {

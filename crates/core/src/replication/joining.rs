@@ -203,6 +203,7 @@ impl Replication {
             let of = (&previous.lineage, &*previous.digest);
             joining.metered = Some(self.metered_addition(Addition::Both, of, joining.saved_cells, now));
         }
+
         // The cluster gets a new id, unless the table has reports from an earlier run of this process. Such a table
         // keeps the id of that run's cluster.
         let has_previous_reports = joining.previous.as_ref().is_some_and(|previous| !previous.digest.is_empty());
@@ -229,12 +230,14 @@ impl Replication {
                 }
             }
         }
+
         if joining.misses_seeds {
             // The seeds that have not responded may have saved cells, and no cell may be folded before those are
             // merged. A placeholder run that is listed as silent prevents folding. Its empty id belongs to no real
             // node.
             peers.membership_mut().note_absent(&RunId { node: "".into(), number: 0 }, now.at);
         }
+
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }
 
@@ -290,6 +293,7 @@ impl Replication {
             cell.run = run;
             true
         };
+
         let mut shard = table.lock(key);
         match item {
             KeyItem::Copy(mut copied) => {
@@ -358,17 +362,20 @@ impl Replication {
         if addition == Addition::Nothing && metered.addition == Addition::Nothing {
             return true;
         }
+
         // If the cluster has a later state of the metered usage, that state wins. The exception is a node with unsent
         // counts. It may have been cut off, and then no other node has its usage.
         let is_usage_outdated = metered.addition != Addition::Cells
             && self.unsent.is_empty()
             && self.lineage.has_later_usage(&previous.lineage, joining.saved);
+
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = previous.shards.last_mut() else { break };
             let Some(mut entry) = shard.pop() else {
                 previous.shards.pop();
                 continue;
             };
+
             if previous.hash_key != table.hash_key() {
                 // The two tables hash keys differently, so the key's id has to be computed again from its text. Only
                 // metered keys are sure to have their text, and the others are dropped.
@@ -384,12 +391,14 @@ impl Replication {
             if let Some(runs) = &metered.comparable {
                 entry.retain_cells(|cell| runs.contains(&cell.run));
             }
+
             let addition = if entry.is_billed() { metered.addition } else { addition };
             if !entry.rule.is_concurrency() && addition != Addition::Nothing {
                 let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated, metered };
                 self.add_entry(peers, table, entry, of, now);
             }
         }
+
         if !previous.shards.is_empty() {
             return false;
         }
@@ -403,6 +412,7 @@ impl Replication {
         if addition == Addition::Nothing {
             return;
         }
+
         // A disk has only the cells of metered keys, and so has no report in full. Its digest must not advance this
         // node's.
         let digest = if joining.saved_cells.is_some() { &[] } else { &*previous.digest };
@@ -413,6 +423,7 @@ impl Replication {
                 self.runs.advance(crdts::Dot::new(run, of.complete));
             }
         }
+
         let comparable = joining.metered.as_ref().and_then(|metered| metered.comparable.as_ref());
         let has_saved_cells = comparable.is_some_and(|runs| !runs.is_empty());
         let has_only_cells = joining.is_rejoining && previous.lineage.ancestors.is_empty();

@@ -85,12 +85,14 @@ impl Replication {
         if peers.live_members(now.at).count() + 1 < peers.membership().members() {
             self.note_missed_counts(now.at);
         }
+
         let may_drop = !shard.is_closed() && urgency != Urgency::All && now.at >= self.levels_current_from;
         let report = self.runs.complete(self.own) + 1;
         let heard = peers.membership().heard_all();
         let has_left = peers.membership().has_left();
         let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard, has_left };
         let mut sender = Sender::new(peers, &self.runs);
+
         for (key, listed) in keys {
             let Some(entry) = shard.find(key, now) else { continue };
             if may_drop {
@@ -101,11 +103,12 @@ impl Replication {
                     continue;
                 }
             }
-            let has_news = take_news(entry, self.own);
-            if has_news && let Some(item) = entry.cancellations_item() {
+
+            let is_metadata_due = take_metadata_due(entry, self.own);
+            if is_metadata_due && let Some(item) = entry.cancellations_item() {
                 sender.send((key, &entry.rule), &item);
             }
-            if has_news && let Some(name) = entry.name() {
+            if is_metadata_due && let Some(name) = entry.name() {
                 // The moves must be sent before the name. The name may announce a new plan, and a peer without the
                 // moves would make a move of its own for that change.
                 entry.edit_periods_only(|periods, _| {
@@ -113,6 +116,7 @@ impl Replication {
                 });
                 sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
+
             if entry.has_history() {
                 let reset = entry.reset().mark_to_send(now.at);
                 let mut send = |rule: &Arc<Rule>, cell: Cell| {
@@ -125,6 +129,7 @@ impl Replication {
                 sender.send((key, &entry.rule), &KeyItem::CellUpdate(count))
             });
         }
+
         if sender.has_sent {
             self.runs.note(self.own, report);
         }
@@ -205,7 +210,7 @@ impl Replication {
     /// Applies a cell that a peer has reported for a key. `rule` is the key's rule at the peer, and `shard` is the
     /// key's shard.
     ///
-    /// Returns `None` if the cell is refused or already known. Otherwise passes the key's entry to `visit`, and returns
+    /// Returns `None` for a rejected or already known cell. Otherwise passes the key's entry to `visit`, and returns
     /// whether the key's level has risen.
     pub fn take_count(
         &mut self,
@@ -222,11 +227,13 @@ impl Replication {
         if !self.runs.may_lack(&count.cell) {
             return None;
         }
+
         let complete = self.runs.complete(run);
         self.runs.note(run, count.cell.report);
         let closed = peers.membership().closed_for(member);
         let rule =
             &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.cell.part) } else { Arc::clone(rule) };
+
         let stay = Numbered { rule, part: count.cell.part };
         let holder = shard.holder_of_cell(key, stay, &count.cell, now);
         // The cell may belong to another of the key's counts than the one that the peer has named. Each count has its
@@ -237,10 +244,12 @@ impl Replication {
         if count.cell.counted.granted > 0 && !shard.at_touched(index).running().excludes(stay, now) {
             shard.note_latest(index);
         }
+
         let entry = shard.at_touched(index);
         if count.cell.is_restored {
             self.fold_like_sender(entry, peers.membership(), member, now.at);
         }
+
         let before = entry.levels(now).total;
         entry.spare_rows(count.reset, rule);
         let survives_resets = has_moved
@@ -254,6 +263,7 @@ impl Replication {
             // the peer may have evicted the key, and forgotten the reset
             entry.rename();
         }
+
         visit(entry);
         let level = entry.levels(now).total;
         let tally = entry.tally;
@@ -328,7 +338,7 @@ impl<'a> Sender<'a> {
 ///
 /// These are sent with a run's first report of the key in each period, with late counts of an ended period, and after
 /// a change.
-fn take_news(entry: &mut Entry, own: RunIndex) -> bool {
+fn take_metadata_due(entry: &mut Entry, own: RunIndex) -> bool {
     let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
     let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
     let was_renamed = entry.flags.set(Flag::Renamed, false);

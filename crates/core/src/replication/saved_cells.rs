@@ -204,10 +204,12 @@ impl Replication {
         let shares_runs = runs().any(|(run, _)| is_known(run));
         let has_kept_cells = shares_runs || self.lineage.has_kept_cells_since(lineage);
         let has_cells = self.lineage.has_cells_of(lineage) && has_kept_cells;
+
         let has_folded_more = runs().any(|(run, of)| of.is_folded && of.highest > self.runs.highest(run));
         let is_replaced = addition == Addition::Both && self.lineage.has_begun_beside(lineage);
         let is_superseded = addition == Addition::Both && self.lineage.supersedes(lineage) && !has_folded_more;
         let addition = if has_cells || is_superseded { Addition::Cells } else { addition };
+
         let comparable = cells.map(|SavedCells { saved, .. }| {
             // If the disk is older than `AWAY_MAX`, the cluster may have had a run's tokens and then forgotten the run.
             // So of such a disk, only the runs that the cluster still knows are compared.
@@ -223,6 +225,7 @@ impl Replication {
             }
             runs().filter(is_comparable).map(|(run, _)| run).collect()
         });
+
         let highest = runs().map(|(run, of)| (run, of.highest)).collect();
         MeteredAddition { addition, comparable, highest, is_superseded, is_replaced }
     }

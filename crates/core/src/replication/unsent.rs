@@ -80,10 +80,12 @@ impl Replication {
         if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(has_usage) {
             return;
         }
+
         entry.roll(now);
         if addition == Addition::Usage {
             entry.retain_cells(|_| false);
         }
+
         let is_import = |cell: &Cell| cell.is_restored && entry.counter().find(cell).is_some();
         let has_import = metered.is_replaced
             && entry.counter().cells().any(|cell| is_import(&cell))
@@ -99,33 +101,27 @@ impl Replication {
                 *tokens = dropped.subtract_from(*tokens, &entry, Numbered { rule: &entry.rule, part: *part });
             }
         }
+
         let has_closed = |row: &Ended| !row.is_open() && (began..=now.wall).contains(&row.period().ends);
         let stays_valid = |row: &Ended| metered.is_superseded && has_closed(row);
         let is_raised = |row: &Ended| addition != Addition::Cells || stays_valid(row);
         let has_unreported = has_announcement(&entry) || entry.unreported() != Default::default();
         let has_periods = entry.periods().ended().iter().any(|ended| is_raised(ended) || !ended.pending().is_empty());
-        let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
+        let has_updates = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
+
         if let Some(name) = entry.name() {
-            table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
+            table.lock(*key).bring_name(*key, rule, &name, has_updates || !self.unsent.is_empty(), now);
         }
-        let moves = entry.periods().moves();
-        let mut shard = table.lock(*key);
-        let needs_moves = has_news || shard.entry(*key).is_some();
-        if needs_moves && !moves.is_empty() && shard.take_moves(*key, rule, moves, now) {
-            shard.entry_for(*key, rule, now).rename();
-            shard.note_urgent(*key);
-        }
-        if needs_moves {
-            shard.cancel(*key, rule, entry.periods().cancellations(), now);
-        }
-        drop(shard);
-        if !has_news {
+        add_moves_and_cancellations(table, (*key, rule), &entry, has_updates, now);
+        if !has_updates {
             return;
         }
+
         let key = *key;
         let reset = entry.reset().last();
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
+
         let mut shard = table.lock(key);
         let mut redirected = 0;
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
@@ -145,22 +141,25 @@ impl Replication {
         let Brought { key, rule, reset, is_reset_unreported, began, bases, counts } = brought;
         let mut shard = table.lock(key);
         let entry = shard.entry_for(key, rule, now);
+
         // The cluster's entry may lack the reset's mark only because the entry was evicted. So the cluster is taken to
         // lack the reset only if it was never reported, or if the report that carried it is missing.
         let is_unheard =
             is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
         let lacks_reset = is_unheard && reset.matters(rule, now);
-        let is_news = lacks_reset || counts.iter().any(|(_, count)| count.reset > 0);
-        if is_news && reset.mark > entry.reset().mark() {
+        let brings_reset = lacks_reset || counts.iter().any(|(_, count)| count.reset > 0);
+        if brings_reset && reset.mark > entry.reset().mark() {
             entry.spare_rows(reset.mark, rule);
             entry.repeat_reset(reset.mark, Some(reset_stage(peers)), now);
         }
+
         let has_missed_reset = entry.reset().mark() > reset.mark && entry.reset().is_needed(&entry.rule, now);
         for (part, tokens) in bases {
             if !has_missed_reset || entry.cancelled_until(rule, part, now) == 0 {
                 entry.count_again(Pending { part, counted: Counted::grant(tokens), is_restored: true }, rule, now);
             }
         }
+
         for (of, count) in counts {
             self.runs.note(count.cell.run, count.cell.report);
             let stay = Numbered { rule: &of.with_tag_of(rule), part: count.cell.part };
@@ -188,6 +187,7 @@ impl Replication {
         if !is_behind && self.lineage.addition(&lineage, part.wall) != Addition::Cells {
             return false;
         }
+
         let runs = self.runs_of(&part);
         let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
         for SavedCells { key, rule, reset, mut counts } in keys {
@@ -200,6 +200,7 @@ impl Replication {
                 // the saved usage has brought these
                 continue;
             }
+
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|CellUpdate { cell, reset, .. }| {
                 *reset = 0;
@@ -222,6 +223,7 @@ impl Replication {
                 self.add_brought(peers, table, brought, now);
             }
         }
+
         self.unsent.is_empty()
     }
 
@@ -264,6 +266,7 @@ impl Replication {
         let may_be_outnumbered = Self::may_be_outnumbered(peers, now);
         let is_own =
             |cell: &Cell| !cell.is_restored && self.runs.id(cell.run).is_some_and(|id| *id.node == *peers.me());
+
         let mut part = PartBuilder::new(now.wall);
         let mut keys = Vec::new();
         for index in cursor.advance(shard.len(), KEYS_MAX) {
@@ -285,6 +288,7 @@ impl Replication {
                 keys.push(SavedCells { key, rule: part.number_rule(&some[0].0), reset, counts });
             }
         }
+
         if !has_leases && keys.is_empty() {
             return Some(Vec::new());
         }
@@ -295,6 +299,26 @@ impl Replication {
     /// these parts.
     pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
         self.unsent.get(number).map(|part| part.bytes.clone())
+    }
+}
+
+/// Adds the moves and cancellations of the previous table's `entry`, if it `has_updates` or the key is known here.
+fn add_moves_and_cancellations(
+    table: &Table,
+    (key, rule): (KeyId, &Arc<Rule>),
+    entry: &Entry,
+    has_updates: bool,
+    now: Now,
+) {
+    let moves = entry.periods().moves();
+    let mut shard = table.lock(key);
+    let needs_moves = has_updates || shard.entry(key).is_some();
+    if needs_moves && !moves.is_empty() && shard.take_moves(key, rule, moves, now) {
+        shard.entry_for(key, rule, now).rename();
+        shard.note_urgent(key);
+    }
+    if needs_moves {
+        shard.cancel(key, rule, entry.periods().cancellations(), now);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::time::{Nanos, Now};
 enum Planned {
     /// The check needs no entry. The fields are the decision, the limit's tally, and whether the rule is enforced.
     Decided(Decision, u16, bool),
-    /// The check has an entry. `enforced` says whether a refusal of this check refuses the batch. `has_other_rule` says
+    /// The check has an entry. `enforced` says whether a denial of this check denies the batch. `has_other_rule` says
     /// whether the check was planned on a copy of the entry, because the entry has another rule than the check.
     Entry { plan: Plan, enforced: bool, has_other_rule: bool },
 }
@@ -32,7 +32,7 @@ impl Planned {
         }
     }
 
-    /// Whether the check is refused, and no tokens from peers can change that.
+    /// Whether the check is denied, and no tokens from peers can change that.
     const fn is_ruled_out(&self) -> bool {
         let awaits_peers = match self {
             Self::Entry { plan: Plan { result: Err(reason), .. }, .. } => reason.awaits_peers(),
@@ -50,7 +50,7 @@ impl Limiter {
         checks.iter().enumerate().map(decide).collect()
     }
 
-    /// Decides several requests together: if one is refused, none takes tokens. See [`crate::node::Node::check_all`].
+    /// Decides several requests together: if one is denied, none takes tokens. See [`crate::node::Node::check_all`].
     pub(crate) fn check_all(
         &self,
         checks: &[Check<'_>],
@@ -84,6 +84,7 @@ impl Limiter {
             let decisions = checks.iter().zip(before).enumerate().map(again);
             return decisions.map(|decision| decision.map(|decision| Decision { allowed: true, ..decision })).collect();
         }
+
         let summary = self.summary.at(now.at);
         let request = |(i, check): (usize, _)| Request {
             check,
@@ -94,6 +95,7 @@ impl Limiter {
             ahead: ahead.get(i).copied().flatten(),
         };
         let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
+
         let mut decisions = self.decide_all(&requests, false)?;
         if !summary.is_starting() && decisions.iter().any(|decision| !decision.allowed) {
             self.rule_out(checks, &mut decisions);
@@ -102,7 +104,7 @@ impl Limiter {
     }
 
     /// Decides the checks of a batch that a central store leaves to this node. In a trial, they take no tokens, and get
-    /// the decisions of a batch that another check has refused.
+    /// the decisions of a batch that another check has denied.
     ///
     /// # Errors
     /// A limit has been removed since the batch was [validated](Self::validate).
@@ -165,9 +167,9 @@ impl Limiter {
         Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some() })
     }
 
-    /// Finds the entry for a check whose batch may yet be refused.
+    /// Finds the entry for a check whose batch may yet be denied.
     ///
-    /// A refused batch must not switch a key to another plan. So if the check has another rule than the entry, the
+    /// A denied batch must not switch a key to another plan. So if the check has another rule than the entry, the
     /// entry stays as it is, and a copy under the check's rule is returned too.
     fn locate_or_copy(
         &self,
@@ -186,7 +188,7 @@ impl Limiter {
         Ok((self.locate(shard, id, limit, key, now)?, None))
     }
 
-    /// Carries out a planned check. In a refused batch, a check that could have been granted takes no tokens, and its
+    /// Carries out a planned check. In a denied batch, a check that could have been granted takes no tokens, and its
     /// decision has no reason.
     fn finish_one(
         &self,
@@ -202,8 +204,8 @@ impl Limiter {
             Planned::Entry { plan, enforced, has_other_rule } => {
                 let takes_nothing = plan.result.is_err() && !plan.counts_refusal;
                 let must_keep_rule = has_other_rule && is_ruled_out;
-                let carries_out_refusal = takes_nothing && !must_keep_rule;
-                if is_granted || carries_out_refusal {
+                let carries_out_denial = takes_nothing && !must_keep_rule;
+                if is_granted || carries_out_denial {
                     // Look the entry up again, because other checks of the batch may have changed its index or its
                     // rule since it was planned.
                     let index = self.locate(shard, id, check.limit, check.key, now)?;
@@ -221,6 +223,7 @@ impl Limiter {
                 (decision, entry.tally, enforced)
             }
         };
+
         if is_granted || decision.reason.is_some() {
             count(shard, tally, &decision, attempt, enforced);
             return Ok(decision);
@@ -229,8 +232,8 @@ impl Limiter {
         Ok(Decision { allowed: false, ..decision })
     }
 
-    /// Marks the checks of a refused batch as `too_large` if the batch needs more tokens of their key than the key's
-    /// capacity. Only checks that were refused with a reason of their own are marked.
+    /// Marks the checks of a denied batch as `too_large` if the batch needs more tokens of their key than the key's
+    /// capacity. Only checks that were denied with a reason of their own are marked.
     pub fn rule_out(&self, checks: &[Check<'_>], decisions: &mut [Decision]) {
         let mut asked = BTreeMap::new();
         for check in checks {
@@ -238,8 +241,8 @@ impl Limiter {
         }
         for (check, decision) in checks.iter().zip(decisions) {
             let is_too_much = asked[&self.table.key_id(check.limit, check.key)] > decision.capacity;
-            let is_refusal = !decision.allowed && decision.reason.is_some();
-            if is_too_much && is_refusal {
+            let is_denial = !decision.allowed && decision.reason.is_some();
+            if is_too_much && is_denial {
                 decision.reason = Some(Reason::TooLarge);
                 decision.retry_after = Nanos::MAX;
                 decision.confirm_wait = Nanos::ZERO;

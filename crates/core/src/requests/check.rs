@@ -33,7 +33,7 @@ pub enum Attempt {
 }
 
 impl Attempt {
-    /// Why the last attempt was refused.
+    /// Why the last attempt was denied.
     pub(super) const fn reason(self) -> Option<Reason> {
         match self {
             Self::First => None,
@@ -86,9 +86,9 @@ pub(super) struct Plan {
     pub ahead: u64,
     /// The tokens that earlier requests wait for from peers, see [`QueuedTokens::claimed`].
     pub claimed: u64,
-    /// What the slice pays, or why the request is refused.
+    /// What the slice pays, or why the request is denied.
     pub result: Result<Amount, Reason>,
-    /// Whether the tokens are taken even though `result` is a refusal. A metered dry run lets the request pass, so its
+    /// Whether the tokens are taken even though `result` is a denial. A metered dry run lets the request pass, so its
     /// tokens must be billed.
     pub counts_refusal: bool,
 }
@@ -163,23 +163,25 @@ impl Limiter {
                 rule.spec().enforce,
             )));
         }
+
         let has_enforced_ban = rule.spec().enforce && rule.banned_until().is_some();
         let is_billed = cost > 0 && rule.counts_all() && !has_enforced_ban;
         if is_billed {
             return Ok(None);
         }
+
         let decision = if let Some(until) = rule.banned_until() {
             rule.refuse_without_lease(cost)?;
-            let mut refused = banned(rule, cost, until, now);
+            let mut denied = banned(rule, cost, until, now);
             // if the key's tokens come back later than the ban ends, a retry has to wait for them too
-            if !refused.allowed
+            if !denied.allowed
                 && let Some(entry) = shard.entry(id)
                 && rule.can_replace(&entry.rule)
             {
                 let tokens_in = refilled_in(entry, (cost + reserved).min(rule.capacity()), now);
-                refused.retry_after = refused.retry_after.max(tokens_in);
+                denied.retry_after = denied.retry_after.max(tokens_in);
             }
-            refused
+            denied
         } else if rule.is_concurrency() {
             peek(shard, id, rule, cost, request.summary, now)?
         } else if rule.rate().is_fixed() {
@@ -188,19 +190,20 @@ impl Limiter {
             let Some(decision) = self.decide_unchanged(shard, request, rule, reserved) else { return Ok(None) };
             decision
         };
+
         if cost == 0 {
             shard.note_peek(id, rule, now);
         }
         Ok(Some((decision, shard.catalog().tally(rule), rule.spec().enforce)))
     }
 
-    /// Decides a peek or a refused request without changing the key's rule or creating an entry. Returns `None` for any
+    /// Decides a peek or a denied request without changing the key's rule or creating an entry. Returns `None` for any
     /// other request.
     ///
-    /// This applies when the key's entry has another rule than `rule`, or when there is none. For example, a refused
+    /// This applies when the key's entry has another rule than `rule`, or when there is none. For example, a denied
     /// request that names another plan must not switch the key to that plan.
     ///
-    /// A key gets no new entry for a request that costs 0 or can never be granted. So a flood of mistaken requests
+    /// A key gets no new entry for a request that costs 0 or can never be granted. So a flood of erroneous requests
     /// can't evict other keys.
     fn decide_unchanged(
         &self,
@@ -213,10 +216,11 @@ impl Limiter {
         let cost = check.cost;
         let takes_nothing = cost == 0 || rule.can_never_grant(cost, reserved);
         // A limit that is defined in the request is the caller's configuration. So its rule replaces the entry's rule
-        // even if the request is refused.
+        // even if the request is denied.
         if rule.origin() == Origin::Inline && !takes_nothing {
             return None;
         }
+
         let entry = if let Some(copy) = shard.preview(id, rule, check.key, now) {
             copy
         } else if takes_nothing && shard.index_of(id).is_none() {
@@ -224,11 +228,13 @@ impl Limiter {
         } else {
             return None;
         };
+
         let levels = entry.levels(now);
         let reason = decide(&entry, levels, cost, reserved, now, summary).err();
         if cost > 0 && reason.is_none_or(Reason::awaits_peers) {
             return None;
         }
+
         let decision =
             self.decided(&entry, levels, Outcome { cost, reserved, reason, has_tokens: false }, now, summary);
         if let Some(entry) = shard.find_untouched(id) {
@@ -248,6 +254,7 @@ impl Limiter {
         let cost = check.cost;
         let reason = plan.result.err();
         let before = levels.own;
+
         let paid = plan.result.ok().or(plan.counts_refusal.then_some(Amount::tokens(cost)));
         if cost > 0
             && let Some(paid) = paid
@@ -259,12 +266,14 @@ impl Limiter {
         if cost == 0 {
             shard.note_peek_at(index);
         }
+
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
         let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule.asked_plan().is_some());
         if attempt == Attempt::First && is_demand {
             entry.slice.demand.add(now.at, cost);
         }
+
         let is_grant = reason.is_none() && cost > 0;
         let delay = if is_grant { delay(entry, before) } else { Nanos::ZERO };
         let needs_search = reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0;
@@ -278,6 +287,7 @@ impl Limiter {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
         }
+
         let decision = match reason {
             Some(reason) => self.refuse(entry, request, Plan { levels, ..plan }, reason),
             None => {
@@ -285,6 +295,7 @@ impl Limiter {
                 Decision { delay, ..self.decided(entry, levels, outcome, now, summary) }
             }
         };
+
         entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         let tally = entry.tally;
         let enforced = entry.rule.spec().enforce;
@@ -310,21 +321,16 @@ impl Limiter {
         self.take_in_full(limit, key, cost, None, now)
     }
 
-    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal, updated for the
+    /// Takes the cost of a check that was `denied`, as [`Self::charge`] does. Returns the denial, updated for the
     /// tokens that were taken.
     ///
     /// Takes nothing if the key is banned, or if a metered dry run has already taken the tokens.
-    pub(crate) fn count_refused(
-        &self,
-        check: &Check<'_>,
-        refused: &Decision,
-        now: Now,
-    ) -> Result<Decision, CheckError> {
-        if refused.reason == Some(Reason::Banned) || self.summary.get().is_starting() {
-            return Ok(*refused);
+    pub(crate) fn count_refused(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
+        if denied.reason == Some(Reason::Banned) || self.summary.get().is_starting() {
+            return Ok(*denied);
         }
-        let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?;
-        Ok(own.after_denial(refused, check.cost))
+        let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(denied), now)?;
+        Ok(own.after_denial(denied, check.cost))
     }
 
     fn take_in_full(
@@ -332,7 +338,7 @@ impl Limiter {
         limit: LimitRef<'_>,
         key: &str,
         cost: u64,
-        refused: Option<&Decision>,
+        denied: Option<&Decision>,
         now: Now,
     ) -> Result<(Decision, i64), CheckError> {
         validate_change(key, cost)?;
@@ -342,7 +348,8 @@ impl Limiter {
         let mut shard = self.table.lock(id);
         let rule = &shard.rule(id, limit, key, now)?.into_owned();
         rule.refuse_without_lease(1)?;
-        let is_charge = refused.is_none();
+
+        let is_charge = denied.is_none();
         if is_charge
             && cost > 0
             && let Some(counting) = rule.for_counting()
@@ -353,11 +360,13 @@ impl Limiter {
             let levels = shard.at(index, now).levels(now);
             shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
         }
-        let is_taken_by_dry_run = refused.is_some_and(|refused| refused.allowed && rule.counts_all());
+
+        let is_taken_by_dry_run = denied.is_some_and(|denied| denied.allowed && rule.counts_all());
         if !rule.has_counts() || is_taken_by_dry_run {
-            let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
+            let decision = denied.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));
         }
+
         let index = self.locate(&mut shard, id, limit, key, now)?;
         let levels = shard.at(index, now).levels(now);
         shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
@@ -366,8 +375,9 @@ impl Limiter {
             entry.slice.demand.add(now.at, cost);
         }
         self.cover_debt(entry, now);
+
         let levels = entry.levels(now);
-        let outcome = Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason), has_tokens: false };
+        let outcome = Outcome { cost, reserved: 0, reason: denied.and_then(|d| d.reason), has_tokens: false };
         let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
         let tally = entry.tally;
         let enforced = entry.rule.spec().enforce;
@@ -438,7 +448,7 @@ fn is_counted(cost: u64, reason: Option<Reason>) -> bool {
     cost > 0 || reason == Some(Reason::Unavailable)
 }
 
-/// Adds a decision to the statistics of its limit. For a retry, first removes the previous attempt's refusal.
+/// Adds a decision to the statistics of its limit. For a retry, first removes the previous attempt's denial.
 #[inline(always)]
 pub(crate) fn count(shard: &mut Shard, tally: u16, decision: &Decision, attempt: Attempt, enforced: bool) {
     shard.tallies().undo(tally, attempt.counted_reason(decision.cost), enforced);

@@ -8,7 +8,7 @@ use crate::summary::ClusterSummary;
 use crate::table::Shard;
 use crate::time::{Nanos, Now};
 
-/// The `retry_after` of a refused request. It is a fixed guess, because nobody knows when a holder will release its
+/// The `retry_after` of a denied request. It is a fixed guess, because nobody knows when a holder will release its
 /// lease.
 const RETRY_AFTER: Nanos = Nanos::SECOND;
 
@@ -25,6 +25,7 @@ pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) ->
     } else {
         Nanos::ZERO
     };
+
     Decision {
         allowed,
         reason,

@@ -17,7 +17,7 @@ use crate::time::{Nanos, Now};
 /// The most millionths of a token that one member's slice and its pieces lose to rounding.
 const ROUNDING_MAX: i64 = 2;
 
-/// Returns how much of the cost this node's slice pays, or why the request is refused. The request must leave
+/// Returns how much of the cost this node's slice pays, or why the request is denied. The request must leave
 /// `reserved` tokens for higher priorities.
 #[inline(always)]
 pub(super) fn decide(
@@ -36,6 +36,7 @@ pub(super) fn decide(
     if rule.counts_all() {
         return decide_unenforced(rule, levels, cost, reserved);
     }
+
     if rule.can_never_grant(cost, reserved) {
         return Err(Reason::TooLarge);
     }
@@ -54,6 +55,7 @@ pub(super) fn decide(
     if !summary.may_grant() {
         return Err(Reason::Unavailable);
     }
+
     let amount = needed(entry, need, reserved);
     let own = if entry.stored().is_some() && rule.is_sliced() {
         // A central store has granted without regard to the slices, so other nodes may have spent tokens that this
@@ -90,7 +92,7 @@ fn decide_peek(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Result<A
 /// Decides a request under a metered rule that is unlimited or a dry run.
 ///
 /// Such a rule allows and counts all requests, so the request waits for no peer. An error says why the request would
-/// have been refused.
+/// have been denied.
 #[inline(never)]
 fn decide_unenforced(rule: &Rule, levels: Levels, cost: u64, reserved: u64) -> Result<Amount, Reason> {
     let has_room = levels.total.covers(Amount::tokens(cost) + Amount::tokens(reserved));
@@ -123,6 +125,7 @@ fn decide_beyond_slice(
     if !rule.is_sliced() || is_alone {
         return Err(Reason::OverLimit);
     }
+
     // Each slice is rounded down, so all slices together may fall just short of the last token of a quota. No refill
     // makes up for that soon, so the shortfall is tolerated.
     let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(summary.members));
@@ -130,12 +133,14 @@ fn decide_beyond_slice(
     if refills_late && (levels.own + rounding).covers(amount) {
         return Ok(levels.own.min(need));
     }
+
     let ignores_partition = summary.has_dead && rule.spec().on_partition == OnPartition::Continue;
     if ignores_partition && levels.total >= amount {
         // With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers. The slice pays
         // only what it has.
         return Ok(levels.own.clamp(Amount::ZERO, need));
     }
+
     let is_search_outdated = search.is_incomplete() && !summary.is_recounting;
     let has_search_failed = search.is_over(now.at) && !is_search_outdated;
     let is_over = summary.is_closed || has_search_failed;
@@ -143,6 +148,7 @@ fn decide_beyond_slice(
     let has_missed_peer = is_over && summary.silent > 0;
     // a peer that may have tokens does not respond
     let is_unanswered = waited || has_missed_peer;
+
     // A node without a share is a guest: it has joined while a member is silent, and borrows all its tokens. To save
     // the round trip for a key's first request, it overdraws at once. It does so only for a key without reported
     // grants, because otherwise the peers may have used up the allowed overshoot already.
@@ -155,6 +161,7 @@ fn decide_beyond_slice(
     if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
         return Ok(need);
     }
+
     if !summary.is_ready() {
         return Err(Reason::Unavailable);
     }
@@ -164,7 +171,7 @@ fn decide_beyond_slice(
     Err(reason_after_search(entry, levels, need, summary))
 }
 
-/// Why a request for `need` tokens is refused, if no search can bring them for now.
+/// Why a request for `need` tokens is denied, if no search can bring them for now.
 fn reason_after_search(entry: &Entry, levels: Levels, need: Amount, summary: ClusterSummary) -> Reason {
     if summary.silent > 0 && !summary.is_connecting {
         return Reason::Partition;
@@ -174,7 +181,7 @@ fn reason_after_search(entry: &Entry, levels: Levels, need: Amount, summary: Clu
     }
     // A failed search proves that the limit is used up only if it could see all tokens. It can't during a recount,
     // when some tokens are in no slice, or if a peer has not responded. And while a central store's level caps what
-    // the slice may spend, the refusal may be due to that cap.
+    // the slice may spend, the denial may be due to that cap.
     let has_seen_all = !summary.is_recounting && !entry.search().is_unanswered();
     if has_seen_all && entry.stored().is_none() { Reason::OverLimit } else { Reason::Unconfirmed }
 }

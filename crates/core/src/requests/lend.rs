@@ -38,10 +38,12 @@ pub fn respond(
         // anyway, or the peer's search would stall until it times out.
         return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::AMPLE });
     }
+
     // the peer needs the latest grants to tell its caller when to retry
     if shard.entry_for(key, rule, now).unreported().granted > 0 {
         replication.report_key(peers, shard, key, now);
     }
+
     // While requests wait for the key, free tokens go to the oldest of them, and not to a peer that asks. Waiting
     // requests that must leave a reserve are ignored here, because the peer's request may have a higher priority.
     let is_queued = has_turns && shard.queued().before(key, 0) > 0;
@@ -52,6 +54,7 @@ pub fn respond(
     if rule.is_inline_counter() && entry.rule.is_inline_counter() {
         entry.set_rule(Arc::clone(rule), now.wall, now);
     }
+
     let response = if is_queued {
         KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
     } else {
@@ -111,6 +114,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
         // retries soon enough.
         return policy::return_after(&rule, peers.membership().members()) > Nanos::SECOND;
     };
+
     let (share, tokens) = if rule.algorithm().windowed() && !own.covers(entry.slice.capacity(&rule)) {
         // In a window, the share that belongs to used tokens stays here until the window ends. Of the unused tokens,
         // this node keeps its usual part, or what its demand needs if that is more. It passes on the rest, which peers
@@ -121,6 +125,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
         let spare = share - used.max(usual);
         (spare, own.max(Amount::ZERO).scaled(spare, share).min(part_of(rule.whole(), spare)))
     };
+
     if share > 0 {
         let piece = cut(entry, share, tokens, now);
         queue_piece(&mut peers[peer], entry, KeyItem::Piece(piece), now);
@@ -133,20 +138,24 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
     if !entry.rule.is_sliced() {
         return KeyItem::Nothing { left: Amount::ZERO };
     }
+
     let key = entry.key;
     let own = entry.levels(now).own;
     let trip = link.trip().unwrap_or_default();
     let is_short = entry.search().is_short(own, now.at);
+
     // If two nodes search for the same last tokens, one must give its own to the other, or neither gets enough. The
     // node with the lower rank does, unless its own refill brings the tokens soon.
     let need = if entry.rule.is_slow() { entry.search().need().max(Amount::TOKEN) } else { Amount::TOKEN };
     let is_far = entry.wait_for(need, now) > policy::FAR_TOKEN.max(trip.times(8));
     let gives_last = is_far && policy::rank(key, me) < policy::rank(key, link.node());
+
     // While a request waits for this node's own search, a gap in the requests does not mean that the demand here has
     // ended.
     let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
     let demand = entry.slice.demand.recent(now.at);
     let is_paused = entry.search().throttle().is_some_and(|throttle| throttle.is_paused(now.at));
+
     // A batch may have this key's tokens, and wait for those of another key. It keeps them, or two batches at different
     // nodes would exchange their keys for ever.
     let kept = if is_short { Amount::ZERO } else { claimed.min(own.max(Amount::ZERO)) };

@@ -12,8 +12,8 @@
 //! | --- | --- |
 //! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
 //! | `decide.rs` | whether a request is granted |
-//! | `throttle.rs` | when a request for an empty bucket is refused without a search |
-//! | `refusal.rs` | whether a key's counts justify a refusal |
+//! | `throttle.rs` | when a request for an empty bucket is denied without a search |
+//! | `refusal.rs` | whether a key's counts justify a denial |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
@@ -129,7 +129,7 @@ impl Limiter {
         std::mem::take(&mut *self.wanted.lock())
     }
 
-    /// If a bucket's level is clearly in debt, makes this node refuse what the level can't cover, even if its slice
+    /// If a bucket's level is clearly in debt, makes this node deny what the level can't cover, even if its slice
     /// holds tokens. `Entry::note_debt` has the threshold. Does nothing at a node without peers.
     pub(crate) fn note_debt(&self, entry: &mut Entry, now: Now) {
         if self.clustered {

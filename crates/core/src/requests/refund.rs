@@ -24,7 +24,7 @@ use crate::wire::{KeyItem, MEMBERS_MAX, Refund};
 ///
 /// After this time, the tokens that no node has counted yet are dropped, because they would cancel grants that were
 /// made after the refund.
-const PATIENCE: Nanos = Nanos::SECOND;
+const REFUND_TIMEOUT: Nanos = Nanos::SECOND;
 /// The most refunds that wait at a node. Further refunds are dropped. Their counted tokens stay in the level, so the
 /// next recount puts them into the slices.
 const WAITING_MAX: usize = 65_536;
@@ -122,14 +122,16 @@ impl Refunds {
         if self.0.is_empty() || peers.membership().division().is_none() {
             return Vec::new();
         }
+
         let partners = peers.partners(now.at);
         let mut keys = Vec::new();
         let is_complete = peers.membership().is_settled() || partners.len() + 1 == peers.membership().members();
         for mut pending in std::mem::take(&mut self.0) {
-            let is_overdue = now.at.since(pending.since) >= PATIENCE;
+            let is_overdue = now.at.since(pending.since) >= REFUND_TIMEOUT;
             if is_overdue {
                 pending.refund.uncounted = 0;
             }
+
             let is_last_round = pending.refund.hops < hops(peers) / 2;
             let mut shard = limiter.table.lock(pending.key);
             if put_into_slice(&mut shard, pending.key, &mut pending.refund, is_last_round, now) {
@@ -140,6 +142,7 @@ impl Refunds {
             if refund.unplaced <= Amount::SLACK && refund.uncounted == 0 {
                 continue;
             }
+
             let awaits_recount = !is_complete && !is_overdue && limiter.summary.get().silent == 0;
             if awaits_recount {
                 self.0.push(pending);
@@ -185,10 +188,12 @@ impl Limiter {
         let mut shard = self.table.lock(id);
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         rule.refuse_without_lease(1)?;
+
         let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
         if !rule.has_counts() {
             return Ok((refunded, None));
         }
+
         let mut refund = Refund { unplaced: Amount::ZERO, uncounted: cost, hops: peers.map_or(0, hops) };
         // no entry is made for an unknown key, so that a flood of refunds can't evict other keys
         if shard.is_known(id, &rule, now) {
@@ -201,6 +206,7 @@ impl Limiter {
             }
             refunded.remaining = entry.levels(now).remaining();
         }
+
         if peers.is_none() {
             return Ok((refunded, None));
         }
@@ -223,19 +229,22 @@ impl Limiter {
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
         let rule = shard.rule(id, limit, key, now)?.into_owned();
+
         let capacity = rule.capacity();
         shard.forget_periods(id);
         let unchanged = Refunded { refunded: 0, capacity, remaining: capacity };
         if !rule.has_counts() {
             return Ok(unchanged);
         }
+
         // An unknown key gets an entry, because peers may have grants that they have not reported. It gets none without
-        // peers or in a full shard, so that a flood of mistaken resets can't evict other keys.
+        // peers or in a full shard, so that a flood of erroneous resets can't evict other keys.
         let is_known = shard.is_known(id, &rule, now);
         let may_add_entry = stage.is_some() && !shard.is_full();
         if !is_known && !may_add_entry {
             return Ok(unchanged);
         }
+
         let index = shard.locate(id, limit, key, now)?;
         let entry = shard.at(index, now);
         let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();

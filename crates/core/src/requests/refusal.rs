@@ -1,4 +1,4 @@
-//! Tells the refusals that a key's counts justify from those that are due to the cluster.
+//! Tells the denials that a key's counts justify from those that are due to the cluster.
 
 use super::Limiter;
 use super::check::{Attempt, Plan, Request};
@@ -17,7 +17,7 @@ use crate::table::{Entry, Shard};
 use crate::time::{Nanos, Now};
 
 impl Limiter {
-    /// Makes the decision for a request that its `plan` refuses for that `reason`.
+    /// Makes the decision for a request that its `plan` denies for that `reason`.
     #[inline(never)]
     pub(super) fn refuse(&self, entry: &mut Entry, request: &Request<'_>, plan: Plan, mut reason: Reason) -> Decision {
         let Request { check, now, summary, .. } = *request;
@@ -26,6 +26,7 @@ impl Limiter {
         let all = before.saturating_add(cost + plan.reserved);
         let is_shared = self.clustered && entry.rule.is_sliced();
         let has_tokens = is_shared && plan.levels.total.covers(needed_level(&entry.rule, all));
+
         // Near peers soon show whether the level is too low. But a flood that waited for far ones would run into its
         // callers' timeouts, and pass.
         let is_new = request.attempt == Attempt::First;
@@ -33,6 +34,7 @@ impl Limiter {
         if reason == Reason::Unconfirmed && skips_wait {
             reason = Reason::OverLimit;
         }
+
         let outcome = Outcome { cost, reserved: plan.reserved, reason: Some(reason), has_tokens };
         let mut decision = Decision { cost: check.cost, ..self.decided(entry, plan.levels, outcome, now, summary) };
         // A window forgets its debt. So a flood that waited would pass through the timeouts again in each window.
@@ -44,6 +46,7 @@ impl Limiter {
         if reason != Reason::OverLimit {
             return decision;
         }
+
         decision.remaining = decision.remaining.saturating_sub(plan.claimed);
         if before > 0 && !decision.allowed {
             decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
@@ -71,12 +74,12 @@ impl Limiter {
         if !self.clustered {
             return true;
         }
-        // claims don't count, because a batch that has made one may yet be refused for another key
+        // claims don't count, because a batch that has made one may yet be denied for another key
         let awaited = shard.queued().before(id, 0);
         let judgement = if let Some(entry) = shard.find(id, now)
             && entry.rule.is_sliced()
         {
-            judge(entry, check, denied, awaited, self.summary.at(now.at), now)
+            classify(entry, check, denied, awaited, self.summary.at(now.at), now)
         } else if denied.has_tokens {
             Judgement::Wrong
         } else {
@@ -142,8 +145,8 @@ fn tally_of(shard: &mut Shard, id: KeyId, check: &Check<'_>, now: Now) -> Result
     Ok(shard.catalog().tally(&rule))
 }
 
-/// Adds a denied request to the key's [`CentralLevel`], and judges it. Queued requests wait for `awaited` tokens.
-fn judge(
+/// Adds a denied request to the key's [`CentralLevel`], and classifies it. Queued requests wait for `awaited` tokens.
+fn classify(
     entry: &mut Entry,
     check: &Check<'_>,
     denied: &Decision,

@@ -9,7 +9,7 @@ use crate::summary::ClusterSummary;
 use crate::table::{Entry, Levels};
 use crate::time::{Nanos, Now};
 
-/// What a request has asked for, and why it was refused.
+/// What a request has asked for, and why it was denied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
     pub cost: u64,
@@ -97,23 +97,27 @@ impl Limiter {
         if rule.rate().is_fixed() {
             return fixed(rule, cost);
         }
+
         let enforced = rule.spec().enforce;
         // If a search has just failed, `remaining` must not promise more tokens than it has found at all nodes, even if
         // the level is higher.
         let has_search_failed = reason.is_some() && entry.search().is_over(now.at);
         let total = if has_search_failed { entry.search().held().min(levels.total) } else { levels.total };
         let remaining = Levels { total, ..levels }.remaining();
+
         let retry_after = match reason {
             Some(_) if enforced => self.retry_after(entry, outcome, now, summary),
             // a request of cost 0 learns when the next token is due
             None if cost == 0 && remaining == 0 => self.wait_for(entry, 1, 0, now, summary),
             _ => Nanos::ZERO,
         };
+
         let mut reset_after = entry.known().wait_for(rule, rule.whole(), now, rule.whole());
         reset_after = reset_after.max(entry.level().span_left(now));
         if reset_after == Nanos::ZERO && remaining < rule.capacity() {
             reset_after = entry.wait_for(entry.capacity(), now);
         }
+
         Decision {
             allowed: reason.is_none() || !enforced,
             reason,
@@ -151,7 +155,7 @@ impl Limiter {
         }
     }
 
-    /// Caps the `wait` after a refusal for `partition` at the time until the silent member is forgotten. The other
+    /// Caps the `wait` after a denial for `partition` at the time until the silent member is forgotten. The other
     /// members then take over its share, so its tokens come back.
     pub(crate) fn at_most_until_forgotten(&self, wait: Nanos, reason: Option<Reason>, now: Now) -> Nanos {
         if reason != Some(Reason::Partition) {
@@ -182,21 +186,26 @@ impl Limiter {
             // this node has the whole share, so the peers have no tokens to give
             return own.max(entry.used_up_for(need, now));
         }
+
         let together = entry.known().wait_for(rule, rule.whole(), now, all);
         // The level may include tokens that no slice holds, for example because they are in transit. So the wait is
         // corrected by what the last failed search has found.
-        let refill = |tokens| {
-            if rule.algorithm().windowed() {
-                entry.wait_for(entry.capacity(), now)
-            } else {
-                rule.fill().time_for(rule.whole(), tokens)
-            }
-        };
-        let together = entry.search().correct(together, all, now.at, refill);
+        let together = entry.search().correct(together, all, now.at, |tokens| refill_time(entry, tokens, now));
+
         let trip = summary.trip();
         // If this slice already holds enough, its refill is not what the request waits for. Only the estimate for the
         // whole limit applies then.
         let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now)) };
         own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
+    }
+}
+
+/// The time in which a key regains `tokens`. For a window, that is the time until this node's slice is full.
+fn refill_time(entry: &Entry, tokens: Amount, now: Now) -> Nanos {
+    let rule = &entry.rule;
+    if rule.algorithm().windowed() {
+        entry.wait_for(entry.capacity(), now)
+    } else {
+        rule.fill().time_for(rule.whole(), tokens)
     }
 }

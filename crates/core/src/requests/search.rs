@@ -103,7 +103,7 @@ impl<'a> Searcher<'a> {
     /// drops a central store's level if all members can be reached.
     pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
         // While the entry has a central store's level, the slice may spend only its share of that level. A search could
-        // then collect all tokens, and the request would still be refused. So drop that level if all members can be
+        // then collect all tokens, and the request would still be denied. So drop that level if all members can be
         // reached. The peer has reported its grants before this response, and any such update drops the level too.
         let reaches_all = || self.peers.partners(now.at).len() + 1 == self.peers.membership().members();
         if entry.stored().is_some() && reaches_all() {
@@ -166,6 +166,7 @@ impl<'a> Searcher<'a> {
         // tokens, the search has missed some that were in transit or held back, or it has asked for too few.
         let has_missed =
             is_level_reliable(entry, membership.members(), now.at) && need > Amount::ZERO && total.covers(need);
+
         let search = entry.search_mut();
         let trip = self.peers.longest_trip(partners.iter().copied());
         search.note_available(partners.len(), are_all);
@@ -174,6 +175,7 @@ impl<'a> Searcher<'a> {
         if has_missed && may_repeat {
             search.repeat_if_done(partners.len(), trip, now.at);
         }
+
         let next = self.next_peers(entry, partners, now);
         let search = entry.search_mut();
         let expects_responses = search.has_late_responses() && !partners.is_empty();
@@ -181,6 +183,7 @@ impl<'a> Searcher<'a> {
             search.await_late_responses();
             return true;
         }
+
         if next.is_empty() {
             if let Some(seen) = search.note_failure(are_all.then_some(own), now.at) {
                 // If less than one token is left, the level is accurate enough to use. Unlike the peers' responses, it
@@ -196,6 +199,7 @@ impl<'a> Searcher<'a> {
             }
             return false;
         }
+
         self.ask(entry, &next, false, now);
         true
     }
@@ -227,7 +231,7 @@ impl<'a> Searcher<'a> {
         near.into_iter().chain(far).skip(search.asked()).take(batch).collect()
     }
 
-    /// Starts the estimate that lets this node refuse requests without a search, see `slice/throttle.rs`. A search has
+    /// Starts the estimate that lets this node deny requests without a search, see `slice/throttle.rs`. A search has
     /// just failed, and has `found` too few tokens.
     ///
     /// A window needs no estimate, because its level is exact. Nor does a bucket that refills a token for each member

@@ -41,8 +41,8 @@ impl SharedRequest {
     /// The tokens that the request has taken, if it had this result.
     const fn taken(&self, decision: &Decision) -> u64 {
         let is_granted = decision.allowed && decision.reason.is_none();
-        let is_refused = matches!(self.op, StoreOp::Check) && !is_granted;
-        if self.op.takes() && !is_refused { self.cost } else { 0 }
+        let is_denied = matches!(self.op, StoreOp::Check) && !is_granted;
+        if self.op.takes() && !is_denied { self.cost } else { 0 }
     }
 
     /// The request that gives back what this check has taken. `None` if it has taken nothing, or is no check.
@@ -143,7 +143,7 @@ impl Limiter {
     }
 
     /// Carries out a request. `shared` stays as it is unless the request takes tokens, gives some back, resets, or
-    /// is the first to be refused under a new rate. Nothing changes at this node.
+    /// is the first to be denied under a new rate. Nothing changes at this node.
     pub fn carry_out_shared(&self, request: &SharedRequest, shared: &mut SharedCount, now: Now) -> StoreResult {
         let SharedRequest { rule, op, cost, reserved, .. } = request;
         let now = shared.time(now);
@@ -155,15 +155,18 @@ impl Limiter {
         } else {
             None
         };
+
         let takes = op.takes() && denial.is_none() && *cost > 0;
         if takes {
             meter.spend(rule, rule.whole(), now, levels.total, Amount::tokens(*cost));
         }
         let refunded = if op.lowers() { request.give_back(&mut meter, &mut shared.reset_at, now) } else { 0 };
+
         let reason = if let StoreOp::ChargeRefused(reason) = op { Some(*reason) } else { denial };
         let mut decision = self.describe(request, &meter, reason, now);
         decision.delay = if takes && *op == StoreOp::Check { delay(&before, levels.own) } else { Nanos::ZERO };
         let level = meter.level(rule, rule.whole(), now).as_f64();
+
         let brings_rate = denial == Some(Reason::OverLimit) && *cost > 0 && !shared.has_rate_of(rule);
         let changes_count = takes || refunded > 0 || *op == StoreOp::Reset;
         if changes_count || brings_rate {
@@ -172,7 +175,7 @@ impl Limiter {
         StoreResult { decision, level, used: decision.used, refunded, doubt: None, wall: now.wall }
     }
 
-    /// The decision on a check whose batch is refused, so that the count stays `shared`. `reason` is the check's own.
+    /// The decision on a check whose batch is denied, so that the count stays `shared`. `reason` is the check's own.
     #[must_use]
     pub fn refuse_shared(
         &self,
@@ -231,6 +234,7 @@ impl Limiter {
         let SharedRequest { id, rule, op, cost, .. } = request;
         let taken = request.taken(decision);
         let is_request = matches!(op, StoreOp::Check | StoreOp::Charge);
+
         let mut shard = self.table.lock(*id);
         if let Some(index) = entry_for(&mut shard, request, taken > 0, now) {
             if self.clustered && taken > 0 {
@@ -249,6 +253,7 @@ impl Limiter {
         if *cost == 0 {
             shard.note_peek(*id, rule, now);
         }
+
         let tally = shard.catalog().tally(rule);
         if !decision.allowed && decision.reason.is_none() {
             shard.tallies().undo(tally, attempt.counted_reason(decision.cost), rule.spec().enforce);

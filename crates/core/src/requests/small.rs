@@ -42,11 +42,11 @@ impl SmallLimits {
         let wanted = portion.owners_for(capacity);
         let is_equal = owners == usize::from(portion.members());
         let becomes_small = wanted < owners && is_equal && !is_full;
-        let is_news = match self.capacities.get(&rule.limit_id()) {
+        let is_update = match self.capacities.get(&rule.limit_id()) {
             Some(known) => wanted > owners.max(portion.owners_for(*known)),
             None => wanted > owners || becomes_small,
         };
-        if is_news {
+        if is_update {
             self.capacities.insert(rule.limit_id(), capacity);
             membership.request_recount();
         }

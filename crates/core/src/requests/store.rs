@@ -23,7 +23,7 @@ use crate::summary::ClusterSummary;
 use crate::table::{AtStore, Entry, EntryIndex, Flag, Shard};
 use crate::time::Now;
 
-/// A store's response, with the request that it answers.
+/// A store's response, with the query that it belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct Answer<'a> {
     /// The key's text.
@@ -65,11 +65,12 @@ impl Limiter {
         if belongs_to_check && self.summary.get().is_starting() {
             return Ok(None);
         }
+
         let id = self.table.key_id(check.limit, key);
         let mut shard = self.table.lock(id);
         let rule = shard.rule(id, check.limit, key, now)?.into_owned();
         let reserved = if is_check { reserved(&rule, check.priority)? } else { 0 };
-        // A metered dry run has already taken the tokens of the check that it would have refused, so they must not be
+        // A metered dry run has already taken the tokens of the check that it would have denied, so they must not be
         // charged again.
         let is_counted = matches!(op, StoreOp::ChargeRefused(_)) && rule.counts_all();
         let is_banned = is_check && rule.banned_until().is_some();
@@ -77,6 +78,7 @@ impl Limiter {
         if !has_stored_count || is_banned || is_counted {
             return Ok(None);
         }
+
         // As without a store, peeks and requests that can never be granted get no entry, so that a flood of them can't
         // evict other keys.
         let needs_entry = match op {
@@ -90,9 +92,11 @@ impl Limiter {
             StoreOp::Try | StoreOp::Read => false,
             _ => true,
         };
+
         let agreement = if rule.is_slow() && !shard.has_evicted() { episode.agreement } else { Agreement::Never };
         let mut query =
             StoreQuery { cost, reserved, agreement, ..StoreQuery::of_unused_key(id, rule, op, episode, now) };
+
         if needs_entry && op == StoreOp::Refund && shard.index_of(id).is_none() {
             // Mark the new entry as not being the count of the key's last check. A refund that gives nothing back must
             // not change which plan the key is taken to have.
@@ -159,40 +163,53 @@ impl Limiter {
     }
 
     /// Applies the store's response to a check, and returns the decision. `is_batch_granted` is false if the check is
-    /// in a batch that is refused as a whole.
+    /// in a batch that is denied as a whole.
+    ///
+    /// For example, a batch checks a user and a tenant, and only the tenant is over its limit. The tenant's check is
+    /// denied as `over_limit`. The user's is not allowed either, but it has no reason, takes no tokens, and counts in
+    /// the statistics neither as allowed nor as denied.
     ///
     /// # Errors
     /// The limit has been removed meanwhile.
     pub fn apply_check(
         &self,
-        answer: Answer<'_>,
+        response: Answer<'_>,
         attempt: Attempt,
         is_batch_granted: bool,
         now: Now,
     ) -> Result<Decision, CheckError> {
-        let Answer { query, reply, .. } = answer;
-        let is_too_large = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
-        let is_too_large = is_too_large && !query.rule.rate().is_fixed();
-        let reason = (!reply.granted).then_some(if is_too_large { Reason::TooLarge } else { Reason::OverLimit });
+        let Answer { query, reply, .. } = response;
+
+        // Turn the reply into a decision. The store does not say why it has denied a check.
+        let exceeds_capacity = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
+        let is_too_large = exceeds_capacity && !query.rule.rate().is_fixed();
+        let denial = if is_too_large { Reason::TooLarge } else { Reason::OverLimit };
+        let reason = if reply.granted { None } else { Some(denial) };
         let mut decision = self.result_of(query, reply, reason, now).decision;
-        let is_spared = !is_batch_granted && reason.is_none();
-        decision.allowed &= !is_spared;
+        let is_denied_by_batch = !is_batch_granted && reason.is_none();
+        decision.allowed &= !is_denied_by_batch;
+
+        // Mirror the store's result in the key's local entry, if it has or needs one.
         let mut shard = self.table.lock(query.key);
-        if let Some(index) = self.apply(&mut shard, answer, now)? {
+        if let Some(index) = self.apply(&mut shard, response, now)? {
             let entry = shard.at_touched(index);
             if attempt == Attempt::First && !is_too_large {
                 entry.slice.demand.add(now.at, query.cost);
             }
             entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         }
+
+        // A peek (a check of cost 0) creates no entry, so the shard remembers it.
         let is_peek_without_entry = query.cost == 0
             && shard.index_of(query.key).is_none_or(|index| !shard.has_rule(index, limit_of(&query.rule)));
         if is_peek_without_entry {
             shard.note_peek(query.key, &query.rule, now);
         }
+
+        // Update the limit's statistics. A retry replaces the denial of its previous attempt.
         let tally = shard.catalog().tally(&query.rule);
         let enforced = query.rule.spec().enforce;
-        if is_spared {
+        if is_denied_by_batch {
             shard.tallies().undo(tally, attempt.counted_reason(decision.cost), enforced);
         } else {
             count(&mut shard, tally, &decision, attempt, enforced);
@@ -205,15 +222,16 @@ impl Limiter {
     ///
     /// # Errors
     /// The limit has been removed meanwhile.
-    pub fn apply_change(&self, answer: Answer<'_>, now: Now) -> Result<StoreResult, CheckError> {
-        let query = answer.query;
+    pub fn apply_change(&self, response: Answer<'_>, now: Now) -> Result<StoreResult, CheckError> {
+        let query = response.query;
         let reason = if let StoreOp::ChargeRefused(reason) = query.op { Some(reason) } else { None };
-        let mut result = self.result_of(query, answer.reply, reason, now);
+        let mut result = self.result_of(query, response.reply, reason, now);
         let mut shard = self.table.lock(query.key);
-        let index = self.apply(&mut shard, answer, now)?;
+        let index = self.apply(&mut shard, response, now)?;
+
         // The store never reduces a metered refund. Another one is only decided again if this node can wait for its peers'
         // refunds.
-        let hears_peers = !answer.is_alone || self.summary.get().silent == 0;
+        let hears_peers = !response.is_alone || self.summary.get().silent == 0;
         let may_decide_again = query.rule.is_slow() && hears_peers;
         let knows_usage = query.rule.is_metered() || may_decide_again;
         let is_partial_refund = query.op == StoreOp::Refund && result.refunded < query.cost;
@@ -222,8 +240,9 @@ impl Limiter {
                 let has_more = entry.missing(now).covers(Amount::tokens(result.refunded + 1));
                 has_more.then(|| entry.doubt_refund(query.cost, now))
             };
-            result.doubt = shard.read(query.key, &query.rule, answer.key, now, doubt).flatten();
+            result.doubt = shard.read(query.key, &query.rule, response.key, now, doubt).flatten();
         }
+
         if query.op == StoreOp::Charge {
             if let Some(index) = index {
                 shard.at_touched(index).slice.demand.add(now.at, query.cost);
@@ -253,7 +272,7 @@ impl Limiter {
     /// Decides a check for which [`Self::store_query`] has no query, and takes no tokens. Returns `None` if the check
     /// needs an entry.
     ///
-    /// Pass `attempt` if the check's batch is refused. The decision is then final, and the limit's statistics are
+    /// Pass `attempt` if the check's batch is denied. The decision is then final, and the limit's statistics are
     /// updated.
     ///
     /// # Errors
@@ -286,27 +305,29 @@ impl Limiter {
     /// the key has no entry and needs none, or if its rule no longer counts tokens.
     ///
     /// Refunds and the settlements of leases are left out, because the caller applies those.
-    fn apply(&self, shard: &mut Shard, answer: Answer<'_>, now: Now) -> Result<Option<EntryIndex>, CheckError> {
-        let Answer { key, query, reply, is_alone } = answer;
+    fn apply(&self, shard: &mut Shard, response: Answer<'_>, now: Now) -> Result<Option<EntryIndex>, CheckError> {
+        let Answer { key, query, reply, is_alone } = response;
         let id = query.key;
         let limit = limit_of(&query.rule);
         let is_reset = query.op == StoreOp::Reset;
         if is_reset {
             shard.forget_periods(id);
         }
+
         // the peers have to hear of a change, even if this node did not know the key
         let is_reset_with_room = is_reset && !shard.is_full();
         let is_change = reply.taken != 0 || is_reset_with_room;
-        let is_news = self.clustered && is_change;
+        let must_tell_peers = self.clustered && is_change;
         // the limit may have been removed or blocked meanwhile
         let is_fixed = shard.rule(id, limit, key, now).map(|rule| !rule.has_counts());
-        let uses_entry = shard.index_of(id).is_some() || reply.taken > 0 || is_news;
+        let uses_entry = shard.index_of(id).is_some() || reply.taken > 0 || must_tell_peers;
         if is_fixed != Ok(false) || !uses_entry {
             if let Some(entry) = shard.find_untouched(id) {
                 entry.edit_account(|account, _| account.undo_query(query));
             }
             return is_fixed.map(|_| None);
         }
+
         let changes = match query.op {
             StoreOp::Check | StoreOp::Try | StoreOp::Read | StoreOp::Refund => reply.taken != 0,
             // the settlement of a lease must not switch the key back to the plan that the lease was granted under
@@ -321,6 +342,7 @@ impl Limiter {
             // reset would cancel that grant when a peer reports it.
             shard.reset(index, reply.mark, query.episode.reset_stage, now);
         }
+
         let entry = shard.at(index, now);
         let granted = u64::try_from(reply.taken).unwrap_or(0);
         // Keep the store's level as this node has it so far, in case this response turns out to be outdated. In a
@@ -334,10 +356,12 @@ impl Limiter {
         if let StoreUsage::Window { number, .. } = reply.used {
             at_store.adopt_window(number, now);
         }
+
         if granted > 0 && query.op != StoreOp::ChargeLease {
             let levels = entry.levels(now);
             shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get().members, now);
         }
+
         if is_alone {
             let mut at_store = AtStore(shard.at(index, now));
             let refund = if is_reset { 0 } else { reply.taken.min(0) };

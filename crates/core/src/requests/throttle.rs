@@ -1,4 +1,4 @@
-//! Refuses the requests for an empty bucket without asking peers for tokens.
+//! Denies the requests for an empty bucket without asking peers for tokens.
 //!
 //! A key's *throttle* is an estimate of the tokens in all its slices. [`crate::slice::throttle`] explains it, and
 //! defines *pause* and *margin*.
@@ -41,7 +41,7 @@ fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool,
     throttle.time_for(&entry.rule, wanted, entry.granted, entry.levels(now).total, now.at)
 }
 
-/// Whether a new request that lacks `need` tokens is refused without a search.
+/// Whether a new request that lacks `need` tokens is denied without a search.
 #[inline(never)]
 pub(super) fn refuses(entry: &Entry, need: Amount, summary: ClusterSummary, now: Now) -> bool {
     throttle(entry, summary).is_some_and(|throttle| {
@@ -56,13 +56,13 @@ pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Now) 
         .is_none_or(|throttle| search_in(entry, throttle, Amount::TOKEN, true, summary.members, now) == Nanos::ZERO)
 }
 
-/// Notes that a request for `need` tokens is refused as over the limit. Postpones its retry until the other nodes would
+/// Notes that a request for `need` tokens is denied as over the limit. Postpones its retry until the other nodes would
 /// search for it too, because a load balancer may send the retry to any of them.
 ///
-/// Also begins the throttle's pause, and lowers `refused.remaining` to less than `need`. Does nothing unless the key
+/// Also begins the throttle's pause, and lowers `denied.remaining` to less than `need`. Does nothing unless the key
 /// has an estimate that can be trusted.
 #[inline(never)]
-pub(super) fn note_refusal(entry: &mut Entry, refused: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
+pub(super) fn note_refusal(entry: &mut Entry, denied: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
     let rule = &entry.rule;
     let pause = throttle.note_refusal(rule, summary.members, need, now.at);
@@ -71,12 +71,12 @@ pub(super) fn note_refusal(entry: &mut Entry, refused: &mut Decision, need: Amou
         // the tokens have to come from peers, and a piece is not refilled during that round trip
         wait = wait.plus(summary.trip());
     }
-    let retry_after = wait.max(pause).max(refused.retry_after);
+    let retry_after = wait.max(pause).max(denied.retry_after);
     *entry.search_mut().throttle_mut() = Some(throttle);
-    // The level may show enough tokens although this node does not search for them yet. A refusal must not report that
+    // The level may show enough tokens although this node does not search for them yet. A denial must not report that
     // enough remain.
-    refused.remaining = refused.remaining.min(need.ceil().saturating_sub(1));
-    if !refused.allowed {
-        refused.retry_after = retry_after;
+    denied.remaining = denied.remaining.min(need.ceil().saturating_sub(1));
+    if !denied.allowed {
+        denied.retry_after = retry_after;
     }
 }

@@ -51,7 +51,7 @@ impl CentralLevel {
         Self { left: left.min(level), judgement, flooded_until: earlier.flooded_until, ..new }
     }
 
-    /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`, and judges the denial.
+    /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`, and classifies it.
     ///
     /// `by_level` is the judgement by the key's level alone. `slack` is the most by which late counts have lowered it.
     pub fn take(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: Judgement) -> Judgement {

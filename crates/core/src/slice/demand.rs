@@ -81,7 +81,7 @@ impl Demand {
 
     /// Whether no request has come after `at`.
     ///
-    /// Both instants are first rounded to the unit of `last`, so that the answer is the same for any later `now`.
+    /// Both instants are first rounded to the unit of `last`, so that the result is the same for any later `now`.
     pub fn is_quiet_since(&self, at: Instant, now: Instant) -> bool {
         let at = at.since_start().0 >> MOMENT_BITS;
         let now = now.since_start().0 >> MOMENT_BITS;

@@ -192,7 +192,7 @@ pub struct Giver {
     pub is_short: bool,
     /// Whether the giver gives its last tokens even if it lacks tokens itself.
     pub gives_last: bool,
-    /// Whether the giver has just refused requests for the key, and is holding back its own searches. See
+    /// Whether the giver has just denied requests for the key, and is holding back its own searches. See
     /// `throttle.rs`.
     pub is_paused: bool,
 }
@@ -218,15 +218,17 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     let has_moved = ask.demand < own.ended / 4.0;
     let demand = if has_moved { own.ended } else { demand };
     let own_demand = if has_moved { 0.0 } else { own.demand };
-    // A node that has just refused requests needs its share, even if it has seen few requests lately. So treat its
+    // A node that has just denied requests needs its share, even if it has seen few requests lately. So treat its
     // demand as at least the peer's.
     let own_demand = if own.is_paused { own_demand.max(demand) } else { own_demand };
+
     // `expected` is the demand for which this node holds tokens back. Under a slow limit, for a large request, or for a
     // peer that insists, it holds none back. That would deny the peer's real request for the sake of one that may not
     // come. Nor does it keep a fraction of a token in a window, where a fraction never grows into a whole token.
     let is_fraction = rule.algorithm().windowed() && !level.covers(Amount::TOKEN);
     let holds_nothing_back = rule.is_slow() || is_large(rule, ask.need) || ask.insists() || is_fraction;
     let expected = if holds_nothing_back { 0.0 } else { own_demand };
+
     // a slice with a capacity of at most `FEW` keeps its last token if a request is expected here before the next token
     // arrives
     let capacity = part_of(rule.whole(), own.share);
@@ -236,6 +238,7 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     if is_last_token && expects_request {
         return (0, Amount::ZERO);
     }
+
     let even = (share + theirs) * demand / (demand + own_demand).max(1e-9) - theirs;
     // keep the whole tokens that will be requested here within a round trip
     let kept = Amount::tokens((expected * own.trip.as_secs_f64()) as u64);
@@ -244,6 +247,7 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // has tokens to spare. It is also low while this node holds back its searches, because searches are then rare and
     // each one must balance the shares.
     let least = if has_plenty || own.is_paused { 0.1 * theirs } else { theirs.max(0.7 * share) };
+
     let spare = if !own.is_short {
         level - kept
     } else if own.gives_last {
@@ -252,12 +256,14 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
         Amount::ZERO
     };
     let needed = ask.need.min(spare).max(Amount::ZERO);
+
     let most = enough(rule, own.share, level, demand);
     // Under a slow limit, a node that lacks tokens itself does not balance the shares. The tokens would go back and
     // forth, and never be enough for a request at either node.
     let would_ask_back = own.is_short && rule.is_slow();
     let may_even = even >= least && !would_ask_back;
     let even = if may_even { (even.min(share) as Share).min(most) } else { 0 };
+
     // the piece must have enough share to hold the peer's request, even if some of the tokens only come from later
     // refill
     let room = if own.is_short { needed } else { ask.need };

@@ -85,7 +85,7 @@ pub struct Search {
     is_incomplete: bool,
     /// Whether the last search ended without the response of some member.
     is_unanswered: bool,
-    /// Whether the last search ended while a request still lacked tokens. If so, requests that lack tokens are refused
+    /// Whether the last search ended while a request still lacked tokens. If so, requests that lack tokens are denied
     /// at once until `next`.
     lacked: bool,
     pause: Nanos,
@@ -116,7 +116,7 @@ impl Search {
     }
 
     /// Whether the key has not run out of tokens here for as long as its limit takes to refill, and for at least a second.
-    /// It runs out when a search for a request fails, or when a request is refused because a search would have failed.
+    /// It runs out when a search for a request fails, or when a request is denied because a search would have failed.
     /// Too many repeated searches count as well.
     #[must_use]
     pub fn is_calm(&self, rule: &Rule, now: Instant) -> bool {
@@ -254,12 +254,12 @@ impl Search {
         self.late = 0;
     }
 
-    /// Notes that a batch of `peers` peers has been asked, whose responses become overdue after `patience`.
+    /// Notes that a batch of `peers` peers has been asked, whose responses become overdue after `timeout`.
     /// `is_narrow` says that the batch has only the peers that are most likely to have the tokens.
-    pub fn note_asked(&mut self, peers: usize, is_narrow: bool, patience: Nanos, now: Instant) {
+    pub fn note_asked(&mut self, peers: usize, is_narrow: bool, timeout: Nanos, now: Instant) {
         let batch = u16::try_from(peers).unwrap_or(u16::MAX);
         self.asked_at = now;
-        self.overdue = now.plus(patience);
+        self.overdue = now.plus(timeout);
         self.asked = self.asked.saturating_add(batch);
         self.open = batch;
         self.is_narrow = is_narrow && batch > 0;

@@ -1,16 +1,16 @@
-//! What a node remembers of an empty bucket, so that it can refuse requests without asking its peers each time.
+//! What a node remembers of an empty bucket, so that it can deny requests without asking its peers each time.
 //!
 //! A search asks peers for tokens. A failed search has asked all of them, so it has shown how many tokens all slices
 //! hold. From then on, the node keeps an estimate of that sum: it adds the refill, and subtracts the grants that it
 //! hears of. It searches again only when the estimate has enough tokens. So the number of searches depends on how fast
-//! tokens come back, and not on how many requests are refused.
+//! tokens come back, and not on how many requests are denied.
 //!
 //! The key's level, which follows from the replicated counts, can't serve as the estimate. Slices lose refill while
 //! they are full and while pieces are in transit, and the level does not. So the level of a key that stays empty drifts
 //! above what the slices hold.
 //!
-//! If the requests come to several nodes, each refusal also begins a [`pause`]. During the pause, the node searches
-//! only if the estimate exceeds the request's need by a [`margin`]. A refused request is told to retry after the pause.
+//! If the requests come to several nodes, each denial also begins a [`pause`]. During the pause, the node searches
+//! only if the estimate exceeds the request's need by a [`margin`]. A denied request is told to retry after the pause.
 //! The pauses that other nodes had begun earlier have ended by then, so the retry may go to any node.
 //!
 //! Under a slow limit (one that takes a minute or more to refill), the grants of peers extend a pause, because they
@@ -26,7 +26,7 @@ use crate::time::{Instant, Nanos};
 /// check when the load is far above a limit of 100/s.
 const MARGIN_PER_MEMBER: u64 = 2;
 const MARGIN_REFILLED_WITHIN: Nanos = Nanos::from_secs(2);
-/// The longest pause after a refusal. The header `Retry-After` has whole seconds, so a pause up to this length does not
+/// The longest pause after a denial. The header `Retry-After` has whole seconds, so a pause up to this length does not
 /// change it.
 const PAUSE_MAX: Nanos = Nanos::SECOND;
 /// A key's requests are taken to be spread over several nodes if a peer has granted tokens of the key within this time.
@@ -68,7 +68,7 @@ pub struct Throttle {
     granted: u64,
     /// Whether the requests came to several nodes. Otherwise this node soon has the whole share, and needs no pause.
     is_spread: bool,
-    /// When the last request was refused, and the pause that began then.
+    /// When the last request was denied, and the pause that began then.
     refused_at: Instant,
     pause: Nanos,
     paused_until: Instant,
@@ -100,14 +100,14 @@ impl Throttle {
     ///
     /// The grant is assumed to be 100 ms old. That holds only under a slow limit, whose grants are reported promptly,
     /// so other limits don't extend the pause. If the report took longer, the pause ends that much after the retry time
-    /// that a refused client was given.
+    /// that a denied client was given.
     pub fn extend_pause(&mut self, rule: &Rule, now: Instant) {
         if rule.is_slow() && self.is_paused(now) {
             self.paused_until = self.paused_until.max(now.plus(self.pause.since(REPORT_SLOW_WITHIN.times(2))));
         }
     }
 
-    /// Notes that a request for `need` tokens is refused, and returns the length of the pause that begins. The length
+    /// Notes that a request for `need` tokens is denied, and returns the length of the pause that begins. The length
     /// is zero unless the key's requests come to several nodes.
     pub fn note_refusal(&mut self, rule: &Rule, members: u16, need: Amount, now: Instant) -> Nanos {
         self.refused_at = now;
@@ -179,7 +179,7 @@ pub fn margin(rule: &Rule, members: u16, need: Amount) -> Amount {
     tokens.min((rule.whole() - need).scaled(1, 2)).max(Amount::ZERO)
 }
 
-/// The length of the pause after a refusal: the time in which a slice with an equal share refills one token.
+/// The length of the pause after a denial: the time in which a slice with an equal share refills one token.
 ///
 /// The pause is shortened so that the whole bucket refills no more than the [`margin`] during it. The bucket then does
 /// not overflow, so a client that waits loses no tokens.

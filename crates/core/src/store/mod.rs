@@ -61,11 +61,11 @@ pub const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
 pub enum StoreOp {
     /// Takes the cost if there are enough tokens.
     Check,
-    /// Decides a check of a batch that is refused anyway, and takes nothing.
+    /// Decides a check of a batch that is denied anyway, and takes nothing.
     Try,
     /// Takes the cost even if there are fewer tokens.
     Charge,
-    /// Like [`Self::Charge`], for a check that was refused for this reason.
+    /// Like [`Self::Charge`], for a check that was denied for this reason.
     ChargeRefused(Reason),
     /// Like [`Self::Charge`], for what a lease has cost beyond its estimate. The node counts it when it books the
     /// settlement.
@@ -168,7 +168,7 @@ pub struct Episode {
     /// Whether the round has begun because the store has lost its data.
     pub restores: bool,
     /// A number that grows each time the store may have lost its last writes, for example in a failover. 0 until the
-    /// store has answered.
+    /// store has responded.
     pub server: u32,
     /// The [`Self::server`] since which the store has kept its data. Receipts with a lower number are void.
     pub first_server: u32,
@@ -395,7 +395,7 @@ impl Settlement {
     }
 }
 
-/// Whether a check or a batch with these replies is refused. A limit that is not enforced refuses nothing.
+/// Whether a check or a batch with these replies is denied. A limit that is not enforced denies nothing.
 #[must_use]
 pub fn is_refused(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
     queries.iter().zip(replies).any(|(query, reply)| {

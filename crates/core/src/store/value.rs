@@ -97,6 +97,7 @@ impl SharedCount {
         if !self.has_rate_of(rule) && self.full_at <= now.wall {
             return Meter::full(rule, whole, now);
         }
+
         let then = Now { at: Instant::after_start(Nanos::ZERO), wall: self.wall.min(now.wall) };
         let parts = self.used.iter().copied().map(Amount::from_millionths);
         let used: Amount = parts.clone().sum();
@@ -115,10 +116,12 @@ impl SharedCount {
         } else {
             meter.set(rule, whole, then, whole - used);
         }
+
         if rule.algorithm().windowed() {
             meter.roll(rule, now);
             return meter;
         }
+
         // a bucket runs on the node's own clock, which began after `then`
         let mut level = meter.level(rule, whole, Now { at: then.at.plus(Nanos(now.wall - then.wall)), ..now });
         if !self.has_rate_of(rule) {

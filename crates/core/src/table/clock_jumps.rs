@@ -151,12 +151,14 @@ impl Shard {
             // A period that was reopened is not treated as wrong, because it also has tokens that were rightly counted
             // in it before the clock was set back.
             let wrong = if entry.flags.has(Flag::Reopened) { None } else { entry.metered_period() };
+
             let mut is_return = jump.is_return;
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
                 is_return |= period.counts_at(after);
                 period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));
                 period.included = rule.whole() - level.level(&rule, rule.whole(), after);
             }
+
             if is_return
                 && let Some(wrong) = wrong
                 && !wrong.includes(after.wall)
@@ -181,11 +183,13 @@ impl Shard {
             }
             self.note_unsaved(index);
         }
+
         if jump.moves_back {
             for index in self.indices() {
                 self.at(index, now).move_back(now);
             }
         }
+
         for (key, mut periods) in std::mem::take(&mut self.left_periods.by_key) {
             let Some(found) = periods.iter().position(|period| period.counts_at(now)) else {
                 self.left_periods.by_key.insert(key, periods);

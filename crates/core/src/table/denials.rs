@@ -12,7 +12,7 @@ use crate::time::{Instant, Nanos};
 pub struct Denial(NonZeroU32);
 
 // Two bits hold only the first four reasons. The fifth is `Banned`, which is never stored, because requests for a
-// banned key are refused before they reach its entry.
+// banned key are denied before they reach its entry.
 const _: () = assert!(Reason::Banned as usize == 4 && Reason::ALL.len() == 5);
 
 impl Denial {
@@ -25,7 +25,7 @@ impl Denial {
     }
 }
 
-/// Whether a refusal says something about the key's load. A cost above the capacity is the caller's mistake, and
+/// Whether a denial says something about the key's load. A cost above the capacity is the caller's error, and
 /// `Unavailable` is the node's own trouble.
 const fn is_denial(reason: Reason) -> bool {
     !matches!(reason, Reason::TooLarge | Reason::Unavailable)
@@ -49,7 +49,7 @@ impl Denials {
 
     /// Counts a decision if it is a denial. A peek is none.
     ///
-    /// For a retry, `before` is the reason why the previous attempt was refused. That refusal is subtracted again, so
+    /// For a retry, `before` is the reason why the previous attempt was denied. That denial is subtracted again, so
     /// that each request is counted once.
     #[inline(always)]
     pub fn note(&mut self, rule: &Rule, decision: &Decision, before: Option<Reason>, now: Instant) {

@@ -85,6 +85,7 @@ impl Eviction {
         if others * 10 <= entries.len() {
             return self.choose_metered(entries);
         }
+
         // The entry with the highest rank is evicted. Ranks compare the number of keys of the entry's limit first, then
         // whether it has its usual share, and then how full it is.
         let mut best = (0, false, f64::MIN);
@@ -101,6 +102,7 @@ impl Eviction {
             if holds_nothing {
                 return at;
             }
+
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
             // a request that waits for peers would lose its search, and the pieces that it has got
             let is_spared = entry.is_billed() || !entry.search().is_idle() || queued.is_awaited(entry.key);
@@ -110,6 +112,7 @@ impl Eviction {
                 best = rank;
                 index = at;
             }
+
             compared += usize::from(2 * keys > others);
             if compared == CANDIDATES {
                 break;

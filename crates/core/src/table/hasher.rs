@@ -45,12 +45,14 @@ impl Hasher {
         let name = limit.as_bytes();
         let key = key.as_bytes();
         let mut hasher = self.sip();
+
         // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
         let tag = u8::from(origin == Origin::Inline);
         let head = u32::from(tag) | u32::from(u16::try_from(name.len()).unwrap_or(u16::MAX)) << 8;
         let mut room = [0; SHORT];
         let named = HEAD + name.len();
         room[..4].copy_from_slice(&head.to_le_bytes());
+
         let hash = match room.get_mut(..named + key.len()) {
             // hashing one contiguous buffer takes half as long as hashing its three parts one by one
             Some(text) => {

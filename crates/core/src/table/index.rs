@@ -127,7 +127,7 @@ mod tests {
         /// Compares the index with a vector of hashes from which elements are removed by `swap_remove`. There are few
         /// different hashes, so that they collide.
         #[test]
-        fn finds_exactly_the_inserted_hashes(steps in proptest::collection::vec((0..4u8, 0..40u64), 1..400)) {
+        fn the_index_finds_exactly_the_inserted_hashes(steps in proptest::collection::vec((0..4u8, 0..40u64), 1..400)) {
             let spread = |n: u64| n.wrapping_mul(0x2545_f491_4f6c_dd1d) & 0xffff_ffff_0000_001f;
             let (mut index, mut hashes) = (Index::new(), Vec::<u64>::new());
             for (kind, n) in steps {
@@ -150,6 +150,7 @@ mod tests {
                     _ => {}
                 }
             }
+
             for (position, hash) in hashes.iter().enumerate() {
                 prop_assert_eq!(index.find(*hash, |p| hashes[p] == *hash), Some(position));
             }

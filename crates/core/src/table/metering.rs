@@ -32,6 +32,7 @@ impl Shard {
         if !self.is_named(key, of, name) {
             return;
         }
+
         let mut index = self.index_for(key, of, now);
         let entry = &mut self.entries[index];
         // The plan that was chosen later wins. In a tie, as when two nodes get a key's first requests, the plan whose
@@ -40,6 +41,7 @@ impl Shard {
         let plan_in_tie = if entry.missing(now) > Amount::ZERO { own_plan } else { None };
         let theirs = (name.named_at, of.asked_plan());
         let is_later = theirs >= (entry.named_at(), plan_in_tie) && theirs != (entry.named_at(), own_plan);
+
         if entry.text.is_none() {
             entry.text = Some(name.text.as_str().into());
             entry.flags.set(Flag::Stale, true);
@@ -51,6 +53,7 @@ impl Shard {
             // The peer has missed the later choice, for example because its limit was not metered then.
             self.rename(index);
         }
+
         let index = self.renew_if_stale(index, now);
         if self.entries[index].is_full(now) && !self.entries[index].has_history() {
             // The key's usage may follow in a later message, and the sweep must not drop the entry with its text before
@@ -232,6 +235,7 @@ impl Table {
                     }
                 }
             }
+
             // Renewing a rule may merge a count into one that is not among the ids, or that would be visited before it.
             // So all rules are renewed first, and the shard is read again if any count was merged.
             let mut has_merged = false;
@@ -242,6 +246,7 @@ impl Table {
                 cursor = Cursor::at(shard);
                 continue;
             }
+
             ids.sort_unstable();
             ids.dedup();
             for some in ids.chunks(WALKED_PER_LOCK / 8) {

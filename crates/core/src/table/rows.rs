@@ -145,9 +145,9 @@ impl Shard {
     pub fn take_moves(&mut self, id: KeyId, of: &Arc<Rule>, moves: &[Move], now: Now) -> bool {
         let any = self.entries_of_key(id, of).next();
         let index = any.unwrap_or_else(|| self.index_for(id, of, now));
-        let has_news = self.add_moves(index, moves, now);
+        let has_new_moves = self.add_moves(index, moves, now);
         self.gather_rows(index, now);
-        has_news
+        has_new_moves
     }
 
     /// Removes from `previous`, an entry of a joining node's old table, the moves that the node has made after the
@@ -170,15 +170,15 @@ impl Shard {
     fn add_moves(&mut self, index: EntryIndex, moves: &[Move], now: Now) -> bool {
         let entry = self.at(index, now);
         let before = entry.missing(now);
-        let has_news = entry.edit_periods(now, |periods, running| periods.add_moves(running, moves));
-        if has_news {
+        let has_new_moves = entry.edit_periods(now, |periods, running| periods.add_moves(running, moves));
+        if has_new_moves {
             entry.take_carried(before, now);
             if entry.periods().is_moved_away(entry.running()) {
                 entry.flags.set(Flag::Stale, true);
             }
             self.note_changed(index);
         }
-        has_news
+        has_new_moves
     }
 
     /// Completes a metered entry that has just been made at `index`.
@@ -231,11 +231,13 @@ impl Shard {
         if counts.len() < 2 || counts.iter().all(|count| self.entries[*count].periods().is_ordinary(now)) {
             return;
         }
+
         let moves: Vec<Move> =
             counts.iter().flat_map(|count| self.entries[*count].periods().moves()).cloned().collect();
         for count in &counts {
             self.add_moves(*count, &moves, now);
         }
+
         for source in &counts {
             for row in rows_of(&self.entries[*source]) {
                 let runs_in_it = |count: &&EntryIndex| self.entries[**count].runs_in(row);

@@ -238,6 +238,7 @@ impl Shard {
             self.begin_count(index, now);
             index
         });
+
         self.note_changed(index);
         let entry = self.at(index, now);
         if of.origin() == Origin::Inline {
@@ -272,13 +273,13 @@ impl Shard {
     /// Gives an entry the plan that a request at a peer has named. `of` is the key's rule at the peer.
     fn follow_peer(&mut self, index: EntryIndex, of: &Arc<Rule>, now: Now) {
         let entry = &self.entries[index];
-        let is_news = if entry.text.is_some() {
+        let is_update = if entry.text.is_some() {
             entry.rule.asked_plan() != of.asked_plan()
         } else {
             let may_be_outdated = entry.flags.has(Flag::Stale) && !Arc::ptr_eq(&entry.rule, of);
             entry.rule.source() != of.source() || may_be_outdated
         };
-        if !is_news {
+        if !is_update {
             return;
         }
         match self.rule_for_peer(of, entry.text.as_deref(), now) {
@@ -375,7 +376,7 @@ impl Shard {
     /// Looks up the rule that this node's limits and settings now give a configured entry, and switches to it with
     /// [`Self::apply`].
     ///
-    /// The entries of a removed limit keep their rule, but new requests for them are refused.
+    /// The entries of a removed limit keep their rule, but new requests for them are rejected.
     pub(super) fn renew(&mut self, index: EntryIndex, since: u64, now: Now) -> EntryIndex {
         self.at(index, now).flags.set(Flag::Stale, true);
         let entry = &self.entries[index];
@@ -397,6 +398,7 @@ impl Shard {
         if !rule.can_replace(&entry.rule) {
             return index;
         }
+
         entry.flags.set(Flag::Stale, false);
         let before = Arc::clone(&entry.rule);
         let has_changed = entry.rule.plain() != &rule;
@@ -411,6 +413,7 @@ impl Shard {
             self.note_changed(index);
             self.has_changed |= !before.is_metered();
         }
+
         if before.count_tag() != self.entries[index].rule.count_tag() {
             index = self.merge_into_count(index, before.count_tag(), since, now);
         }

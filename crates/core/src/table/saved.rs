@@ -60,6 +60,7 @@ impl Table {
             Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(Nanos(now.wall).since(Nanos(saved))).0),
             window @ Used::Window(..) => window,
         };
+
         let mut shard = self.lock(key);
         let then = Now { wall: saved, ..now };
         // The log of usage has been restored, and is at least as new as this snapshot. So it has the last word, even on
@@ -68,11 +69,13 @@ impl Table {
         if is_covered_by_log && saved <= self.usage_saved.load(Relaxed) {
             return true;
         }
+
         if let Some(level) = usage::meter_for(rule, then, used) {
             // The clock may be wrong when the node starts. Keep the saved period's usage, in case a correction takes
             // the clock back into that period.
             shard.keep_period(key, rule, &level, (then, now));
         }
+
         // A metered key is restored as of the time of the snapshot. If its period is over by now, the next use of the
         // entry ends that period and keeps its usage for billing.
         let at = if rule.is_metered() { then } else { now };
@@ -89,6 +92,7 @@ impl Table {
             // carried before the level is replaced, so that they are not added again.
             entry.edit_periods(then, |_, _| {});
         }
+
         if shard.entry(key).is_none_or(|entry| *entry.level() != level) {
             // a snapshot names no stay
             let stay = Numbered { rule, part: level.uses().0 };
@@ -132,30 +136,42 @@ impl Table {
         for forgotten in &part.forgotten {
             self.restore_forgotten(forgotten, now);
         }
-        let restore = |(index, saved): (usize, &SavedUsage)| {
-            let counter = counters.keys.get(index);
-            let period = |(index, saved): (usize, &SavedPeriod)| {
-                let PeriodCounter { excess, cells } =
-                    counter.and_then(|counter| counter.periods.get(index)).cloned().unwrap_or_default();
-                let rule = rules.get(usize::from(saved.rule))?.clone()?;
-                Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(cells, []))
-            };
-            let stays = counter.and_then(|counter| counter.stays.split_first());
-            let (running, ended) = stays.unwrap_or((&saved.running, &saved.ended));
-            let running = period((0, running))?;
-            let ended = (1..).zip(ended).filter_map(period).collect();
-            let restore_move = |&SavedMove { at, from, rule, part }: &SavedMove| {
-                Some(Move::new(at, from, Numbered { rule: rules.get(usize::from(rule))?.as_ref()?, part }))
-            };
-            let moves = counter.iter().flat_map(|counter| &counter.moves).filter_map(restore_move).collect();
-            let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
-            let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
-            let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
-            let restored = Restored { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
-            self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
-            Some(())
+
+        (0..part.keys.len()).filter_map(|index| self.restore_metered_key((part, counters), index, rules, now)).count()
+    }
+
+    /// Restores the key with that `index` in `part`. Returns `None` if the rule of its running period is invalid.
+    fn restore_metered_key(
+        &self,
+        (part, counters): (&UsagePart, &Counters),
+        index: usize,
+        rules: &[Option<Arc<Rule>>],
+        now: Now,
+    ) -> Option<()> {
+        let saved = &part.keys[index];
+        let counter = counters.keys.get(index);
+        let period = |(index, saved): (usize, &SavedPeriod)| {
+            let PeriodCounter { excess, cells } =
+                counter.and_then(|counter| counter.periods.get(index)).cloned().unwrap_or_default();
+            let rule = rules.get(usize::from(saved.rule))?.clone()?;
+            Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(cells, []))
         };
-        part.keys.iter().enumerate().filter_map(restore).count()
+        let stays = counter.and_then(|counter| counter.stays.split_first());
+        let (running, ended) = stays.unwrap_or((&saved.running, &saved.ended));
+        let running = period((0, running))?;
+        let ended = (1..).zip(ended).filter_map(period).collect();
+
+        let restore_move = |&SavedMove { at, from, rule, part }: &SavedMove| {
+            Some(Move::new(at, from, Numbered { rule: rules.get(usize::from(rule))?.as_ref()?, part }))
+        };
+        let moves = counter.iter().flat_map(|counter| &counter.moves).filter_map(restore_move).collect();
+
+        let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
+        let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
+        let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
+        let restored = Restored { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
+        self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
+        Some(())
     }
 }
 
@@ -197,6 +213,7 @@ impl Shard {
         if is_change && !entry.flags.set(Flag::Unsaved, false) {
             return;
         }
+
         let key = key.key_hash(entry.rule.count_tag()).to_bytes();
         let LastReset { mark, carrier } = entry.reset().last();
         let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
@@ -207,6 +224,7 @@ impl Shard {
             counter.stays = std::mem::replace(&mut rows, saved_stays(&merged, builder, runs).0);
             name = name.map(|name| Name { moves: entry.periods().moved_periods(entry.running()), ..name });
         }
+
         for one in entry.periods().moves() {
             let Numbered { rule, part } = one.target();
             counter.moves.push(SavedMove { at: one.at, from: one.from, rule: builder.number_rule(rule), part });
@@ -215,6 +233,7 @@ impl Shard {
         if !cancellations.is_empty() {
             builder.counters.cancellations.insert(builder.part.keys.len() as u32, cancellations.to_vec());
         }
+
         let ended = rows.drain(1..).take(PERIODS_MAX).collect();
         builder.part.keys.push(SavedUsage { key, name, reset: mark, running: rows[0], ended });
         builder.counters.keys.push(counter);
@@ -232,6 +251,7 @@ impl Shard {
         let part = running.part();
         let uses = vec![running.used()];
         let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses }.meter(rule, now));
+
         self.discard(key);
         self.forget_periods(key);
         if let Some(level) = level.as_ref().filter(|level| !level.is_current(rule, now)) {
@@ -240,6 +260,7 @@ impl Shard {
             self.left_periods.distrust(now.at);
             self.keep_period(key, rule, level, (then, now));
         }
+
         let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
         let entry = self.entry_under(key, rule, now);
         if let Some(level) = level {
@@ -256,6 +277,7 @@ impl Shard {
         if entry.periods().carried() != Amount::ZERO {
             entry.restore(entry.level().clone(), now);
         }
+
         if let Some(name) = name {
             let moves = if moves.is_empty() { name.moves.clone() } else { Vec::new() };
             self.install_name(key, rule, &Name { moves, ..Name::clone(name) });

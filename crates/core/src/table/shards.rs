@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shards_together_have_no_room_for_more_than_the_most_keys() {
+    fn the_total_capacity_of_the_shards_is_at_most_max_keys() {
         for (max_keys, shards_max, shards) in [(10, 64, 1), (1000, 64, 3), (100_000, 64, 64), (10_000_000, 4, 610)] {
             let table = Table::new(Limits::default(), [1; 16], max_keys, shards_max, false);
             let room: Vec<usize> = table.each_shard().map(|shard| shard.entries_max).collect();

@@ -99,6 +99,7 @@ impl Shard {
             self.entries.shrink();
             return None;
         };
+
         let key = self.entries[entry_index].key;
         let renewed = self.renew_if_stale(entry_index, sweep.now);
         let entry = &mut self.entries[renewed];
@@ -107,6 +108,7 @@ impl Shard {
             // its own visit.
             return Some(entry_index.0);
         }
+
         visit(entry);
         if self.must_fold {
             entry.retain_cells(|cell| !sweep.runs.is_folded(cell.run));
@@ -119,6 +121,7 @@ impl Shard {
         }
         self.move_future_rows(renewed, sweep.now);
         self.entries[renewed].shrink();
+
         let entry = &self.entries[entry_index];
         let now = sweep.now;
         let usual = self.usual_share(key, &entry.rule);
@@ -131,6 +134,7 @@ impl Shard {
             }
             return Some(entry_index.0);
         }
+
         let rest = self.rest(entry, usual, sweep).min(rest_of_periods(entry, now));
         let has_borrowed = entry.slice.share() > usual;
         if has_borrowed {
@@ -161,10 +165,12 @@ impl Shard {
         if !entry.is_answered() || peers_can_pay {
             return Nanos::ZERO;
         }
+
         let returned_after = return_after(&entry.rule, members);
         if entry.slice.share() > usual && quiet < returned_after {
             return returned_after.since(quiet);
         }
+
         let until_full = full_in(entry, now);
         if until_full != Nanos::ZERO {
             return until_full;
@@ -176,6 +182,7 @@ impl Shard {
                 REST_MAX
             };
         }
+
         let keeps_reset_alone = !self.clustered && entry.reset().is_needed(&entry.rule, now);
         if keeps_reset_alone || holds_receipt(entry, now) {
             return VISIBLE_FOR;
@@ -183,6 +190,7 @@ impl Shard {
         if !self.clustered {
             return VISIBLE_FOR.since(quiet);
         }
+
         // The key is full, but is kept until the peers have its cells, or until a refund or a reset can be
         // forgotten. Back off: the longer its cells have been unchanged, the less often it is visited.
         let restricted = entry.level().span().map_or(Nanos::ZERO, |span| span.past_in(&entry.rule, now));

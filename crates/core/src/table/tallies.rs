@@ -101,7 +101,7 @@ impl Tallies {
         }
     }
 
-    /// Counts a refusal under the limit `of`: in `denied` if the limit is `enforced`, and otherwise in `would_deny`.
+    /// Counts a denial under the limit `of`: in `denied` if the limit is `enforced`, and otherwise in `would_deny`.
     /// `Unavailable` is counted only in `unavailable`, in either case.
     pub fn deny(&mut self, of: u16, reason: Reason, enforced: bool) {
         if let Some(denied) = self.denied(of, reason, enforced) {

@@ -38,7 +38,7 @@ fn converts_to_and_from_std() {
 }
 
 #[test]
-fn shows_the_largest_unit_that_divides_it() {
+fn a_duration_is_displayed_in_the_largest_unit_that_divides_it() {
     for (nanos, text) in [
         (Nanos::ZERO, "0s"),
         (Nanos(1), "1ns"),
@@ -57,7 +57,7 @@ fn shows_the_largest_unit_that_divides_it() {
 
 proptest! {
     #[test]
-    fn shown_text_parses_back(nanos in any::<u64>(), size in prop::sample::select(vec![1u64, 1_000, 60_000_000_000])) {
+    fn durations_parse_back(nanos in any::<u64>(), size in prop::sample::select(vec![1u64, 1_000, 60_000_000_000])) {
         let nanos = Nanos(nanos / size * size);
         prop_assert_eq!(parse_duration(&nanos.to_string()), Ok(nanos));
     }

@@ -277,6 +277,7 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
     let is_amount = |amount: Amount| (Amount::ZERO..=Amount::tokens(CAPACITY_MAX)).contains(&amount);
     let is_left = |left: Amount| left == Amount::AMPLE || (-DEBT_MAX..=Amount::tokens(CAPACITY_MAX)).contains(&left);
     let is_want = |want: &Want| want.cost <= COST_MAX && want.need >= Amount::ZERO;
+
     match about {
         KeyItem::Ask { demand, share, need } => {
             let is_rate = demand.is_finite() && *demand >= 0.0;

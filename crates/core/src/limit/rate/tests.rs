@@ -57,7 +57,7 @@ fn reads_every_form_of_a_rate() {
 }
 
 #[test]
-fn refuses_what_is_not_a_rate() {
+fn rejects_what_is_not_a_rate() {
     for text in ["", "/", "100", "100s", "/s", "100/", "x/s", "-1/s", "+1/s", "_/s", "k/s", "1kk/s", "1m/s", "1M k/s"] {
         assert_eq!(text.parse::<Rate>(), Err(RateError::Rate(text.to_owned())), "{text:?}");
     }
@@ -71,7 +71,7 @@ fn refuses_what_is_not_a_rate() {
 }
 
 #[test]
-fn fractions_of_a_token_are_refused_with_valid_alternatives() {
+fn fractions_of_a_token_are_rejected_with_valid_alternatives() {
     for (text, fix) in [
         ("1.234/s", r#""1234/s" or "617/500s""#),
         ("100.000/m", r#""100000/m" or "100/m""#),
@@ -90,7 +90,7 @@ fn fractions_of_a_token_are_refused_with_valid_alternatives() {
 }
 
 #[test]
-fn months_and_years_are_refused_with_their_length_in_days() {
+fn months_and_years_are_rejected_with_their_length_in_days() {
     for (text, months, shown) in [
         ("100k/month", 1, "100000/month"),
         ("1000 per Year", 12, "1000/year"),
@@ -109,7 +109,7 @@ fn months_and_years_are_refused_with_their_length_in_days() {
 }
 
 #[test]
-fn refuses_tokens_and_periods_out_of_range() {
+fn rejects_tokens_and_periods_out_of_range() {
     for text in ["1000000000001/s", "1001G/s", "99999999999999999999/s", "18446744073709551615M/s"] {
         assert_eq!(text.parse::<Rate>(), Err(RateError::Tokens(text.to_owned())), "{text:?}");
     }
@@ -179,7 +179,7 @@ fn zero_and_unlimited_are_rates() {
 }
 
 #[test]
-fn refuses_what_is_not_a_duration() {
+fn rejects_what_is_not_a_duration() {
     for text in ["", "1", "00", "s", ".5s", "1.s", "1..5s", "1.5.5s", "-1s", "1x", "1.0000000001s", "1sé", "1,5s"] {
         assert_eq!(parse_duration(text), Err(RateError::Duration(text.to_owned())), "{text:?}");
     }
@@ -218,7 +218,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text in "\\PC*", number in "[0-9_., kMG]{0,24}", unit in "[0-9., a-zµ]{0,24}") {
+    fn parsing_never_panics(text in "\\PC*", number in "[0-9_., kMG]{0,24}", unit in "[0-9., a-zµ]{0,24}") {
         for text in [text, format!("{number}/{unit}"), format!("{number}{unit}"), format!("{number}rps")] {
             if let Ok(rate) = text.parse::<Rate>() {
                 prop_assert!(rate.is_fixed() || (1..=CAPACITY_MAX).contains(&rate.tokens()));

@@ -36,12 +36,14 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
     if text.trim().eq_ignore_ascii_case("unlimited") {
         return Ok(Rate::UNLIMITED);
     }
+
     let (amount, period) = split(text).ok_or_else(malformed)?;
     let period = if period.starts_with(char::is_alphabetic) { &format!("1{period}") } else { period };
     let period = read_period(period).map_err(|error| match error {
         RateError::TooLong(_) => RateError::Period(shown(text)),
         _ => malformed(),
     })?;
+
     let amount = read_amount(amount).ok_or_else(malformed)?;
     let tokens = amount.digits.parse::<u64>().ok().and_then(|n| n.checked_mul(amount.factor));
     let tokens = tokens.ok_or_else(|| RateError::Tokens(shown(text)))?;
@@ -49,6 +51,7 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
         let any = period.rate(1, 1).map_err(|_| RateError::Period(shown(text)))?;
         return Ok(Rate { tokens, ..any });
     }
+
     let scale = 10u64.checked_pow(amount.decimals).ok_or_else(malformed)?;
     if amount.is_ambiguous || !tokens.is_multiple_of(scale) {
         let mut fix = format!("{:?}", part(tokens, scale, period).ok_or_else(malformed)?.to_string());
@@ -59,6 +62,7 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
         }
         return Err(RateError::Fraction { text: shown(text), fix });
     }
+
     period.rate(tokens / scale, 1).map_err(|error| match error {
         RateError::Period(_) => RateError::Period(shown(text)),
         _ => RateError::Tokens(shown(text)),
@@ -138,10 +142,12 @@ fn read_amount(text: &str) -> Option<Amount> {
     if !words.all(|word| COUNTED.contains(&word.to_ascii_lowercase().as_str())) {
         return None;
     }
+
     let number = number.trim();
     if let Some(digits) = whole_number(number) {
         return Some(Amount { digits, decimals: 0, factor, is_ambiguous: false });
     }
+
     let at = number.rfind(['.', ','])?;
     let whole = &number[..at];
     let fraction = &number[at + 1..];
@@ -176,6 +182,7 @@ pub(super) fn read_duration(text: &str) -> Result<Nanos, RateError> {
     if rest == "0" {
         return Ok(Nanos::ZERO);
     }
+
     let mut total = 0u128;
     let mut last = u64::MAX;
     loop {
@@ -186,8 +193,9 @@ pub(super) fn read_duration(text: &str) -> Result<Nanos, RateError> {
             return Err(RateError::Calendar(shown(text)));
         }
         let size = UNITS.iter().find(|(_, names)| names.contains(&unit.as_str())).map(|(size, _)| *size);
-        // units must get smaller: "1m30m" is a mistake
+        // units must get smaller: "1m30m" is an error
         let size = size.filter(|size| *size < last).ok_or_else(malformed)?;
+
         total = total.saturating_add(units(number.trim(), size).ok_or_else(malformed)?);
         last = size;
         rest = after.trim_start();

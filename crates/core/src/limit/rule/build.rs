@@ -32,6 +32,7 @@ impl Rule {
         if spec.ban.is_some_and(|ban| ban.after > COST_MAX || Rate::new(ban.after, ban.time).is_err()) {
             return Err(LimitError::Ban);
         }
+
         let capacity = match (spec.algorithm.windowed(), spec.burst) {
             (_, Some(b)) if spec.rate.is_fixed() => return Err(LimitError::BurstOfFixed(b, spec.rate)),
             (_, None) if spec.rate.is_unlimited() => CAPACITY_MAX,
@@ -43,6 +44,7 @@ impl Rule {
         if lacks_capacity || capacity > CAPACITY_MAX {
             return Err(LimitError::Burst(capacity));
         }
+
         if spec.max_delay.is_some() && spec.algorithm != Algorithm::LeakyBucket {
             return Err(LimitError::DelayOfOther(spec.algorithm.as_str()));
         }
@@ -56,6 +58,7 @@ impl Rule {
                 return Err(LimitError::Reserve(r.priority.clone(), r.fraction));
             }
         }
+
         Ok(Self::of_valid(limit, origin, spec.valid_history(origin)?, capacity, spec))
     }
 
@@ -70,12 +73,14 @@ impl Rule {
         debug_assert!(capacity <= CAPACITY_MAX, "the capacity has been validated");
         let allows_all = !spec.enforce || spec.rate.is_unlimited();
         let counts_all = history > 0 && allows_all;
+
         let fill = Fill::new(capacity.max(1), spec.rate);
         let periods = if counts_all { spec.periods() } else { spec.rate };
         let window = if spec.algorithm.windowed() { periods.period() } else { fill.time() };
         // a tenth is rounded up, so that ten of them are never shorter than the window
         let part = if spec.algorithm == Algorithm::SlidingWindow { window.0.div_ceil(10) } else { window.0 };
         let is_calendar = spec.algorithm == Algorithm::CalendarWindow;
+
         Self {
             limit: limit.into(),
             origin,

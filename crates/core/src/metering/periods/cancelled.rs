@@ -31,11 +31,19 @@ impl Cancellation {
 /// The number of the stay in which a key goes on after the reset with that `mark` has cancelled `stay`.
 ///
 /// The number grows with the mark. So the later of two resets wins, even if its node has not heard of the earlier one.
+///
+/// A stay is a key's unbroken time in one billing period, and `mark` is the reset's Unix time in milliseconds. A move
+/// (a change of the key's calendar) has a time in nanoseconds, and takes the stays with lower numbers to another row.
+/// The new number must keep the key on the same side of past moves. For example, with a mark of 5,000:
+///
+/// | `stay` | result | why |
+/// | --- | --- | --- |
+/// | 0, the period's first | 5,000 | below all moves, so those that take the first stay take this one too |
+/// | 3,000,000,000, running | 5,000,000,000 | the key has returned after a move, and must remain above it |
+/// | 3,000,000,000, ended | 3,000,000,001 | the key may have returned again, and that usage can be in another row |
 fn stay_after(stay: u64, is_running: bool, mark: u64) -> u64 {
-    // A mark is in milliseconds, so it is below the time of each move. The moves that take the first stay of a period
-    // also take the stays after it. Only a key that has returned to the period has a stay that is numbered like moves.
+    // only a key that has left the period and returned has a stay that is numbered in nanoseconds
     let has_returned = stay > mark;
-    // If that stay has ended, the key may have returned again since. That usage can be in another row.
     let number = if has_returned && is_running { Nanos::from_millis(mark).0 } else { mark };
     number.max(stay.saturating_add(1))
 }

@@ -108,7 +108,7 @@ impl Periods {
     /// the stays of each row are merged, and older moves are forgotten.
     pub fn add_moves(&mut self, running: Numbered<'_>, more: &[Move]) -> bool {
         let mut all = std::mem::take(&mut self.moves).into_vec();
-        let mut has_news = false;
+        let mut has_new_moves = false;
         for one in more {
             let Err(position) = all.binary_search_by(|known| known.order().cmp(&one.order())) else { continue };
             let is_alike = |known: &Move| one.is_in_place() && known.is_in_place() && known.into == one.into;
@@ -118,7 +118,7 @@ impl Periods {
                     position - replaced,
                     Move { rule: one.rule.with_tag_of(running.rule), is_reported: false, ..one.clone() },
                 );
-                has_news = true;
+                has_new_moves = true;
             }
         }
         self.moves = all.into();
@@ -126,7 +126,7 @@ impl Periods {
             self.merge_stays(running);
             self.forget_older_moves();
         }
-        has_news
+        has_new_moves
     }
 
     /// Bounds the number of moves by forgetting older ones. The newest `MOVES_KEPT / 2` moves are kept.

@@ -61,7 +61,7 @@ proptest! {
     }
 
     #[test]
-    fn no_value_causes_a_panic(algorithm in 0..6_usize, fields in any::<(u64, [i64; 2], [u64; 6])>()) {
+    fn no_stored_value_causes_a_panic(algorithm in 0..6_usize, fields in any::<(u64, [i64; 2], [u64; 6])>()) {
         let (wall, used, rest) = fields;
         let bytes = [b"spillgate\x01", &crate::records::encode(&(wall, used.to_vec(), rest))[..]].concat();
         let (node, now) = (node(Algorithm::ALL[algorithm]), Now::at(STEP.times(100_000)));
@@ -76,7 +76,7 @@ proptest! {
 }
 
 #[test]
-fn other_values_are_told_apart() {
+fn foreign_stored_values_are_recognized() {
     let errors =
         [&b"17"[..], b"spillgate\x01\x05", b"spillgate\x02"].map(|bytes| SharedCount::from_bytes(bytes).unwrap_err());
     assert_eq!(errors, [ValueError::Foreign, ValueError::Foreign, ValueError::Version(2)]);

@@ -86,9 +86,9 @@ impl Account {
             self.imports = Imports::default();
         }
         self.pending.merged.retain(|tag| !query.merged.contains(tag));
-        let has_news = self.pending.reset > 0 || self.imports.usage().is_some() || !self.pending.merged.is_empty();
+        let has_updates = self.pending.reset > 0 || self.imports.usage().is_some() || !self.pending.merged.is_empty();
         let owes_refund = self.uncounted(granted) < 0;
-        self.pending.is_urgent &= has_news || owes_refund;
+        self.pending.is_urgent &= has_updates || owes_refund;
         self.pending.may_withdraw &= owes_refund;
     }
 

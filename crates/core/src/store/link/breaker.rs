@@ -76,17 +76,19 @@ mod tests {
     }
 
     #[test]
-    fn it_opens_after_some_failures_and_closes_after_some_heartbeats() {
+    fn the_breaker_opens_after_failures_and_closes_after_heartbeats() {
         let breaker = &mut Breaker::default();
         assert!(!breaker.is_up(), "not before it has been seen");
         beat(breaker, HEARTBEATS_LEAST - 1);
         assert!(!breaker.is_up() && breaker.is_reachable());
         beat(breaker, 1);
         assert!(breaker.is_up());
+
         for _ in 1..FAILURES_MAX {
             breaker.note_failure();
             assert!(breaker.is_up());
         }
+
         breaker.note_response();
         for _ in 0..FAILURES_MAX {
             assert!(breaker.is_up(), "a success in between resets the count");
@@ -95,6 +97,7 @@ mod tests {
         assert!(!breaker.is_up());
         breaker.note_response();
         assert!(!breaker.is_up(), "a late response does not close it");
+
         beat(breaker, HEARTBEATS_LEAST - 1);
         breaker.note_failure();
         assert!(!breaker.is_reachable());

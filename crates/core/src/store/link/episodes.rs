@@ -85,6 +85,7 @@ impl Episodes {
         let last_beat = std::mem::replace(&mut self.beat_at, reply.at);
         let forgotten = last_beat.since(reply.previous);
         let answered = self.current.heartbeat.replace(now);
+
         let episode = &mut self.current;
         episode.evicted = episode.evicted.max(reply.evicted);
         episode.outage = episode.outage.max(reply.outage);
@@ -92,6 +93,7 @@ impl Episodes {
         if has_missed_nothing {
             return false;
         }
+
         episode.server += 1;
         episode.outage = episode.outage.max(last_beat);
         self.returned = Some(now);

@@ -212,6 +212,7 @@ impl Link {
         self.shares = is_fallback && self.others.has_one_without_store(peers, self.episodes.has_just_returned(now));
         self.is_alone = !self.shares && !peers.iter().any(|peer| peer.state == PeerState::Alive);
         self.sends_totals = is_fallback && self.others.are_all_heard(peers);
+
         let decider = if is_fallback { self.switch_if_due(peers, now) } else { None };
         let has_fallen_back = is_fallback && self.switch.decider() == Decider::Store;
         let has_counts = around.has_table && is_whole(peers) && !has_fallen_back;
@@ -219,6 +220,7 @@ impl Link {
             self.episodes.note_counts(around.heard_all, now);
         }
         let has_caught_up = self.episodes.advance(around.reset_stage, now);
+
         self.cluster = around.cluster;
         let is_apart = self.others.has_one_cut_off(peers) || !around.has_joined;
         let cluster_may_miss_tokens = is_fallback || around.reset_stage.is_none() || is_apart;
@@ -230,6 +232,7 @@ impl Link {
         } else {
             Agreement::Later
         };
+
         let has_given_up = self.stop_waiting_if_due(now);
         let has_counts_again = has_counts && self.was_alone;
         if has_counts_again {

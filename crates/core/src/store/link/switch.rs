@@ -48,13 +48,13 @@ impl Switch {
 
     /// Notes whether the node is cut off at `now`. Returns the new decider if it changes.
     pub fn look(&mut self, now: Nanos, cut_off: bool) -> Option<Decider> {
-        let (wanted, patience) = if cut_off { (Decider::Store, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
+        let (wanted, delay) = if cut_off { (Decider::Store, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
         if wanted == self.decider {
             self.other_since = None;
             return None;
         }
         let since = *self.other_since.get_or_insert(now);
-        if now.since(since) < patience {
+        if now.since(since) < delay {
             return None;
         }
         *self = Self::new(wanted);
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_switches_after_a_while_and_a_flap_restarts_the_wait() {
+    fn the_fallback_switches_after_a_delay_and_a_flap_restarts_it() {
         let mut switch = Switch::new(Decider::Nodes);
         let ms = Nanos::from_millis;
         assert_eq!(switch.look(ms(0), true), None);

@@ -62,6 +62,7 @@ impl Entry {
             self.flags.set(Flag::BeginsCell, true);
         }
         self.end_stay();
+
         // Take the tokens of the ended stays out of the level before it is converted. If the new rule is a bucket, they
         // would otherwise go into the bucket, which would refill them.
         let carried = self.periods().carried();
@@ -72,10 +73,12 @@ impl Entry {
             *used -= carried;
             self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
         }
+
         if begins_anew {
             self.refill_slice(now);
         }
         self.convert(Arc::clone(rule), now);
+
         if rule.is_metered() {
             self.enter_period(since, now);
             let paid = if begins_anew { self.periods().foreign(self.running(), now) } else { used };
@@ -142,6 +145,7 @@ impl Entry {
         let paid = other.slice.capacity(&other.rule) - other.slice.level(&other.rule, now);
         let used = other.missing(now);
         let extra = other.rule.extra().max(self.rule.extra());
+
         if other.rule.is_metered() {
             other.end_stay();
         } else {
@@ -152,15 +156,18 @@ impl Entry {
             other.convert_parts(other.part());
             self.add_running(&other.take_running().with_used(used), now);
         }
+
         if other.rule.stay() > self.rule.stay() {
             self.begin_stay(other.rule.stay(), now);
         }
         self.edit_periods(now, |periods, running| periods.merge(running, other.periods()));
         self.enter_period(now.wall, now);
         self.slice.pay(&self.rule, now, paid);
+
         let is_own_later = other.flags.has(Flag::Superseded) && !self.flags.has(Flag::Superseded);
         let latest = if is_own_later { &self.rule } else { &other.rule };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
+
         for flag in [Flag::Renamed, Flag::BeginsCell] {
             self.flags.set(flag, self.flags.has(flag) || other.flags.has(flag));
         }
@@ -168,6 +175,7 @@ impl Entry {
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);
         self.text = self.text.take().or(other.text.take());
+
         let total = self.missing(now).ceil();
         let own_tag = self.rule.count_tag();
         if self.edit_account(|account, _| account.note_taken_over(other.granted)).is_none()

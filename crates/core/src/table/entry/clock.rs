@@ -38,18 +38,29 @@ impl Entry {
     ///
     /// `wrong` is the period that the key was in meanwhile. The tokens that were used in it move to the running period.
     /// If the key was reset in it, that reset now clears the running period's earlier usage.
+    ///
+    /// For example, a monthly key has used 40 tokens in March. The clock jumps to July, the key uses 5 more, and the
+    /// clock is corrected. July is `wrong`, and March's row (its billed usage) now has 45 tokens. If the key was reset
+    /// in July before it used the 5, the row has only those.
     pub fn follow_return(&mut self, wrong: Period, now: Now) -> bool {
         self.move_back(now);
         if !self.rule.is_metered() || wrong.includes(now.wall) {
             return false;
         }
+
+        // Re-enter the right period, and repeat a reset that was meant for it.
         self.enter_period(0, now);
-        if self.reset().last().was_made_in(wrong) {
+        let was_reset_meanwhile = self.reset().last().was_made_in(wrong);
+        if was_reset_meanwhile {
             self.end_stay();
             self.edit_periods(now, |periods, running| periods.clear_row(running.period()));
         }
+
+        // Bill the wrong period's usage in the right one, and keep the larger of their top-ups.
         let has_moved = self.edit_periods(now, |periods, running| periods.move_rows(running, |row| row == wrong, now));
-        self.convert(self.rule.with_extra(self.rule.extra().max(self.periods().extra(self.running().period()))), now);
+        let top_up = self.rule.extra().max(self.periods().extra(self.running().period()));
+        self.convert(self.rule.with_extra(top_up), now);
+
         // The slice was filled when the clock left this period, so rebuild it from the level.
         self.restore(self.level.clone(), now);
         has_moved

@@ -150,11 +150,13 @@ impl Entry {
         if let Some(cold) = self.cold_if_any() {
             cold.reset.note_carrier(count);
         }
+
         let is_next_report = count.cell.report == complete.wrapping_add(1);
         let increase = if is_next_report { count.increase } else { None };
         if let Some((rule, part)) = self.stay_for_cell(of, &count.cell, now) {
             return self.count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
         }
+
         let Some(part) = self.part_for(count.cell.part, of, count.cell.counted, now) else { return };
         let present = self.part();
         let is_bucket = !self.rule.algorithm().windowed();
@@ -162,6 +164,7 @@ impl Entry {
         if has_expired || part > present.saturating_add(PARTS_AHEAD_MAX) {
             return;
         }
+
         self.forget_stored();
         let cell = Cell { part, ..count.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
@@ -175,6 +178,7 @@ impl Entry {
             (None, None) if is_bucket => cell.counted.net().min(count.missing + error_max(&self.rule)),
             (None, None) => cell.counted.net(),
         };
+
         let counter = &mut self.shared.get_or_insert_default().counter;
         if is_bucket && known.is_none() {
             // A new cell shows that its run has dropped the key in between. The run's earlier cells won't change again,
@@ -183,6 +187,7 @@ impl Entry {
         }
         counter.apply(cell);
         self.note_count_in_search(amount, now.at);
+
         if part <= present {
             let used = if is_bucket {
                 Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members)
@@ -255,17 +260,20 @@ impl Entry {
             // not fit into that level is kept as credit, and cancels those grants when they are reported.
             self.after_credit(-Amount::tokens(tokens), now);
         }
+
         let mut carried = 0;
         if self.periods().carried() > Amount::ZERO {
             let own = self.running_stay();
             let has_peers = self.flags.has(Flag::Clustered);
             carried = self.edit_periods_only(|periods, _| periods.refund(&own, of, tokens, has_peers, now));
         }
+
         // a window refunds the most recently used tokens first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
         let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };
         let later = usize::try_from(present - newest).unwrap_or(usize::MAX);
         let uses: Vec<(u64, u64)> = uses.skip(later).chain([(newest, tokens)]).collect();
+
         let mut left = tokens;
         for (part, used) in uses {
             let refunded = used.min(left);
@@ -280,6 +288,7 @@ impl Entry {
                 self.add_pending(part, Counted { granted: 0, refunded: own }, false);
             }
         }
+
         self.add_refunded_alone(tokens);
         self.note_count_in_search(-Amount::tokens(tokens), now.at);
         tokens

@@ -162,7 +162,7 @@ impl Entry {
     }
 
     /// Whether the whole limit has too few tokens left for `need`, even allowing for the level's error. The request can
-    /// then be refused, whatever the slices hold.
+    /// then be denied, whatever the slices hold.
     #[inline]
     pub fn is_used_up(&self, levels: Levels, need: Amount, now: Now) -> bool {
         !levels.total.covers(need) && !(levels.total + self.doubt(now)).covers(need)

@@ -270,12 +270,17 @@ impl Entry {
     /// Replaces the rule, and converts all meters to it. The usage so far goes into the window that is current under
     /// the new rule. If the rule differs from the old one, a central store's level and the throttle are dropped.
     ///
+    /// For example, a key has used 30 tokens of 100/h when its limit becomes 50/min. The 30 tokens now count in the
+    /// current minute, and 20 are left.
+    ///
     /// `rule` is taken as it is, so it must include any top-up that the key is to keep.
     pub fn convert(&mut self, rule: Arc<Rule>, now: Now) {
         let before = std::mem::replace(&mut self.rule, rule);
         if *before == *self.rule {
             return;
         }
+
+        // Convert what is left in the whole cluster, and the copy of it that a recount is about to divide.
         let rules = (&*before, &*self.rule);
         let wholes = (before.whole(), self.rule.whole());
         self.level.convert(rules, wholes, now);
@@ -284,8 +289,23 @@ impl Entry {
             next.convert(rules, wholes, now);
         }
         if !before.has_same_parts(&self.rule) {
+            // the counts are labelled with the old rule's windows
             self.convert_parts(self.part());
         }
+
+        self.forget_estimates(&before);
+
+        // Convert this node's part of the limit. If the old rule had no slices, derive it from the level.
+        if before.is_sliced() {
+            self.slice.convert(&before, &self.rule, now);
+        } else {
+            self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
+        }
+        self.share_window();
+    }
+
+    /// Drops what this node has learned from a central store and from its peers under the rule `before`.
+    fn forget_estimates(&mut self, before: &Rule) {
         self.forget_stored();
         if self.search().throttle().is_some() {
             *self.search_mut().throttle_mut() = None;
@@ -295,12 +315,6 @@ impl Entry {
             // once.
             self.forget_search_results();
         }
-        if before.is_sliced() {
-            self.slice.convert(&before, &self.rule, now);
-        } else {
-            self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
-        }
-        self.share_window();
     }
 
     /// Whether all tokens are there, at this node and in the whole limit, and no expiring counter is running.

@@ -109,6 +109,7 @@ impl Entry {
         if let Some(span) = self.level.span() {
             return self.set_window(span.at(&self.rule, now));
         }
+
         let before = self.part();
         if self.rule.is_metered() {
             if self.rule.part_at(now.wall) > before {
@@ -117,6 +118,7 @@ impl Entry {
                 return self.enter_earlier_period(now);
             }
         }
+
         self.level.roll(&self.rule, now);
         self.slice.roll(&self.rule, now);
         let present = self.part();
@@ -124,10 +126,12 @@ impl Entry {
         if present == before || self.shared.is_none() {
             return;
         }
+
         if self.unreported > 0 && self.keeps_pending() {
             let counted = Counted::grant(std::mem::take(&mut self.unreported).into());
             self.add_pending(before, counted, false);
         }
+
         // Peers whose clocks are ahead may have sent cells for future parts. Those cells were stored but not applied,
         // so apply the ones whose part has now begun.
         let has_begun = |part: u64| before < part && part <= present;
@@ -136,6 +140,7 @@ impl Entry {
             let amount = if cell.is_restored { self.beyond_base(&cell, now) } else { cell.counted.net() };
             self.take(Use { part: cell.part, amount, floor: None }, super::Timing::Open, now);
         }
+
         // Drop the cells and the unreported tokens of the parts that have expired. If the clock was set back, drop all
         // of them. Their tokens then stay in the level.
         let counts = |part: u64| present > before && part.saturating_add(parts) > present;

@@ -157,10 +157,12 @@ impl AtStore<'_> {
         if is_other_period && !has_peers {
             return;
         }
+
         self.0.edit_account(|account, _| account.set_adopted(true));
         if !has_peers {
             return self.0.restore(meter, now);
         }
+
         let rule = &self.0.rule;
         let whole = self.0.rule.whole();
         let level = meter.level(rule, whole, now);
@@ -174,6 +176,7 @@ impl AtStore<'_> {
         if own != self.0.slice.level(rule, now) {
             self.0.slice.set_level(rule, now, own);
         }
+
         meter.set_span(self.0.level.span().unwrap_or_default());
         self.0.edit_account(|account, _| account.set_level(meter));
         self.0.flags.set(Flag::MoreMeters, true);

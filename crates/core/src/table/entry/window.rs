@@ -68,6 +68,7 @@ impl Entry {
         if theirs.is_too_far(&self.rule, now) {
             return false;
         }
+
         let mut theirs = theirs.at(&self.rule, now);
         if own.is_running() && own.precedes(theirs, &self.rule) {
             own = own.to_ended();
@@ -79,6 +80,7 @@ impl Entry {
         if merged != own {
             self.set_window(merged);
         }
+
         let is_extended = |span: Span| span.is_running() && span.end() < merged.end();
         let is_extended_by_ended = is_extended(own) && !theirs.is_running();
         if is_extended(theirs) || is_extended_by_ended {
