@@ -102,16 +102,19 @@ async fn the_commands_that_the_pages_show_work() {
         if commands.is_empty() {
             continue;
         }
+
         let needs_redis = commands.iter().any(|(command, _)| command.starts_with("redis-cli -p 6379"));
         let redis = if needs_redis { Some(Redis::start().await) } else { None };
         let ports =
             PORTS.map(|port| redis.as_ref().filter(|_| port == "6379").map_or_else(free_port, |r| r.port.to_string()));
         let directory = directory(&ports);
+
         let mut bash = Command::new("bash");
         bash.args(["-c", &with_ports(&script(&commands), &ports)]).current_dir(directory.path());
         bash.env("SPILLGATE_ADDR", format!("http://127.0.0.1:{}", ports[0]));
         let bash = bash.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
         let group = bash.id().and_then(|id| Pid::from_raw(id.cast_signed())).unwrap();
+
         let read = |name: String| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
         let Ok(ended) = timeout(4 * DEADLINE, bash.wait_with_output()).await.map(Result::unwrap) else {
             kill_process_group(group, Signal::KILL).unwrap();
@@ -124,6 +127,7 @@ async fn the_commands_that_the_pages_show_work() {
             let said = read(format!("{failed}.out")) + &read(format!("{failed}.err")) + &read("serve.log".to_owned());
             panic!("{}: {command:?} failed:\n{said}", page.display());
         }
+
         for (i, (command, shown)) in commands.iter().enumerate().filter(|(_, (_, shown))| !shown.is_empty()) {
             assert_eq!(read(format!("{i}.out")).trim_end(), plain(shown).trim_end(), "{}: {command}", page.display());
         }

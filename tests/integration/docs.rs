@@ -15,7 +15,7 @@ use spillgate_harness::pages::{blocks, files, pages, root};
 use tempfile::TempDir;
 
 #[tokio::test]
-async fn the_configurations_and_scenarios_that_the_pages_show_are_good() {
+async fn the_configurations_and_scenarios_in_the_manual_are_valid() {
     let directory = TempDir::new().unwrap();
     let tokens = ["app.token", "admin.token", "read.token"];
     for named in

@@ -16,13 +16,13 @@ const BURST: u64 = 200;
 const CROWD: f64 = 3000.0;
 /// The default `max_overshoot` of `bounded`, as a part of the burst.
 const MAX_OVERSHOOT: f64 = 0.05;
-/// By how many percentage points a real run may differ. This is five times the highest difference seen while answers
+/// By how many percentage points a real run may differ. This is five times the highest difference seen while responses
 /// were at most 10 ms late.
 const AGREED: f64 = 2.5;
-/// How many more points are allowed for each second that answers are late. Messages are then late, too, and nodes take
-/// longer to reconnect. For the reasons of refusals, the allowance is twice that. With three busy loops on two cores,
-/// answers were up to 130 ms late, and the worst of twelve runs differed by 5 and 12 points. A bug that delayed
-/// messages after a partition by two seconds caused differences of 13 and 21 points with answers 10 ms late.
+/// How many more points are allowed for each second that responses are late. Messages are then late, too, and nodes
+/// take longer to reconnect. For the reasons of denials, the allowance is twice that. With three busy loops on two
+/// cores, responses were up to 130 ms late, and the worst of twelve runs differed by 5 and 12 points. A bug that
+/// delayed messages after a partition by two seconds caused differences of 13 and 21 points with responses 10 ms late.
 const BUSY: f64 = 100.0;
 /// How long a node takes to send a message, and the peer to process it. That includes processes and timers; the timer
 /// of the relay has a resolution of a whole millisecond.
@@ -79,7 +79,7 @@ fn judge(what: &str, accuracy: &str, twin: &Twin, phases: &[f64]) -> Vec<String>
         _ => f64::MAX,
     };
     let over = figure(&comparison.real, "overshoot");
-    // this promise holds even on a busy machine
+    // this invariant holds even on a busy machine
     assert!(over <= promised + explained, "{accuracy}: {over} over, {explained} explained\n{comparison}");
     // under gossip, the surge also gets the tokens that are granted while messages are late
     let spent = if accuracy == "gossip" { CROWD * (HANDLING + late) } else { 0.0 };
@@ -123,6 +123,7 @@ async fn five(accuracy: &str) {
         relay.set_all(path);
         let daemons = meet_behind(&mut relay, &["a", "b", "c", "d", "e"], &limit(accuracy)).await;
         warm(&daemons).await;
+
         let planned = plan((0..5).map(|n| stream(n, n as usize, 500.0 / (n + 1) as f64, 2, 0.0..5.0)));
         let start = Instant::now();
         let cutting = async {
@@ -134,6 +135,7 @@ async fn five(accuracy: &str) {
             (cut, start.elapsed() - cut)
         };
         let (answers, (cut, lasted)) = tokio::join!(offer(&daemons, &planned, start), cutting);
+
         let partition = format!(
             "[[event]]\nat = '{}ns'\nkind = 'partition'\nsides = [['n1', 'n2'], ['n3', 'n4', 'n5']]\nfor = '{}ns'\n",
             cut.as_nanos(),
@@ -146,30 +148,31 @@ async fn five(accuracy: &str) {
             return;
         }
     }
+
     panic!("{accuracy}: {disagreed:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_daemons_of_strict_do_what_the_simulator_says() {
+async fn three_daemons_of_strict_match_the_simulation() {
     three("strict").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_daemons_of_bounded_do_what_the_simulator_says() {
+async fn three_daemons_of_bounded_match_the_simulation() {
     three("bounded").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_daemons_of_gossip_do_what_the_simulator_says() {
+async fn three_daemons_of_gossip_match_the_simulation() {
     three("gossip").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_daemons_of_strict_split_and_healed_do_what_the_simulator_says() {
+async fn five_daemons_of_strict_split_and_healed_match_the_simulation() {
     five("strict").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_daemons_of_bounded_split_and_healed_do_what_the_simulator_says() {
+async fn five_daemons_of_bounded_split_and_healed_match_the_simulation() {
     five("bounded").await;
 }

@@ -51,7 +51,7 @@ async fn row(relay: &Relay, a: &UdpSocket, b: &UdpSocket) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn each_end_sees_the_other_at_its_address_whoever_begins() {
+async fn the_relay_forwards_both_ways_with_the_relay_address_of_the_sender() {
     let (relay, a, b) = two(1).await;
     a.send_to(b"hello", relay.address("b")).await.unwrap();
     assert_eq!(receive(&b).await, (b"hello".to_vec(), relay.address("a")));
@@ -60,7 +60,7 @@ async fn each_end_sees_the_other_at_its_address_whoever_begins() {
 }
 
 #[tokio::test]
-async fn what_a_node_sends_before_it_is_placed_is_kept() {
+async fn the_relay_buffers_datagrams_until_their_sender_is_registered() {
     let (mut relay, _a, b) = two(1).await;
     let c = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = relay.open("c").await;
@@ -70,7 +70,7 @@ async fn what_a_node_sends_before_it_is_placed_is_kept() {
 }
 
 #[tokio::test]
-async fn one_seed_has_one_fate() {
+async fn the_same_seed_drops_and_duplicates_the_same_datagrams() {
     let path = Path { loss: 0.3, duplication: 0.2, ..Path::default() };
     let mut rows = Vec::new();
     for seed in [7, 7, 8] {
@@ -86,7 +86,7 @@ async fn one_seed_has_one_fate() {
 }
 
 #[tokio::test]
-async fn a_cut_is_of_one_direction_until_it_is_healed() {
+async fn a_cut_blocks_one_direction_until_it_is_healed() {
     let (relay, a, b) = two(1).await;
     relay.cut("a", "b");
     assert!(row(&relay, &a, &b).await.is_empty());
@@ -122,7 +122,7 @@ async fn a_delay_keeps_the_order_and_jitter_does_not() {
 }
 
 #[tokio::test]
-async fn it_keeps_what_was_sent_when_asked_to() {
+async fn the_relay_records_datagrams_even_on_a_cut_link() {
     let (relay, a, b) = two(1).await;
     relay.record();
     relay.cut("a", "b");

@@ -67,7 +67,7 @@ impl Daemon {
         Self { process, url: format!("http://{address}") }
     }
 
-    /// A patient client, for which a missing response is an error.
+    /// A client with a long timeout, for which a missing response is an error.
     pub fn client(&self) -> Client {
         Client::new(&self.url).unwrap().token(TOKEN).timeout(Duration::from_secs(30)).unavailable(Unavailable::Error)
     }

@@ -8,7 +8,7 @@ fn patient(daemon: &Daemon) -> Client {
 }
 
 #[tokio::test]
-async fn checks_refunds_and_resets() {
+async fn the_client_checks_refunds_and_resets_a_key() {
     let daemon = Daemon::start("api=3/h:3");
     let client = patient(&daemon);
     for remaining in [2, 1, 0] {
@@ -38,7 +38,7 @@ async fn charges_a_cost_that_is_known_afterwards_in_full() {
 }
 
 #[tokio::test]
-async fn counts_denied_requests_too() {
+async fn count_includes_denied_requests() {
     let daemon = Daemon::start("api=3/h,algorithm=expiring-counter");
     for (allowed, used) in [(true, 2), (false, 4)] {
         let counted = patient(&daemon).count("api", "ann", 2).await.unwrap();
@@ -59,7 +59,7 @@ async fn any_text_is_a_key_of_its_own() {
 }
 
 #[tokio::test]
-async fn decides_as_told_while_no_daemon_answers() {
+async fn the_client_follows_its_unavailable_setting_while_no_daemon_responds() {
     let mut dead = Daemon::start("api=1/h:1");
     dead.kill();
     let hanging = Daemon::start("api=1/h:1");
@@ -79,7 +79,7 @@ async fn decides_as_told_while_no_daemon_answers() {
 }
 
 #[tokio::test]
-async fn a_mistake_is_an_error() {
+async fn a_wrong_token_limit_or_url_returns_an_error() {
     let daemon = Daemon::start("api=1/h:1");
     let client = Client::new(&daemon.url).unwrap().timeout(Duration::from_secs(5));
     for (token, limit, told) in [("wrong", "api", "401"), (TOKEN, "apj", "apj")] {

@@ -31,7 +31,7 @@ async fn checks_that_are_under_way_together_share_a_connection_and_a_write() {
 }
 
 #[tokio::test]
-async fn a_refused_or_large_request_does_not_disturb_its_neighbours() {
+async fn a_rejected_or_large_request_does_not_fail_concurrent_requests() {
     let daemon = Daemon::start("api=1/d:1000");
     let client = daemon.client();
     let (good, unknown) = (Check::new("api", "k"), Check::new("none", "k"));
@@ -52,7 +52,7 @@ async fn a_refused_or_large_request_does_not_disturb_its_neighbours() {
 }
 
 #[tokio::test]
-async fn requests_that_wait_hold_up_no_other() {
+async fn requests_that_wait_block_no_other() {
     let daemon = Daemon::start("api=1/m:1");
     let client = daemon.client();
     assert!(client.check(&Check::new("api", "empty")).await.unwrap().allowed);
@@ -83,7 +83,7 @@ async fn a_request_whose_connection_breaks_is_not_sent_again() {
 }
 
 #[test]
-fn a_runtime_that_stands_still_holds_up_no_other_and_notices_a_restart() {
+fn an_idle_runtime_blocks_no_other_and_reconnects_after_a_daemon_restart() {
     let mut daemon = Daemon::start("api=1/d:1000");
     let (client, check) = (daemon.client(), Check::new("api", "k"));
     let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
@@ -118,7 +118,7 @@ async fn requests_behind_a_response_that_closes_the_connection_are_handled_once(
 }
 
 #[tokio::test]
-async fn a_slow_request_is_no_outage_while_others_are_answered() {
+async fn a_slow_request_is_no_outage_while_others_get_responses() {
     let client = behind(Router::new().route("/never", post(std::future::pending::<()>))).await;
     let client = client.timeout(Duration::from_secs(4));
     let ask = |path| client.request(Method::POST, path, Vec::new(), Duration::ZERO);

@@ -142,7 +142,7 @@ async fn a_lease_that_is_granted_after_the_timeout_or_after_a_cancellation_is_re
 }
 
 #[tokio::test]
-async fn a_holder_that_blocks_its_runtime_hears_of_the_loss_at_once() {
+async fn a_lease_that_expires_while_the_runtime_is_blocked_is_reported_lost_at_once() {
     let daemon = Daemon::with_limits();
     let lease = granted(&daemon.client(), job().ttl_ms(1000)).await;
     let other = daemon.client();
@@ -174,7 +174,7 @@ async fn a_settlement_is_repeated_until_the_daemon_responds() {
 }
 
 #[tokio::test]
-async fn without_a_daemon_a_lease_is_lost_and_the_client_decides() {
+async fn without_a_daemon_a_lease_is_lost_and_new_leases_follow_the_unavailable_setting() {
     let mut daemon = Daemon::with_limits();
     let lease = granted(&daemon.client(), job().ttl_ms(500)).await;
     daemon.hang();

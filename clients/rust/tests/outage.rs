@@ -60,7 +60,7 @@ async fn until_grown(counter: &AtomicU64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_daemon_is_stopped_killed_and_restarted_under_load() {
+async fn the_client_fails_open_and_recovers_when_its_daemon_hangs_or_restarts() {
     tracing_subscriber::fmt().with_writer(|| Log).init();
     let (mut daemon, load) = (Daemon::start(LIMIT), Arc::new(Load::default()));
     let hearing = load.clone();

@@ -7,7 +7,7 @@ use spillgate_client::{Check, Leased};
 use spillgate_client_tests::{Daemon, Relay};
 
 #[tokio::test]
-async fn a_blocked_runtime_is_no_timeout() {
+async fn a_blocked_runtime_causes_no_timeout() {
     let daemon = Daemon::with_limits();
     let client = daemon.client().timeout(Duration::from_millis(100));
     let (check, job) = (Check::new("tokens", "k").cost(600), Check::new("jobs", "k"));
@@ -24,7 +24,7 @@ async fn a_blocked_runtime_is_no_timeout() {
 }
 
 #[tokio::test]
-async fn time_in_the_queue_is_no_timeout() {
+async fn time_in_the_client_queue_does_not_count_towards_the_timeout() {
     let daemon = Daemon::start("api=1/d:10");
     let relay = Relay::to(&daemon, Duration::from_millis(300)).await;
     let (timeout, check) = (Duration::from_secs(4), Check::new("api", "k"));

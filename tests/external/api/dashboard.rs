@@ -194,14 +194,16 @@ async fn usage_is_listed_exactly_and_sorted_and_a_key_has_its_earlier_periods() 
 }
 
 #[tokio::test]
-async fn bans_are_listed_and_counted_and_tables_keep_their_words_whole() {
+async fn the_dashboard_lists_and_counts_bans_and_breaks_no_word_in_its_tables() {
     let limits = "[[limit]]\nname = 'transcoding'\nconcurrency = 9\nlease_ttl = '1h'\n";
     let setup = Setup { name: "spillgate0".to_owned(), ..Setup::single(limits) };
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
+
     let lease = |key: &str| json!({"limit": "transcoding", "key": key, "holder": "renderfarm17 pid 48211 ffmpeg"});
     for key in ["customer_northwind", "organization:1234567", &"0123456789abcdef".repeat(16)] {
         daemon.post("/v1/leases", lease(key)).await.unwrap();
     }
+
     let ban = async |key: &str| {
         daemon
             .post("/v1/ban", json!({"limit": {"name": "login", "rate": "1/s"}, "key": key, "for": "3h"}))
@@ -211,23 +213,27 @@ async fn bans_are_listed_and_counted_and_tables_keep_their_words_whole() {
     ban(HOSTILE).await;
     daemon.client().put("/v1/bans/transcoding/mallory", &json!({"for": "3h"})).await.unwrap();
     daemon.post("/v1/leases", lease("mallory")).await.unwrap();
+
     let mut browser = open(&daemon, "#leases").await;
     wait(&mut browser, "document.querySelector('#holder-list tr:nth-child(3)')?.offsetHeight > 0").await;
     let first = text(&mut browser, "#ban-list tr").await;
     assert!(first.starts_with("mallory\ttranscoding\t") && first.ends_with("\t3 h"), "{first}");
     assert_eq!(text(&mut browser, "#ban-list tr:last-child td").await, HOSTILE);
+
     go(&mut browser, "keys").await;
     assert_eq!(
         text(&mut browser, "#denied-list tr").await.split_whitespace().collect::<Vec<_>>(),
         ["mallory", "transcoding", "1"]
     );
     all_views_are_readable(&mut browser, &[&WIDTHS[..], &[1024, 1280, 1366]].concat()).await;
+
     go(&mut browser, "leases").await;
     for i in 0..99 {
         ban(&i.to_string()).await;
     }
     wait(&mut browser, "document.querySelector('#bans-count').textContent === 'more than 100 on all nodes'").await;
     assert!(text(&mut browser, "#bans-rest").await.contains("spillgate ban list"));
+
     assert!(browser.console().is_empty(), "{:?}", browser.console());
     browser.close().await;
 }

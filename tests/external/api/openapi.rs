@@ -1,4 +1,4 @@
-//! Checks the OpenAPI description of the API: requests made from it get the answers that it describes.
+//! Checks the OpenAPI description of the API: requests made from it get the responses that it describes.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -20,7 +20,7 @@ name = 'web'
 limits = [{ limit = 'api' }]
 ";
 
-/// Limits that have, between them, every member of a limit.
+/// Limits that have, between them, every field of a limit.
 const ALL_KINDS: &str = "
 [[limit]]
 name = 'bucket'
@@ -66,6 +66,7 @@ async fn the_schemas_accept_the_bodies_that_the_node_accepts() {
     let daemon = Daemon::start(&directory, Setup::single(ALL_KINDS)).await;
     until("it is ready", async || daemon.ready().await).await;
     let client = Client::new(format!("http://{}", daemon.http).parse().unwrap(), None).unwrap();
+
     let mut puts = Vec::new();
     for limit in daemon.get("/v1/limits").await["limits"].as_array().unwrap() {
         puts.push((format!("/v1/limits/{}", limit["name"].as_str().unwrap()), "ConfiguredLimit", limit.clone()));
@@ -82,11 +83,13 @@ async fn the_schemas_accept_the_bodies_that_the_node_accepts() {
     ] {
         puts.push((path.to_owned(), schema, body));
     }
+
     let cases: Vec<Value> = puts.iter().map(|(_, schema, body)| json!([schema, body])).collect();
     let input = json!([daemon.get("/openapi.json").await["components"], cases]);
     std::fs::write(directory.path().join("cases.json"), input.to_string()).unwrap();
     let ended = timeout(DEADLINE, python(&directory).args(["-c", VALIDATE]).output()).await.unwrap().unwrap();
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+
     let mut accepted = 0;
     for ((path, _, body), mistakes) in puts.iter().zip(String::from_utf8(ended.stdout).unwrap().lines()) {
         let response = client.put(path, body).await;
@@ -98,7 +101,7 @@ async fn the_schemas_accept_the_bodies_that_the_node_accepts() {
 
 /// The unmodified program Schemathesis sends requests of all kinds, valid and invalid.
 #[tokio::test]
-async fn requests_made_from_the_description_are_answered_as_it_says() {
+async fn responses_to_generated_requests_match_the_openapi_description() {
     let directory = Arc::new(TempDir::new().unwrap());
     let daemon = Daemon::start(&directory, Setup::single(LIMITS)).await;
     until("it is ready", async || daemon.ready().await).await;
@@ -120,7 +123,7 @@ async fn requests_made_from_the_description_are_answered_as_it_says() {
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
     let mut command = python(&directory);
     command.args(["-m", "schemathesis.cli", "run", "--checks", checks, "--max-examples", "50", "--seed", "1"]);
-    // after a drain, all other requests would be refused; other tests cover it
+    // after a drain, all other requests would be rejected; other tests cover it
     command.args(["--exclude-path", "/v1/drain", "--no-color"]);
     command.args(["openapi.json", "--url"]).arg(format!("http://{}", daemon.http));
     let ended = timeout(20 * DEADLINE, command.output()).await.expect("it ends").unwrap();

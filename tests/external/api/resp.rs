@@ -49,7 +49,7 @@ fn script(name: &str) -> String {
 }
 
 #[tokio::test]
-async fn redis_cli_asks_in_either_version() {
+async fn redis_cli_works_with_resp2_and_resp3() {
     let daemon = start("").await;
     assert_eq!(cli(&daemon, &["PING"]).await, "PONG\n");
     assert_eq!(cli(&daemon, &["CL.THROTTLE", "user:42", "15", "30", "60"]).await, "0\n16\n15\n-1\n2\n");
@@ -58,6 +58,7 @@ async fn redis_cli_asks_in_either_version() {
         Some("-1")
     );
     assert_eq!(cli(&daemon, &["THROTTLE", "user:42", "15", "30", "60"]).await, "1\n15\n14\n2\n0\n");
+
     let answer = cli(&daemon, &["-3", "--json", "SPILLGATE.CHECK", "api", "user 42", "5"]).await;
     let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
     assert_eq!(answer["allowed"], true, "{answer}");
@@ -67,6 +68,7 @@ async fn redis_cli_asks_in_either_version() {
     let members = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(members(&answer).len(), members(&by_http).len());
     assert!(members(&by_http).iter().all(|name| answer.get(name).is_some()), "{answer} has not all of {by_http}");
+
     let answer = cli(&daemon, &["-3", "--json", "SPILLGATE.CHARGE", "api", "spent", "1500"]).await;
     let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
     assert_eq!((&answer["allowed"], &answer["remaining"]), (&json!(true), &json!(-500)), "{answer}");
@@ -76,6 +78,7 @@ async fn redis_cli_asks_in_either_version() {
             .await
             .starts_with("ERR cost \"-1\" must be a whole number")
     );
+
     // redis-cli requests this for its help on a terminal
     let docs = cli(&daemon, &["-3", "--json", "COMMAND", "DOCS"]).await;
     let docs: serde_json::Value = serde_json::from_str(&docs).unwrap();
@@ -131,7 +134,7 @@ async fn the_clients_of_node_work_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_callers_rule_is_one_over_the_cluster() {
+async fn a_cl_throttle_limit_is_shared_by_all_nodes() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemons: Vec<Daemon> = Vec::new();
     for name in ["a", "b"] {
@@ -149,7 +152,7 @@ async fn a_callers_rule_is_one_over_the_cluster() {
     .await;
     assert_eq!(granted, 100);
     until("the other sees it", async || cli(&daemons[1], &throttle("0")).await.lines().nth(2) == Some("0")).await;
-    // `bounded` may grant up to 5 % more if the first node does not answer in time
+    // `bounded` may grant up to 5 % more if the first node does not respond in time
     let mut beyond = 0;
     while cli(&daemons[1], &throttle("1")).await.starts_with("0\n") {
         beyond += 1;

@@ -53,7 +53,7 @@ impl<'d> Watched<'d> {
 }
 
 #[tokio::test]
-async fn a_drain_and_a_refused_configuration_show() {
+async fn a_drain_and_a_rejected_configuration_are_reported() {
     let directory = Arc::new(TempDir::new().unwrap());
     let daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
     daemon.check("k", 1).await;
@@ -73,7 +73,7 @@ async fn a_drain_and_a_refused_configuration_show() {
 }
 
 #[tokio::test]
-async fn a_node_that_began_alone_beside_another_cluster_shows() {
+async fn a_node_that_starts_alone_because_its_seed_rejects_it_is_reported() {
     let directory = Arc::new(TempDir::new().unwrap());
     let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;
     let setup = Setup {
@@ -91,7 +91,7 @@ async fn a_node_that_began_alone_beside_another_cluster_shows() {
 }
 
 #[tokio::test]
-async fn a_node_that_vanished_shows_until_it_is_back_and_one_that_left_does_not() {
+async fn a_crashed_node_is_reported_until_it_returns_and_a_stopped_one_is_not() {
     let directory = Arc::new(TempDir::new().unwrap());
     let setup = |name: &str, seeds| Setup {
         seeds,
@@ -116,7 +116,7 @@ async fn a_node_that_vanished_shows_until_it_is_back_and_one_that_left_does_not(
 }
 
 #[tokio::test]
-async fn a_disk_that_fails_shows_until_it_is_back() {
+async fn a_failing_disk_is_reported_until_it_recovers() {
     let directory = Arc::new(TempDir::new().unwrap());
     let daemon = Daemon::start(&directory, keeping(&directory, "a")).await;
     let mut watched = Watched::new(&daemon).await;
@@ -139,7 +139,7 @@ async fn a_disk_that_fails_shows_until_it_is_back() {
 }
 
 #[tokio::test]
-async fn the_responses_of_a_node_that_cannot_decide_show() {
+async fn the_dashboard_shows_the_unavailable_responses_of_a_joining_node() {
     let directory = Arc::new(TempDir::new().unwrap());
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let setup = Setup {
@@ -172,6 +172,7 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
         write!(limits, "[[limit]]\nname = '{name}'\nrate = '1/h'\n").unwrap();
     }
     let daemon = Daemon::start(&directory, Setup::single(&limits)).await;
+
     for limit in names.iter().chain(&names) {
         daemon.post("/v1/check", json!({"limit": limit, "key": "k".repeat(200)})).await.unwrap();
     }
@@ -182,17 +183,20 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
     let mistakes = daemon.setup.config().replace("1/h", "1/sek");
     std::fs::write(directory.path().join("a.toml"), mistakes).unwrap();
     daemon.post("/v1/drain", json!({})).await.unwrap();
+
     let mut watched = Watched::new(&daemon).await;
     watched.1.resize(1366, false).await;
     watched.page_has("#verdict", "7 things to do: node, configuration, names").await;
     watched.page_has("#top-limits tr:nth-child(5)", "a-limit").await;
     watched.page_has("#top-keys tr:nth-child(5)", "kkk").await;
+
     // each check has its place, and each finding its remedy
     let shown =
         "[...document.querySelectorAll('#findings li')].map((li) => /^(\\w+): .+\\s+[A-Z]/.exec(li.innerText)?.[1])";
     assert_eq!(watched.1.evaluate(shown).await, json!(["node", "configuration", "names"]));
     let size = watched.1.evaluate("[document.documentElement.scrollWidth, document.body.offsetHeight]").await;
     assert!(size[0] == 1366 && size[1].as_u64().is_some_and(|height| height <= 768), "{size}");
+
     watched.click("#findings-more").await;
     assert_eq!(watched.1.evaluate("document.querySelectorAll('#findings li').length").await, 7);
     watched.1.close().await;
@@ -200,7 +204,7 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
 
 /// All requests go to the other node.
 #[tokio::test]
-async fn a_short_wait_its_denials_and_callers_that_leave_show_at_every_node() {
+async fn a_short_confirm_wait_its_denials_and_client_timeouts_are_reported_at_other_nodes() {
     let mut relay = Relay::new(1);
     relay.set_all(Path::delayed(110));
     let limits = format!("{LIMIT}[[limit]]\nname = 'hasty'\nrate = '100/h'\nconfirm_wait = '20ms'\n");

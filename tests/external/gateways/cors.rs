@@ -9,7 +9,7 @@ use spillgate_harness::daemon::until;
 use super::gateway::Gateway;
 use super::{of_distribution, paste};
 
-/// The gateway answers preflights in place of the application.
+/// The gateway responds to preflights in place of the application.
 const PREFLIGHTS: &str = "http-request return status 204 hdr access-control-allow-origin %[req.hdr(origin)] \
     hdr access-control-allow-headers x-api-key hdr access-control-allow-credentials true if METH_OPTIONS\n";
 

@@ -1,4 +1,4 @@
-//! A gateway with all that it needs: an application behind it, and a spillgate beside it.
+//! A gateway with all that it needs: an application behind it, and a spillgate sidecar.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,7 +17,7 @@ use spillgate_harness::ports::free_port;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-/// The answers of the application to which a gateway can add spillgate's headers.
+/// The responses of the application to which a gateway can add spillgate's headers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Telling {
     Always,
@@ -61,6 +61,7 @@ impl Gateway {
         let directory = Arc::new(TempDir::new().unwrap());
         // Apache gives up the rights of root
         std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+
         let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("config/gateways");
         let limits = std::fs::read_to_string(shipped.join("spillgate.toml")).unwrap();
         // limits that are used up quickly and don't refill during the test
@@ -72,6 +73,7 @@ impl Gateway {
             limits.replace("}]", &format!("}}, {login}]\n{lists}")) + "[[limit]]\nname = 'login'\nrate = '3/h'\n";
         let daemon = Daemon::start(&directory, Setup::single(&limits)).await;
         until("spillgate is ready", async || daemon.ready().await).await;
+
         let (_running, passed, app) = application().await;
         let own = free_port();
         let path = directory.path().to_str().unwrap();
@@ -87,6 +89,7 @@ impl Gateway {
                 .fold(text, |text, (shipped, port)| text.replace(&format!("<{shipped}>"), &port.to_string()));
             std::fs::write(directory.path().join(file.file_name()), text).unwrap();
         }
+
         let mut command = command(directory.path());
         command.current_dir(directory.path()).stdin(Stdio::null()).process_group(0);
         let log = std::fs::File::create(directory.path().join("gateway.log")).unwrap();
@@ -94,6 +97,7 @@ impl Gateway {
         let process = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}; see tests/run"));
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, own));
         let gateway = Self { address, daemon, passed, _running, _process: Group(process) };
+
         let mut tried = 0;
         until("the gateway answers", async || {
             tried += 1;
@@ -131,7 +135,7 @@ impl Gateway {
         }
     }
 
-    /// Checks that three requests pass and say how many are left. The fourth must be refused, say when to retry, and
+    /// Checks that three requests pass and say how many are left. The fourth must be denied, say when to retry, and
     /// not reach the application.
     async fn grants_three(
         &self,
@@ -159,8 +163,8 @@ impl Gateway {
         assert_eq!(self.passed.load(Relaxed) - before, 3);
     }
 
-    /// Checks that the gateway follows spillgate's answers, whatever clients send, and lets requests pass while
-    /// spillgate does not answer.
+    /// Checks that the gateway follows spillgate's responses, whatever clients send, and lets requests pass while
+    /// spillgate does not respond.
     pub async fn asks_and_obeys(mut self, telling: Telling) {
         self.counts_what_clients_send().await;
         let client = [127, 0, 0, 5];

@@ -1,5 +1,5 @@
 //! Runs real gateways in front of an application, with the configurations in `config/gateways`. Each gateway asks a
-//! real spillgate, and lets requests pass if it does not answer.
+//! real spillgate, and lets requests pass if it does not respond.
 
 mod cors;
 mod gateway;
@@ -58,7 +58,7 @@ async fn nginx() {
     gateway.keeps_the_servers_refusal().await;
     let answer = gateway.counted("GET /gone", "gone", b"").await;
     assert_eq!((answer.status, answer.header("x-path")), (404, Some("/fallback")));
-    // the test's application refuses these headers
+    // the test's application rejects these headers
     let many: String = (0..120).map(|i| format!("x-{i}: \x01\r\n")).collect();
     gateway.counted("GET /", "many", many.as_bytes()).await;
     follows_the_rule(gateway, Telling::Always).await;
@@ -138,27 +138,27 @@ fn envoy(configuration: &str) -> Command {
 }
 
 #[tokio::test]
-async fn envoy_with_its_rate_limit_service() {
+async fn envoy_enforces_limits_through_the_rate_limit_service() {
     let gateway = Gateway::start(|_| envoy("envoy-ratelimit.yaml")).await;
     gateway.counts_the_first_key().await;
     gateway.asks_and_obeys(Telling::Always).await;
 }
 
 #[tokio::test]
-async fn envoy_with_external_authorisation() {
+async fn envoy_enforces_limits_through_external_authorisation() {
     let gateway = Gateway::start(|_| envoy("envoy-ext-authz.yaml"));
     follows_the_rule(gateway.await, Telling::Always).await;
 }
 
 #[tokio::test]
-async fn envoy_with_costs_that_are_known_afterwards() {
+async fn envoy_charges_costs_that_are_known_after_the_response() {
     let gateway = Gateway::start(|_| envoy("envoy-costs.yaml"));
     gateway.await.charges_what_was_sent().await;
 }
 
 /// The pages show parts of the configurations that the tests above run.
 #[test]
-fn what_the_pages_show_is_what_is_tested() {
+fn gateway_snippets_in_the_manual_match_the_tested_configurations() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |directory: &str| {
         let files = std::fs::read_dir(root.join(directory)).unwrap().map(|file| file.unwrap().path());

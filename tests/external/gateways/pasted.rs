@@ -44,7 +44,7 @@ impl Gateway {
     pub async fn counts_what_clients_send(&self) {
         self.uploads("upload").await;
         assert_eq!(self.used("api", "upload").await, 1.0);
-        // the test's application refuses this query
+        // the test's application rejects this query
         self.counted("GET /?q=\"price>10\"", "query", b"").await;
         assert_eq!(self.counted("GET /", "a,b", b"").await.status, 200);
         assert_eq!(self.send("GET /", b"caf\xe9", b"", b"").await.status, 200);
@@ -77,7 +77,7 @@ impl Gateway {
         }
     }
 
-    /// Checks that the server's own refusal of `/private` is not taken for spillgate's.
+    /// Checks that the server's own rejection of `/private` is not taken for spillgate's.
     pub async fn keeps_the_servers_refusal(&self) {
         assert_eq!(self.send("GET /private", b"private", b"", b"").await.status, 403);
     }

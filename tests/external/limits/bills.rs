@@ -54,7 +54,7 @@ async fn a_charge_or_a_refund_with_an_idempotency_key_counts_once_at_whichever_n
 }
 
 #[tokio::test]
-async fn a_longer_period_rests_during_a_shorter_one_and_has_its_usage_again_afterwards() {
+async fn the_usage_of_a_long_period_survives_a_switch_to_a_shorter_plan_and_back() {
     let redis = Redis::start().await;
     for daemons in clusters(&redis).await {
         daemons[0].post("/v1/charge", tokens(900)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Calendar windows: their boundaries beside Python's, and the end of a month in Redis.
+//! Calendar windows: their boundaries compared with Python's, and the end of a month in Redis.
 
 use serde_json::json;
 use spillgate_core::limit::{Algorithm, Anchor, Origin, Rule, RuleSpec};

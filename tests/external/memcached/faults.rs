@@ -121,7 +121,7 @@ async fn a_full_server_does_not_switch_the_limit_off() {
 }
 
 #[tokio::test]
-async fn a_foreign_value_is_named_and_left_alone() {
+async fn a_value_written_by_another_program_is_reported_and_not_overwritten() {
     let servers = [Memcached::start(&[]).await];
     let daemons = nodes(&servers, "10s", API).await;
     // all versions must compute this name for the key `k`, or they would not share its count

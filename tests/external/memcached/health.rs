@@ -70,7 +70,7 @@ async fn too_many_connections_get_no_hint_about_tls() {
 }
 
 #[tokio::test]
-async fn a_cluster_reports_one_address_for_two_servers() {
+async fn an_address_that_balances_over_two_servers_is_reported() {
     let servers = [Memcached::start(&[]).await, Memcached::start(&[]).await];
     let port = free_port();
     let balancer = format!(

@@ -1,4 +1,4 @@
-//! While the servers answer, several nodes give the results of one.
+//! While the servers respond, several nodes give the results of one.
 
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ fn random_requests_through_memcached_give_the_results_of_one_node() {
 }
 
 #[tokio::test]
-async fn racing_nodes_grant_exactly_the_limit_and_a_refusal_writes_nothing() {
+async fn racing_nodes_grant_exactly_the_limit_and_a_denial_writes_nothing() {
     let servers = [Memcached::start(&[]).await];
     let daemons = nodes(&servers, "10s", &API.replace("100", "900")).await;
     assert_eq!((race(&daemons, "within", 300).await, race(&daemons, "beyond", 500).await), (900, 900));
@@ -163,7 +163,7 @@ async fn redis_clients_and_gateways_use_the_same_counts() {
 }
 
 #[tokio::test]
-async fn a_cluster_keeps_its_metered_limits_and_goes_on_from_the_shared_counts() {
+async fn a_cluster_keeps_metered_limits_out_of_memcached_and_its_counts_when_memcached_dies() {
     let server = Memcached::start(&[]).await;
     let quota = "[[limit]]\nname = 'quota'\nrate = '10/year'\nstarts = '2026-03-17T03:21'\naccuracy = 'strict'\n";
     let daemons =

@@ -1,4 +1,4 @@
-//! `[memcached]`: its mistakes, its warnings, and TLS.
+//! `[memcached]`: its errors, its warnings, and TLS.
 
 use spillgate_harness::command::run_in;
 use spillgate_harness::daemon::until;
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::{API, Memcached, section, start_with};
 
 #[tokio::test]
-async fn config_check_names_mistakes_and_unshared_limits() {
+async fn config_check_names_errors_and_unshared_limits() {
     let directory = TempDir::new().unwrap();
     for (lines, code, said) in [
         ("servers = ['Cache-1', 'cache-1:11211']", 0, "memcached cache-1:11211, timeout 20ms"),

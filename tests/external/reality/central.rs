@@ -13,7 +13,7 @@ use super::store::Store;
 const RATE: u64 = 1000;
 const BURST: u64 = 200;
 /// The delay to the store in one direction, in milliseconds. The first node is far away: when the near ones take over,
-/// its answers of the last tenth of a second are still in transit. So grants that the store made in order reach the
+/// its replies of the last tenth of a second are still in transit. So grants that the store made in order reach the
 /// clients as a burst of some hundred tokens. That makes the test harder for the simulator than an exact store alone.
 const DISTANCES_MS: [u64; 3] = [100, 20, 2];
 
@@ -35,7 +35,7 @@ async fn run(store: &Store) -> (Twin, f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_real_redis_does_what_the_simulator_says() {
+async fn a_real_redis_matches_the_simulation() {
     let _turn = turn().await;
     let mut disagreed = Vec::new();
     for _ in 0..TRIES {
@@ -45,7 +45,7 @@ async fn a_real_redis_does_what_the_simulator_says() {
         println!("a real Redis, answers at most {:.1} ms late:\n{comparison}", late * 1000.0);
         // the burst appears when the load moves to another node, and the simulator predicts it
         assert!(comparison.overshoot_max() > 90.0, "{comparison}");
-        // one request at each end, and the tokens that were refilled while the latest answer was in transit
+        // one request at each end, and the tokens that were refilled while the latest reply was in transit
         let overshoot = 2.0 + RATE as f64 * late;
         disagreed = comparison.disagreements(&Tolerance { overshoot, utilisation: 2.0, refused: 2.0, reasons: 2.0 });
         if disagreed.is_empty() {

@@ -61,7 +61,7 @@ impl Store {
         Self { socket, sha, _child: child, _directory: directory }
     }
 
-    /// Sends each request of the plan over the connection of its node, at its time after `start`. Requests and answers
+    /// Sends each request of the plan over the connection of its node, at its time after `start`. Requests and replies
     /// of a node take `distances[node]` each.
     pub async fn offer(
         &self,
@@ -76,6 +76,7 @@ impl Store {
             let (listen, speak) = UnixStream::connect(&self.socket).await.unwrap().into_split();
             let ((ask, asked), (hear, heard)) = (unbounded_channel(), unbounded_channel());
             let (sha, questions) = (self.sha.clone(), mine.len());
+
             asking.spawn(async move {
                 let words = move |p: &Planned| {
                     let numbers = [rate, burst, p.cost].map(|n| n.to_string());
@@ -87,6 +88,7 @@ impl Store {
                     listen_for(questions, distance, BufReader::new(listen), hear),
                     collect(heard, start),
                 );
+
                 let pairs = mine.iter().zip(sent).zip(answers);
                 let made = |((p, sent), (answered, reason)): ((&Planned, _), _)| Answered {
                     node,
@@ -98,6 +100,7 @@ impl Store {
                 pairs.map(made).collect::<Vec<_>>()
             });
         }
+
         asking.join_all().await.concat()
     }
 }
@@ -128,7 +131,7 @@ async fn carry(mut asked: UnboundedReceiver<(Instant, Vec<u8>)>, mut speak: impl
     }
 }
 
-/// Reads the store's answers.
+/// Reads the store's replies.
 async fn listen_for<S: tokio::io::AsyncRead + Unpin>(
     answers: usize,
     distance: Duration,
@@ -145,7 +148,7 @@ async fn listen_for<S: tokio::io::AsyncRead + Unpin>(
     }
 }
 
-/// Receives each answer when it has travelled back, and returns the times.
+/// Receives each reply when it has travelled back, and returns the times.
 async fn collect(mut heard: UnboundedReceiver<(Instant, Reason)>, start: Instant) -> Vec<(Duration, Reason)> {
     let mut answers = Vec::new();
     while let Some((due, reason)) = heard.recv().await {

@@ -63,7 +63,7 @@ async fn billed(daemon: &Daemon) -> u64 {
 }
 
 #[tokio::test]
-async fn a_count_that_is_too_high_or_too_low_becomes_that_of_the_cluster() {
+async fn a_wrong_count_in_redis_is_corrected_to_that_of_the_cluster() {
     let redis = Redis::start().await;
     let daemons = cluster_with(&redis).await;
     let counts = SLOW_LIMITS.map(|limit| ["50", "21", "19", "5"].map(|wrong| (limit, wrong))).concat();

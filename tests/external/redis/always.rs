@@ -10,7 +10,7 @@ use spillgate_harness::redis_server::{Redis, RedisCluster, certificates};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-/// Requests single tokens from all daemons, several at once, until each has refused. Returns the number of grants.
+/// Requests single tokens from all daemons, several at once, until each has denied one. Returns the number of grants.
 async fn exhaust_together(daemons: &[Daemon], limit: &'static str) -> u64 {
     let mut asking = JoinSet::new();
     for daemon in daemons.iter().chain(daemons).chain(daemons) {
@@ -32,7 +32,7 @@ async fn exhaust_together(daemons: &[Daemon], limit: &'static str) -> u64 {
 }
 
 #[tokio::test]
-async fn each_algorithm_is_one_limit_over_nodes_that_know_nothing_of_each_other() {
+async fn nodes_that_share_only_redis_enforce_one_limit_under_each_algorithm() {
     let redis = Redis::start().await;
     let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
     for limit in
@@ -79,7 +79,7 @@ async fn an_expiring_counter_has_one_window_at_all_nodes_that_use_redis() {
 }
 
 #[tokio::test]
-async fn an_answer_of_redis_reads_like_any_other() {
+async fn a_check_decided_by_redis_has_the_usual_response() {
     let redis = Redis::start().await;
     let daemon = start("a", &redis.section(ALWAYS)).await;
     let answer = check(&daemon, "api", "k", 30).await;
@@ -88,16 +88,20 @@ async fn an_answer_of_redis_reads_like_any_other() {
         "reset_after_ms": 30 * 3_600_000, "delay_ms": 0, "reason": null,
     });
     assert_eq!(answer, expected);
+
     let answer = check(&daemon, "api", "k", 71).await;
     assert_eq!((&answer["allowed"], &answer["remaining"]), (&json!(false), &json!(70)), "{answer}");
     // the 71st token comes within an hour
     assert!(answer["retry_after_ms"].as_u64().is_some_and(|ms| ms > 3_500_000 && ms <= 3_600_000), "{answer}");
+
     // a request with cost 0 takes nothing and stores nothing
     assert_eq!(check(&daemon, "api", "new", 0).await["remaining"], 100);
     assert_eq!(redis.used("new", "api").await, 0.0);
+
     // a check that can never be granted takes nothing
     assert!(daemon.post("/v1/check", json!({"limit": "api", "key": "k", "cost": 101})).await.is_err());
     assert!((redis.used("k", "api").await - 30.0).abs() < 0.01);
+
     // a dry run is allowed, and takes the tokens that are left
     for (remaining, reason) in [(0, Value::Null), (0, json!("over_limit"))] {
         let answer = check(&daemon, "dry", "k", 1).await;
@@ -106,11 +110,13 @@ async fn an_answer_of_redis_reads_like_any_other() {
             (&json!(true), &json!(remaining), &reason)
         );
     }
+
     // a low priority leaves the reserve
     let low = |cost: u64| json!({"limit": "kept", "key": "k", "cost": cost, "priority": "low"});
     assert_eq!(daemon.post("/v1/check", low(4)).await.unwrap()["remaining"], 6);
     assert_eq!(daemon.post("/v1/check", low(2)).await.unwrap()["allowed"], false);
     assert_eq!(check(&daemon, "kept", "k", 2).await["allowed"], true);
+
     // a limit that the caller defines
     let own = json!({"limit": {"name": "api", "rate": "1/h", "burst": 5}, "key": "k", "cost": 5});
     assert_eq!(daemon.post("/v1/check", own.clone()).await.unwrap()["allowed"], true, "its own name space");
@@ -118,7 +124,7 @@ async fn an_answer_of_redis_reads_like_any_other() {
 }
 
 #[tokio::test]
-async fn what_redis_granted_is_in_the_counters_once() {
+async fn a_grant_by_redis_counts_once_in_the_local_counters() {
     let redis = Redis::start().await;
     let daemon = start("a", &redis.section(ALWAYS)).await;
     check(&daemon, "api", "k", 30).await;
@@ -131,7 +137,7 @@ async fn what_redis_granted_is_in_the_counters_once() {
 }
 
 #[tokio::test]
-async fn tokens_given_back_are_given_back_in_redis() {
+async fn refunds_and_resets_reach_redis() {
     let redis = Redis::start().await;
     let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
     check(&daemons[0], "api", "k", 60).await;
@@ -166,9 +172,11 @@ async fn several_limits_are_granted_all_or_none_on_one_server() {
         ]);
         daemon.post("/v1/checks", json!({"mode": "all", "checks": checks})).await.unwrap()
     };
+
     let answer = all(50).await;
     assert_eq!(answer["allowed"], true, "{answer}");
     assert_eq!(answer["results"][3]["remaining"], 80);
+
     let answer = all(11).await;
     let reasons: Vec<&Value> = answer["results"].as_array().unwrap().iter().map(|r| &r["reason"]).collect();
     assert_eq!(
@@ -180,6 +188,7 @@ async fn several_limits_are_granted_all_or_none_on_one_server() {
     assert_eq!(check(&daemon, "fixed-window", "other", 0).await["remaining"], 10);
     assert_eq!(check(&daemon, "leaky-bucket", "third", 0).await["remaining"], 59);
     assert_eq!(daemon.level("k").await.round(), 80.0);
+
     // mode "each"
     let checks = json!([{"limit": "api", "key": "k", "cost": 90}, {"limit": "api", "key": "k", "cost": 5}]);
     let answer = daemon.post("/v1/checks", json!({"checks": checks})).await.unwrap();
@@ -198,7 +207,7 @@ async fn a_flushed_script_is_loaded_again() {
 }
 
 #[tokio::test]
-async fn a_password_and_tls_let_it_in() {
+async fn a_node_connects_to_redis_with_a_password_and_tls() {
     let directory = TempDir::new().unwrap();
     let (authority, [ca, certificate, key]) = certificates(directory.path());
     let tls = ["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca];
@@ -228,7 +237,7 @@ async fn a_password_and_tls_let_it_in() {
 }
 
 #[tokio::test]
-async fn a_password_and_tls_let_it_into_each_node_of_a_cluster() {
+async fn a_node_connects_to_each_master_of_a_redis_cluster_with_a_password_and_tls() {
     let directory = TempDir::new().unwrap();
     let (authority, [ca, certificate, key]) = certificates(directory.path());
     let tls = ["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca];
@@ -252,6 +261,7 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
     let cluster = RedisCluster::start().await;
     let daemons = [start("a", &cluster.section(ALWAYS)).await, start("b", &cluster.section(ALWAYS)).await];
     assert_eq!(daemons[0].get("/v1/cluster").await["redis"]["cluster"], true);
+
     let mut seen = [0; 3];
     for i in 0..30 {
         let key = format!("k{i}");
@@ -261,6 +271,7 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
     }
     assert!(seen.iter().all(|n| *n > 0), "{seen:?}");
     assert_eq!(exhaust_together(&daemons, "token-bucket").await, 60);
+
     // limits with the same key share a slot, so one script decides
     let both = |other: &str, cost: u64| {
         json!({"mode": "all", "checks": [
@@ -272,6 +283,7 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
     assert_eq!(daemons[0].post("/v1/checks", both("k0", 1)).await.unwrap()["allowed"], false);
     assert_eq!(check(&daemons[1], "fixed-window", "k0", 0).await["remaining"], 50);
     assert_eq!((outcome(&daemons[0], "split").await, daemons[0].logged("keys one after another")), (0, 0));
+
     // keys in different slots are decided one after another, and the log says so; nothing stays charged all the same
     let far = (1..30).map(|i| format!("k{i}"));
     let mut apart = None;
@@ -281,6 +293,7 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
         }
     }
     let apart = apart.unwrap();
+
     assert_eq!(daemons[0].post("/v1/checks", both(&apart, 40)).await.unwrap()["allowed"], true);
     let answer = daemons[0].post("/v1/checks", both(&apart, 1)).await.unwrap();
     assert_eq!(
@@ -310,12 +323,12 @@ async fn a_slot_that_moves_loses_no_count() {
     for key in &keys {
         old.ask::<String>(&["MIGRATE", "127.0.0.1", &new.port.to_string(), key, "0", "5000"]).await;
     }
-    // the old master answers ASK
+    // the old master replies ASK
     assert_eq!(check(&daemon, "api", "moves", 10).await["remaining"], 30);
     for master in [new, old] {
         master.ask::<()>(&["CLUSTER", "SETSLOT", &slot, "NODE", &ids[1]]).await;
     }
-    // the old master answers MOVED
+    // the old master replies MOVED
     assert_eq!(check(&daemon, "api", "moves", 10).await["remaining"], 20);
     assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (4, 0));
 }

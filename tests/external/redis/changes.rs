@@ -37,7 +37,7 @@ async fn a_reset_without_redis_reaches_it_from_a_node_that_never_had_the_key() {
 }
 
 #[tokio::test]
-async fn after_a_loss_of_data_the_newest_total_counts_and_all_that_was_granted_since() {
+async fn an_emptied_redis_is_restored_to_the_newest_total_plus_later_grants() {
     let mut redis = Redis::start().await;
     let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
     check(&daemons[0], "fixed-window", "k", 50).await;
@@ -90,7 +90,7 @@ async fn usage_stays_when_a_window_in_redis_gets_another_period() {
 }
 
 #[tokio::test]
-async fn what_was_granted_without_redis_in_an_earlier_window_does_not_count_in_this_one() {
+async fn grants_during_a_redis_outage_do_not_count_in_a_later_window() {
     let redis = Redis::start().await;
     let limit = "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/2s\"\n";
     let daemons = [start_with("a", &format!("{limit}{}", redis.section(ALWAYS))).await];

@@ -28,7 +28,7 @@ const ROOMY: u64 = 1_000_000;
 /// The rate and the burst of a limit that is always overloaded, so that every grant beyond it shows.
 const TIGHT: f64 = 100.0;
 /// The default `max_overshoot` of `bounded`, and the tokens that Redis grants to others within 50 ms: a node that stops
-/// getting answers from Redis does not know about these.
+/// getting replies from Redis does not know about these.
 const OVER_MAX: f64 = 0.05 * TIGHT + 0.05 * TIGHT;
 const ROUNDS: u64 = 5;
 /// The callers of each node, and the pause of a caller between two rounds of requests. They keep the tight limit empty
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// Only the test's faults may make Redis late, because they hit all nodes at once. A node that alone has lost Redis and its
 /// peers exceeds the limit by its share, and on a busy machine that happens with the default of 20 ms.
 const TIMEOUT: Duration = Duration::from_millis(200);
-/// The longest time for an answer: the daemon waits for Redis, and the machine may be busy.
+/// The longest time for a response: the daemon waits for Redis, and the machine may be busy.
 const PROMPT: Duration = Duration::from_secs(5);
 
 /// What callers were granted.
@@ -95,6 +95,7 @@ async fn round(chance: &mut StdRng, relay: &Relay, redis: &mut Redis) -> String 
         relay.split(&["b"], &["c"]);
     }
     sleep(Duration::from_millis(chance.random_range(500..3000))).await;
+
     let fault = chance.random_range(0..5);
     let lasts = TIMEOUT + Duration::from_millis(chance.random_range(100..1500));
     let named = match fault {
@@ -121,6 +122,7 @@ async fn round(chance: &mut StdRng, relay: &Relay, redis: &mut Redis) -> String 
         }
         _ => "left alone",
     };
+
     sleep(Duration::from_millis(chance.random_range(0..1500))).await;
     relay.heal();
     format!("{split}, Redis {named} for {lasts:?}")
@@ -170,7 +172,7 @@ fn random_faults_of_redis_and_the_network_neither_lose_nor_double_a_charge() {
 /// Reconnected peers request each other's tables. A node that knows the others' grants from Redis must not count them
 /// again from a table. A bug with this effect counted 300 to 900 tokens too many within three rounds.
 #[tokio::test]
-async fn what_redis_told_of_the_silent_is_not_charged_again_by_a_table() {
+async fn grants_learned_from_redis_are_not_counted_again_when_peers_resync() {
     chaos(1, 4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
 }
 
@@ -191,6 +193,7 @@ async fn chaos(
         redis.section(&format!("timeout = \"{}ms\"", TIMEOUT.as_millis()))
     );
     let mut daemons = meet_behind(&mut relay, &NAMES, &limits).await;
+
     let granted = Arc::new(Granted::default());
     let begun = Instant::now();
     for daemon in &daemons {
@@ -201,10 +204,12 @@ async fn chaos(
         granted.tight.lock().unwrap().push(Answer { node: 0, sent, answered: begun.elapsed(), allowed: true });
     }
     all_see(&daemons, "k", (ROOMY - 15) as f64).await;
+
     let mut callers = JoinSet::new();
     for daemon in daemons.iter().cycle().take(CALLERS * daemons.len()) {
         callers.spawn(load(daemon.client(), begun, granted.clone()));
     }
+
     let mut story = format!("SPILLGATE_SEEDS={seed} SPILLGATE_CHAOS_ROUNDS={rounds}");
     for _ in 0..rounds {
         let told = faults(&mut chance, &relay, &mut redis).await;
@@ -218,11 +223,13 @@ async fn chaos(
         assert!(daemons.iter_mut().all(Daemon::runs), "{story}");
         granted.resting.store(false, Relaxed);
     }
+
     granted.stopped.store(true, Relaxed);
     while let Some(done) = callers.join_next().await {
         done.unwrap();
     }
     take_the_rest(&daemons, "quota", ROOMY - granted.quota.load(Relaxed), &story).await;
+
     let tight = granted.tight.lock().unwrap().clone();
     let over = certain_overshoot(&tight, TIGHT, TIGHT);
     let allowed = TIGHT * (1.0 + begun.elapsed().as_secs_f64());
@@ -230,6 +237,7 @@ async fn chaos(
     assert!(over <= OVER_MAX, "{over} tokens over; {story}");
     let slowest = Duration::from_micros(granted.slowest_us.load(Relaxed));
     assert!(slowest < PROMPT, "an answer took {slowest:?}; {story}");
+
     let mut by_redis = 0;
     for daemon in &daemons {
         by_redis += outcome(daemon, "allowed").await;

@@ -35,11 +35,13 @@ pub async fn assert_counts_survive(redis: &Redis, daemons: &[Daemon], loss: Loss
             assert_eq!(check(daemon, limit, key, 10).await["allowed"], true);
         }
     }
+
     match loss {
         Loss::Flush => redis.ask::<()>(&["FLUSHALL"]).await,
         Loss::Both => delete(redis, "*{Both-*").await,
         Loss::Notes => delete(redis, "*:notes{Notes-*").await,
     }
+
     for (limit, (key, order)) in counts() {
         for node in order {
             check(&daemons[*node], limit, key, 1).await;
@@ -49,11 +51,12 @@ pub async fn assert_counts_survive(redis: &Redis, daemons: &[Daemon], loss: Loss
         let witness = format!("witness-{}", daemon.name);
         until("the node has restored an idle key", async || redis.used(&witness, "api").await > 0.0).await;
     }
+
     for (limit, (key, _)) in counts() {
         // the counts of a cluster can be late, and Redis then has too few tokens for a moment
         until(&format!("Redis has all tokens of {limit} {key}"), async || {
             check(&daemons[0], limit, key, 0).await;
-            // a refusal shows the count of Redis, even at a node that keeps to its share
+            // a denial shows the count of Redis, even at a node that keeps to its share
             let left = check(&daemons[1], limit, key, 59).await["remaining"].as_u64().unwrap();
             assert!(left >= 60 - 22, "{limit} {key}: {left} left");
             left == 60 - 22

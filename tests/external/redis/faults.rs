@@ -1,4 +1,4 @@
-//! Redis is slow, paused, gone, full, locked or has unusable data. The node answers in time by itself and reports why.
+//! Redis is slow, paused, gone, full, locked or has unusable data. The node responds in time by itself and reports why.
 //! When Redis works again, no grant is lost or counted twice.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 /// The settings that an operator would use.
 const SHORT: &str = "mode = \"always\"\ntimeout = \"50ms\"";
-/// An answer within this time did not wait for a Redis that is paused for good.
+/// A response within this time did not wait for a Redis that is paused permanently.
 const PROMPT: Duration = Duration::from_secs(5);
 
 const LIMITS: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
@@ -56,7 +56,7 @@ async fn agree(daemon: &Daemon, redis: &Redis, key: &str, used: f64) {
 }
 
 #[tokio::test]
-async fn a_stopped_redis_delays_nobody_and_learns_what_was_granted_without_it() {
+async fn a_paused_redis_delays_no_check_and_gets_the_missed_grants_later() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(SHORT))).await;
     ten_granted(&daemon, "k").await;
@@ -76,7 +76,7 @@ async fn a_stopped_redis_delays_nobody_and_learns_what_was_granted_without_it() 
 
 /// A request may wait for tokens for its own time, but it waits for Redis only once.
 #[tokio::test]
-async fn a_stopped_redis_is_waited_for_once_though_the_answer_may_be_held() {
+async fn a_waiting_request_times_out_on_a_paused_redis_only_once() {
     let redis = Redis::start().await;
     let section = redis.section("mode = \"always\"\ntimeout = \"2s\"");
     let daemon = start_with("a", &format!("{LIMITS}{section}")).await;
@@ -89,7 +89,7 @@ async fn a_stopped_redis_is_waited_for_once_though_the_answer_may_be_held() {
 }
 
 #[tokio::test]
-async fn a_late_grant_that_the_node_did_not_need_is_given_back() {
+async fn a_grant_whose_redis_reply_comes_after_the_timeout_counts_once() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(SHORT))).await;
     // Redis still has all hundred tokens, but the node has none: it granted 100 without Redis
@@ -104,7 +104,7 @@ async fn a_late_grant_that_the_node_did_not_need_is_given_back() {
 }
 
 #[tokio::test]
-async fn a_limit_that_goes_while_redis_is_asked_has_no_other_charged_twice() {
+async fn removing_a_limit_during_a_batch_in_redis_charges_no_other_limit_twice() {
     let redis = Redis::start().await;
     let section = redis.section("mode = \"always\"\ntimeout = \"10s\"");
     let more = "[[limit]]\nname = \"more\"\nrate = \"1/h\"\nburst = 100\n";
@@ -129,7 +129,7 @@ async fn a_limit_that_goes_while_redis_is_asked_has_no_other_charged_twice() {
 }
 
 #[tokio::test]
-async fn a_redis_that_is_gone_and_comes_back_empty_learns_all_again() {
+async fn counts_are_restored_in_a_redis_that_restarts_empty() {
     let mut redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(SHORT))).await;
     ten_granted(&daemon, "k").await;
@@ -144,7 +144,7 @@ async fn a_redis_that_is_gone_and_comes_back_empty_learns_all_again() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_of_and_shown_nowhere() {
+async fn a_wrong_password_is_reported_but_never_printed() {
     let redis = Redis::start_with(&["--requirepass", "right"], Some("right"), None).await;
     let section = redis.section(SHORT).replace("right", "hunter2");
     let directory = Arc::new(TempDir::new().unwrap());
@@ -157,7 +157,7 @@ async fn a_wrong_password_is_told_of_and_shown_nowhere() {
     let addr = format!("http://{}", daemon.http);
     let shown = run(&["status", "--addr", &addr]).await;
     assert!(shown.out.contains("degraded") && shown.out.contains("does not let this node in"), "{shown:?}");
-    // a mistake in the same file is reported without asking Redis
+    // an error in the same file is reported without asking Redis
     let broken = directory.path().join("broken.toml");
     std::fs::write(&broken, section.replace("redis://", "http://")).unwrap();
     let wrong = run(&["config", "check", &broken.display().to_string()]).await;
@@ -173,10 +173,11 @@ async fn a_wrong_password_is_told_of_and_shown_nowhere() {
 }
 
 #[tokio::test]
-async fn a_full_redis_and_foreign_values_are_told_of_and_the_node_decides() {
+async fn a_full_redis_and_foreign_values_are_reported_and_the_node_decides() {
     let redis = Redis::start_with(&["--maxmemory-policy", "noeviction"], None, None).await;
     let daemon = start("a", &redis.section(ALWAYS)).await;
     check(&daemon, "api", "warm", 1).await;
+
     let key = "spillgate:spillgate:{k}:api";
     for (words, error) in
         [(vec!["HSET", key, "a", "b"], "WRONGTYPE"), (vec!["SET", key, "{\"json\": 1}"], "not spillgate's")]
@@ -192,11 +193,13 @@ async fn a_full_redis_and_foreign_values_are_told_of_and_the_node_decides() {
         let kind: String = redis.ask(&["TYPE", key]).await;
         assert_ne!(kind, "none", "it is not ours to delete");
     }
+
     redis.ask::<()>(&["DEL", key]).await;
     // a report that has met the foreign value may still be under way, and its tokens follow with the next one
     until("Redis has what was granted without it", async || (redis.used("k", "api").await - 2.0).abs() < 0.01).await;
     assert_eq!(check(&daemon, "api", "k", 1).await["remaining"], 97);
     assert!((redis.used("k", "api").await - 3.0).abs() < 0.01);
+
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]).await;
     ten_granted(&daemon, "k").await;
     says(&daemon, "is out of memory").await;
@@ -208,7 +211,7 @@ async fn a_full_redis_and_foreign_values_are_told_of_and_the_node_decides() {
 
 /// During a failover, the former master is a replica.
 #[tokio::test]
-async fn a_read_only_redis_is_told_of_and_the_node_decides() {
+async fn a_read_only_redis_is_reported_and_the_node_decides() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(SHORT))).await;
     ten_granted(&daemon, "k").await;
@@ -224,7 +227,7 @@ async fn a_read_only_redis_is_told_of_and_the_node_decides() {
 }
 
 #[tokio::test]
-async fn a_master_of_a_cluster_that_is_gone_costs_its_own_keys_only() {
+async fn checks_stay_prompt_and_correct_when_a_master_of_a_redis_cluster_dies() {
     let mut cluster = RedisCluster::start().await;
     let limits = format!("{LIMITS}{}", cluster.section("mode = \"always\"\ntimeout = \"200ms\""));
     let daemon = start_with("a", &limits).await;

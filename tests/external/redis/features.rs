@@ -43,7 +43,7 @@ async fn redis_decides_a_reservation_and_hears_of_its_settlement() {
 }
 
 #[tokio::test]
-async fn a_joining_node_lets_redis_decide_nothing() {
+async fn a_joining_node_is_unavailable_even_if_redis_is_up() {
     let redis = Redis::start().await;
     let limits = "[[limit]]\nname = 'api'\nrate = '1/h'\nburst = 100\n[[limit]]\nname = 'closed'\nrate = '0/s'\n";
     let (daemon, _relay) = joining_with(&format!("{limits}[redis]\nurl = '{}'\nmode = 'always'", redis.url())).await;
@@ -59,7 +59,7 @@ async fn a_joining_node_lets_redis_decide_nothing() {
 }
 
 #[tokio::test]
-async fn the_journal_and_a_switch_work_with_redis_and_say_that_they_reach_one_node() {
+async fn denials_and_limit_off_work_with_redis_and_warn_that_they_cover_one_node() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &redis.section(ALWAYS)).await;
     let check = json!({"limit": {"name": "shop", "rate": "1/h"}, "key": "k"});

@@ -51,6 +51,7 @@ async fn change_and_restart(is_cluster: bool) {
         check(&daemons[0], limit, "refund", 50).await;
         check(&daemons[0], limit, "reset", 50).await;
     }
+
     stop_with_data(&mut redis, &daemons).await;
     for cost in [30, 10] {
         for limit in LIMITS_USED {
@@ -60,11 +61,13 @@ async fn change_and_restart(is_cluster: bool) {
         }
         restart(&mut daemons).await;
     }
+
     let snapshot = daemons[0].directory.path().join("data/spillgate.snapshot");
     let with_debts = std::fs::read(&snapshot).unwrap();
     redis.start_again().await;
     all_decide(&daemons, "redis").await;
     assert_left(&daemons[0], [("refund", 50), ("reset", 53)]).await;
+
     // the node crashes before its next snapshot, and so reports the same changes again
     for limit in LIMITS_USED {
         check(&daemons[0], limit, "refund", 20).await;
@@ -79,12 +82,12 @@ async fn change_and_restart(is_cluster: bool) {
 }
 
 #[tokio::test]
-async fn refunds_and_resets_of_a_single_node_outlast_its_restarts() {
+async fn refunds_and_resets_of_a_single_node_survive_its_restarts() {
     change_and_restart(false).await;
 }
 
 #[tokio::test]
-async fn refunds_and_resets_of_a_cluster_of_one_node_outlast_its_restarts() {
+async fn refunds_and_resets_of_a_cluster_of_one_node_survive_its_restarts() {
     change_and_restart(true).await;
 }
 
@@ -97,16 +100,18 @@ async fn post(daemon: &Daemon, route: &str, key: &str, cost: u64) {
 }
 
 #[tokio::test]
-async fn late_changes_spare_what_another_node_has_done_since() {
+async fn refunds_and_resets_that_reach_redis_late_keep_the_newer_changes_of_another_node() {
     for is_other_new in [false, true] {
         let mut redis = Redis::start().await;
         let mut daemons = vec![with_disk(&redis, false).await, start("b", &redis.section(ALWAYS)).await];
         check(&daemons[1], QUOTA, "reset", 50).await;
         check(&daemons[0], QUOTA, "refund", 50).await;
+
         stop_with_data(&mut redis, &daemons).await;
         post(&daemons[0], "reset", "reset", 0).await;
         post(&daemons[0], "charge", "reset", 2).await;
         post(&daemons[0], "refund", "refund", 40).await;
+
         let mut late = daemons.remove(0);
         late.stop().await;
         if is_other_new {
@@ -115,6 +120,7 @@ async fn late_changes_spare_what_another_node_has_done_since() {
             let failed = Instant::now();
             until("the outage has lasted", async || failed.elapsed() > Duration::from_millis(1100)).await;
         }
+
         redis.start_again().await;
         if is_other_new {
             daemons[0] = start("c", &redis.section(ALWAYS)).await;
@@ -124,6 +130,7 @@ async fn late_changes_spare_what_another_node_has_done_since() {
         for key in ["reset", "refund"] {
             check(&daemons[0], QUOTA, key, 5).await;
         }
+
         daemons.insert(0, late.restart().await);
         all_decide(&daemons, "redis").await;
         all_have(&daemons, &[("reset", 53), ("refund", 55)]).await;
@@ -131,7 +138,7 @@ async fn late_changes_spare_what_another_node_has_done_since() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_before_it_notices_an_outage_leaves_only_its_refund_to_a_redis_without_data() {
+async fn a_refund_during_an_unnoticed_outage_reaches_the_emptied_redis_once_after_a_restart() {
     let mut redis = Redis::start().await;
     let (mut refunding, other) = (with_disk(&redis, false).await, start("b", &redis.section(ALWAYS)).await);
     check(&refunding, QUOTA, "k", 30).await;

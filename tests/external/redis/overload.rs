@@ -13,7 +13,7 @@ use super::agreement::cluster_with;
 const BEYOND: usize = 10;
 
 #[tokio::test]
-async fn redis_hears_of_the_grants_that_a_node_has_made_without_room_to_ask() {
+async fn grants_made_while_the_queue_to_redis_is_full_reach_redis_later() {
     raise_file_limit().unwrap();
     let redis = Redis::start().await;
     let daemons = cluster_with(&redis).await;

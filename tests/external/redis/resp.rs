@@ -1,5 +1,5 @@
 //! A central Redis also decides the requests that daemons get over the Redis protocol. A limit is the same over HTTP
-//! and that protocol, and every request gets an answer whatever happens to Redis.
+//! and that protocol, and every request gets a reply whatever happens to Redis.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,13 +21,13 @@ const ANSWER_MAX: Duration = Duration::from_millis(900);
 /// Connects a client to a daemon.
 async fn client(address: SocketAddr) -> redis::aio::MultiplexedConnection {
     let client = redis::Client::open(format!("redis://{address}")).unwrap();
-    // longer than any answer takes, even on a busy machine
+    // longer than any reply takes, even on a busy machine
     let patient = Some(Duration::from_secs(20));
     let config = redis::AsyncConnectionConfig::new().set_response_timeout(patient).set_connection_timeout(patient);
     client.get_multiplexed_async_connection_with_config(&config).await.unwrap()
 }
 
-/// Requests single tokens, `pipeline` at once, until one is refused. Returns the number of grants.
+/// Requests single tokens, `pipeline` at once, until one is denied. Returns the number of grants.
 async fn throttle_until_refused(address: SocketAddr, pipeline: usize) -> usize {
     let mut client = client(address).await;
     let mut commands = redis::pipe();
@@ -48,7 +48,7 @@ async fn throttle_until_refused(address: SocketAddr, pipeline: usize) -> usize {
 }
 
 #[tokio::test]
-async fn commands_are_one_limit_over_nodes_that_know_nothing_of_each_other() {
+async fn resp_commands_share_one_limit_across_nodes_that_share_only_redis() {
     let redis = Redis::start().await;
     let limits = format!("{HUNDRED}{}", redis.section(ALWAYS));
     let daemons = [start_with("a", &limits).await, start_with("b", &limits).await];
@@ -78,7 +78,7 @@ async fn commands_are_one_limit_over_nodes_that_know_nothing_of_each_other() {
 }
 
 #[tokio::test]
-async fn commands_are_answered_when_redis_is_gone() {
+async fn resp_commands_get_replies_when_redis_is_gone() {
     let mut redis = Redis::start().await;
     let limits = format!("{HUNDRED}{}", redis.section("mode = \"always\"\ntimeout = \"50ms\""));
     let daemon = start_with("a", &limits).await;
@@ -108,11 +108,12 @@ async fn commands_are_answered_when_redis_is_gone() {
 }
 
 #[tokio::test]
-async fn commands_go_to_redis_while_the_node_is_cut_off_and_no_longer() {
+async fn resp_commands_fall_back_to_redis_only_during_a_partition() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(7);
     let limits = format!("{HUNDRED}{}", redis.section("timeout = \"5s\""));
     let daemons = meet_behind(&mut relay, &["a", "b"], &limits).await;
+
     let take = async |daemon: &Daemon, key: &str, cost: &str| {
         let command = redis::cmd("SPILLGATE.CHECK").arg(&["api", key, cost, "WAIT", "10000"]).clone();
         let answer: Vec<redis::Value> = command.query_async(&mut client(daemon.resp.unwrap()).await).await.unwrap();
@@ -125,9 +126,11 @@ async fn commands_go_to_redis_while_the_node_is_cut_off_and_no_longer() {
         take(daemon, &format!("other{before}"), "1").await;
         by_redis().await == before
     };
+
     until("the node decides", async || decides_without_redis(&daemons[0]).await).await;
     take(&daemons[0], "k", "10").await;
     all_see(&daemons, "k", 90.0).await;
+
     let before_split = by_redis().await;
     relay.split(&["a"], &["b"]);
     for daemon in &daemons {
@@ -137,6 +140,7 @@ async fn commands_go_to_redis_while_the_node_is_cut_off_and_no_longer() {
     take(&daemons[0], "k", "40").await;
     take(&daemons[1], "k", "45").await;
     assert_eq!(by_redis().await, before_split + 2, "neither had so much by itself");
+
     relay.heal();
     meet(&daemons).await;
     for daemon in &daemons {

@@ -77,7 +77,7 @@ fn a_node_that_reports_a_newer_total_later_gives_no_tokens_back_twice() {
 }
 
 #[test]
-fn the_tokens_of_a_newer_total_leave_a_sliding_window_when_their_tenth_does() {
+fn restored_tokens_leave_a_sliding_window_at_their_original_time() {
     let total = |cost, second| Store::with_charges(Algorithm::SlidingWindow, &[(0, cost)]).charge(second, 0, None);
     for (older, newer) in [(60, 10), (10, 90)] {
         let mut restored = Store::with_charges(Algorithm::SlidingWindow, &[]);

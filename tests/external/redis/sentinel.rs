@@ -67,24 +67,28 @@ async fn fail_over(is_cluster: bool, is_planned: bool) {
         true => start_cluster(3, &limits).await,
         false => vec![start_with("a", &limits).await, start_with("b", &limits).await],
     };
+
     let (stop, mut callers) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for daemon in daemons.iter().chain(&daemons) {
         until("Redis decides", async || mode(daemon).await == "redis").await;
         callers.spawn(load(daemon.client(), stop.clone()));
     }
     until("there is load", async || outcome(&daemons[0], "allowed").await > 100).await;
+
     if is_planned {
         let fail_over = redis::cmd("SENTINEL").arg("FAILOVER").arg("main").clone();
         until("the failover begins", async || sentinels[0].try_ask::<()>(&fail_over).await.is_ok()).await;
     } else {
         primary.kill().await;
     }
+
     until("the replica is promoted", async || info_has(&replica, "role:master").await).await;
     let (promoted, address) = (Instant::now(), format!("\"127.0.0.1:{}\"", replica.port));
     for daemon in &daemons {
         until("the node follows", async || daemon.logged(&address) > 0 && mode(daemon).await == "redis").await;
     }
     let followed = promoted.elapsed();
+
     sleep(AFTERWARDS).await;
     stop.store(true, Relaxed);
     let granted: u64 = callers.join_all().await.into_iter().sum();

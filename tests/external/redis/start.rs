@@ -1,4 +1,4 @@
-//! Starting a node for which Redis has to decide every check. The node is ready when Redis has answered, or when the
+//! Starting a node for which Redis has to decide every check. The node is ready when Redis has replied, or when the
 //! time for that has passed.
 
 use std::net::TcpListener;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
 #[tokio::test]
-async fn two_that_start_at_once_grant_one_limit_from_the_first_moment() {
+async fn two_nodes_that_start_at_once_share_one_limit_from_the_first_check() {
     let redis = Redis::start().await;
     let limits = format!("{HUNDRED}{}", redis.section(ALWAYS));
     let directory = Arc::new(TempDir::new().unwrap());
@@ -40,8 +40,8 @@ async fn two_that_start_at_once_grant_one_limit_from_the_first_moment() {
 }
 
 #[tokio::test]
-async fn a_redis_that_does_not_answer_is_waited_for_as_long_as_peers_are() {
-    // accepts connections, but never answers
+async fn a_node_waits_for_a_silent_redis_until_the_join_timeout_and_then_is_ready() {
+    // accepts connections, but never replies
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let section =
         format!("[redis]\nurl = \"redis://{}\"\nmode = \"always\"\ntimeout = \"10s\"\n", mute.local_addr().unwrap());

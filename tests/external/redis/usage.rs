@@ -131,7 +131,7 @@ async fn a_top_up_and_an_import_hold_while_redis_is_the_fallback() {
 }
 
 #[tokio::test]
-async fn nodes_that_share_only_redis_import_usage_and_refuse_what_needs_a_cluster() {
+async fn nodes_that_share_only_redis_import_usage_and_reject_what_needs_a_cluster() {
     let redis = Redis::start().await;
     let limits = format!("{LIMITS}{}", redis.section(ALWAYS));
     let [a, b] = [start_with("a", &limits).await, start_with("b", &limits).await];
@@ -266,7 +266,7 @@ async fn a_settlement_leaves_a_key_the_plan_of_its_last_check() {
 }
 
 #[tokio::test]
-async fn a_refund_of_nothing_leaves_a_key_its_plan() {
+async fn a_refund_that_returns_nothing_does_not_change_the_plan_of_a_key() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
     ask(&daemon, "k", Some("gold"), 60).await;

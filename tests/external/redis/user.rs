@@ -26,7 +26,7 @@ fn as_user(section: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_user_with_the_documented_permissions_can_do_all_that_is_asked() {
+async fn the_documented_acl_is_enough_for_a_single_redis() {
     let redis = Redis::start().await;
     allow(&redis, &documented().0).await;
     let daemon = start("a", &as_user(&redis.section(ALWAYS))).await;
@@ -37,7 +37,7 @@ async fn a_user_with_the_documented_permissions_can_do_all_that_is_asked() {
 }
 
 #[tokio::test]
-async fn and_in_a_redis_cluster() {
+async fn the_documented_acl_is_enough_for_a_redis_cluster() {
     let cluster = RedisCluster::start().await;
     let (rules, more) = documented();
     for master in &cluster.masters {

@@ -1,4 +1,4 @@
-//! The program under test runs beside the last release.
+//! The binary under test runs beside the last release.
 
 mod ledger;
 mod load;

@@ -25,7 +25,7 @@ const USES: [Use; 6] = [
 /// in that time.
 const FORGOTTEN_MAX: usize = (100 / PAUSE.as_millis()) as usize + 1;
 
-/// The program of the last release. The first call in a clone builds it.
+/// The binary of the last release. The first call in a clone builds it.
 fn last_release() -> PathBuf {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/last-release"));
     let output = script.stdin(Stdio::null()).output().unwrap();

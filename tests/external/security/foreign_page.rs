@@ -32,7 +32,7 @@ async fn read_as(browser: &mut Browser, name: &str, daemon: &Daemon) -> Vec<Stri
 }
 
 #[tokio::test]
-async fn a_page_under_a_foreign_name_reads_nothing() {
+async fn a_web_page_on_an_unlisted_host_name_gets_403() {
     let setup = Setup { http: "hosts = ['Own.test']".to_owned(), ..Setup::single(LIMIT) };
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
     daemon.check(KEY, 1).await;
@@ -50,7 +50,7 @@ async fn a_page_under_a_foreign_name_reads_nothing() {
 }
 
 #[tokio::test]
-async fn of_secret_keys_only_the_ends_are_shown() {
+async fn secret_keys_are_masked_in_commands_dashboard_and_log() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mount = Mount::new(directory.path());
     let limits = format!(

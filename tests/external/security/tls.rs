@@ -49,7 +49,7 @@ async fn redis_cli(daemon: &Daemon, line: &str) -> String {
 }
 
 #[tokio::test]
-async fn curl_gets_in_with_a_token_or_a_certificate() {
+async fn curl_authenticates_with_a_token_or_a_certificate() {
     let (daemon, _) = start().await;
     let other = daemon.directory.path().join("other");
     Mount::new(&other);
@@ -89,7 +89,7 @@ async fn a_large_response_arrives_whole() {
 }
 
 #[tokio::test]
-async fn redis_cli_gets_in_with_a_token_or_a_certificate() {
+async fn redis_cli_authenticates_with_a_token_or_a_certificate() {
     let (daemon, _) = start().await;
     for (options, start) in
         [("-a app", "allowed\n1\n"), (CERTIFICATE, "allowed\n1\n"), ("-a read", "NOPERM"), ("", "NOAUTH")]

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::api::http::start;
 
 #[tokio::test]
-async fn a_charge_is_taken_in_full_and_a_peek_is_refused_until_it_is_paid_for() {
+async fn a_charge_is_taken_in_full_and_a_peek_is_denied_until_it_is_paid_for() {
     let daemon = start().await;
     let answer = daemon.post_raw("/v1/charge", r#"{"limit":"api","key":"k","cost":130}"#).await;
     assert_eq!(answer.status, 200, "{}", answer.text());

@@ -28,7 +28,7 @@ async fn send(daemon: &Daemon, lines: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_commands_of_rails_and_laravel_are_named_and_probes_are_not() {
+async fn unsupported_commands_of_rails_and_laravel_are_reported_but_client_probes_are_not() {
     let daemon = start("").await;
     let probes = "HELLO 3\nCLIENT SETINFO lib-name x\nCLIENT TRACKING on\nCLIENT MAINT_NOTIFICATIONS on\nCOMMAND DOCS\n\
         INFO server\nCONFIG GET timeout\nCLUSTER SLOTS\nSENTINEL MASTERS\nROLE\nREADONLY\nSELECT 1\n\
@@ -52,7 +52,7 @@ async fn the_commands_of_rails_and_laravel_are_named_and_probes_are_not() {
 }
 
 #[tokio::test]
-async fn a_client_without_an_access_token_is_noticed_too() {
+async fn an_unsupported_command_is_logged_even_without_authentication() {
     let daemon = start("token_file = 'token'").await;
     assert!(send(&daemon, "INCRBY k 1\n").await.starts_with("-NOAUTH"));
     until("it is logged", async || daemon.logged(WARNING) == 1).await;

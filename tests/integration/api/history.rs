@@ -15,12 +15,13 @@ fn sum(history: &Value, limit: &str, series: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn every_node_knows_what_all_have_granted_and_denied() {
+async fn the_history_at_one_node_has_the_grants_and_denials_of_the_cluster() {
     let mut daemons = start_cluster(3, LIMITS).await;
     let ask = async |daemon: &Daemon, limit: &str, cost: u64| {
         let body = json!({"limit": limit, "key": "k", "cost": cost, "wait_ms": 1000});
         daemon.post("/v1/check", body).await.unwrap()
     };
+
     let mut history = Value::Null;
     until("the third has heard of the others", async || {
         ask(&daemons[0], "api", 10).await;
@@ -29,6 +30,7 @@ async fn every_node_knows_what_all_have_granted_and_denied() {
         sum(&history, "api", "/cluster/granted") > 0.0 && sum(&history, "login", "/cluster/denied/over_limit") > 0.0
     })
     .await;
+
     let of = |series: &str| sum(&history, "api", series);
     let (granted, allowed) = (of("/cluster/granted"), of("/cluster/allowed"));
     // rates are rounded to hundredths
@@ -37,11 +39,13 @@ async fn every_node_knows_what_all_have_granted_and_denied() {
     assert_eq!((&history["interval_ms"], sum(&history, "idle", "/cluster/allowed")), (&json!(2000), 0.0));
     let intervals = history["reporting"].as_array().unwrap().len();
     assert_eq!(history["limits"][0]["cluster"]["granted"].as_array().unwrap().len(), intervals);
+
     for (query, status, kind) in
         [("n=0", 422, "invalid-value"), ("n=151", 422, "invalid-value"), ("m=1", 400, "malformed")]
     {
         daemons[0].get_raw(&format!("/v1/history?{query}")).await.assert_problem(status, kind, &["n="]);
     }
+
     // a node that has ended reports nothing more
     daemons.remove(1).kill().await;
     until("two are left", async || {

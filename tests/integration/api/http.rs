@@ -1,4 +1,4 @@
-//! Tests every route of one node: the exact content of the answers, and the headers. The limits refill so slowly that
+//! Tests every route of one node: the exact content of the responses, and the headers. The limits refill so slowly that
 //! token counts are exact, and times are exact to the second.
 
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub async fn start() -> Daemon {
     daemon
 }
 
-/// Checks that the request succeeded, and returns the answer's JSON.
+/// Checks that the request succeeded, and returns the response's JSON.
 fn good(answer: &Answer) -> Value {
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(answer.header("content-type"), Some("application/json"));
@@ -64,7 +64,7 @@ fn headers(answer: &Answer) -> [Option<&str>; 3] {
 }
 
 #[tokio::test]
-async fn a_check_answers_in_the_documented_shape() {
+async fn a_check_responds_in_the_documented_shape() {
     let daemon = start().await;
     let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"user:42","cost":30}"#).await;
     // 30 tokens come back in 30 hours, all 100 in 100
@@ -90,7 +90,7 @@ async fn a_check_answers_in_the_documented_shape() {
 }
 
 #[tokio::test]
-async fn a_denial_says_why_and_when_to_come_back() {
+async fn a_denial_has_a_reason_and_a_retry_time() {
     let daemon = start().await;
     daemon.check("k", 100).await;
     let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"k","cost":2}"#).await;
@@ -104,6 +104,7 @@ async fn a_denial_says_why_and_when_to_come_back() {
     ] {
         assert_eq!(denied[member], value, "{denied}");
     }
+
     // two hours, less the time since all tokens were taken
     let wait = denied["retry_after_ms"].as_u64().unwrap();
     assert!((7_140_000..=7_200_000).contains(&wait), "{denied}");
@@ -111,18 +112,21 @@ async fn a_denial_says_why_and_when_to_come_back() {
     let wait = wait.div_ceil(1000);
     assert_eq!(headers(&answer)[1], Some(format!(r#""api";a=0;w={wait};r=0;t={wait}"#).as_str()));
     assert_eq!(headers(&answer)[2], Some(wait.to_string().as_str()));
+
     // a low priority must leave a fifth of the tokens
     daemon.check("low", 79).await;
     let low = |cost: u64| json!({"limit": "api", "key": "low", "cost": cost, "priority": "low"});
     let denied = daemon.post("/v1/check", low(2)).await.unwrap();
     assert_eq!((&denied["reason"], &denied["remaining"]), (&json!("over_limit"), &json!(21)), "{denied}");
     assert_eq!(daemon.post("/v1/check", low(1)).await.unwrap()["allowed"], true);
-    // a dry run never refuses, but gives the reason
+
+    // a dry run never denies, but gives the reason
     for reason in [Value::Null, json!("over_limit")] {
         let answer = daemon.post("/v1/check", json!({"limit": "dry", "key": "k"})).await.unwrap();
         assert_eq!((&answer["allowed"], &answer["reason"]), (&json!(true), &reason), "{answer}");
         assert_eq!(answer["retry_after_ms"], 0, "{answer}");
     }
+
     // in a leaky bucket, the second request waits for its turn, and no request waits longer than `max_delay`
     for (allowed, delay) in [(true, 0..=0), (true, 3_540_000..=3_600_000), (false, 0..=0)] {
         let answer = daemon.post("/v1/check", json!({"limit": "mail", "key": "k"})).await.unwrap();
@@ -132,7 +136,7 @@ async fn a_denial_says_why_and_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn a_peek_takes_nothing_and_a_wait_is_waited() {
+async fn a_peek_takes_no_tokens_and_a_check_waits_up_to_wait_ms() {
     let daemon = start().await;
     for (spent, left) in [(0, 100), (40, 60)] {
         if spent > 0 {
@@ -143,6 +147,7 @@ async fn a_peek_takes_nothing_and_a_wait_is_waited() {
             assert_eq!((&peek["allowed"], &peek["cost"], &peek["remaining"]), (&json!(true), &json!(0), &json!(left)));
         }
     }
+
     // a request with cost 0 that finds no token says when the next one comes, not when the bucket is full
     daemon.check("k", 60).await;
     let peek = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"k","cost":0}"#).await;
@@ -152,6 +157,7 @@ async fn a_peek_takes_nothing_and_a_wait_is_waited() {
     let next = next.div_ceil(1000);
     assert_eq!(headers(&peek)[1], Some(format!(r#""api";a=0;w={next};r=0;t={next}"#).as_str()));
     assert_eq!(headers(&peek)[2], Some(next.to_string().as_str()));
+
     let wait = |ms: u64| json!({"limit": "quick", "key": "k", "wait_ms": ms});
     let mut allowed = 0;
     for ms in [0, 0, 0, 60_000, 60_000, 60_000] {
@@ -159,6 +165,7 @@ async fn a_peek_takes_nothing_and_a_wait_is_waited() {
     }
     // the three requests that may wait are granted when their tokens come; of the others, at least the first is granted
     assert!(allowed >= 4, "{allowed}");
+
     // if the wait is too short, the request is denied
     daemon.check("all", 100).await;
     let denied = daemon.post("/v1/check", json!({"limit": "api", "key": "all", "wait_ms": 30})).await.unwrap();
@@ -166,10 +173,11 @@ async fn a_peek_takes_nothing_and_a_wait_is_waited() {
 }
 
 #[tokio::test]
-async fn a_batch_is_each_or_all() {
+async fn a_batch_is_decided_per_check_or_atomically_by_its_mode() {
     let daemon = start().await;
     let checks =
         r#"[{"limit":"api","key":"a","cost":60},{"limit":"api","key":"b","cost":100},{"limit":"api","key":"b"}]"#;
+
     // mode "all": 101 of 100 tokens can never be granted together, and no token stays charged
     let answer = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks},"mode":"all"}}"#)).await;
     let expected = concat!(
@@ -182,12 +190,14 @@ async fn a_batch_is_each_or_all() {
     let left = r#""api";a=100;w=3600;r=100;t=3600"#;
     assert_eq!(headers(&answer), [Some(r#""api";q=100;w=360000"#), Some(left), None]);
     assert_eq!((daemon.level("a").await, daemon.level("b").await), (100.0, 100.0));
+
     // mode "each", which is the default
     let answer = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks}}}"#)).await;
     let results = good(&answer)["results"].clone();
     let allowed: Vec<bool> = results.as_array().unwrap().iter().map(|r| r["allowed"].as_bool().unwrap()).collect();
     assert_eq!((answer.json()["allowed"].clone(), allowed), (json!(false), vec![true, true, false]));
     assert_eq!(daemon.check("a", 0).await["remaining"], 40);
+
     // mode "all", with enough tokens
     let fits =
         json!({"checks": [{"limit": "api", "key": "c"}, {"limit": "daily", "key": "c", "cost": 5}], "mode": "all"});
@@ -195,7 +205,8 @@ async fn a_batch_is_each_or_all() {
     assert_eq!((&answer["allowed"], &answer["results"][1]["remaining"]), (&json!(true), &json!(5)));
     let answer = daemon.post_raw("/v1/checks", fits.to_string()).await;
     assert_eq!(answer.header("ratelimit-policy"), Some(r#""api";q=100;w=360000, "daily";q=10;w=86400"#));
-    // a thousand checks are the maximum; if one costs more than the burst, only that one is refused
+
+    // a thousand checks are the maximum; if one costs more than the burst, only that one is denied
     let mut many: Vec<Value> = (0..999).map(|i| json!({"limit": "api", "key": format!("many{i}")})).collect();
     many.push(json!({"limit": "api", "key": "k", "cost": 101}));
     let answer = daemon.post("/v1/checks", json!({"checks": many})).await.unwrap();
@@ -206,7 +217,7 @@ async fn a_batch_is_each_or_all() {
 
 /// A check that can never be granted has no time for a retry, and neither has a batch with such a check.
 #[tokio::test]
-async fn a_wait_that_never_ends_is_no_number() {
+async fn a_check_that_can_never_be_granted_has_a_null_retry_time() {
     let daemon = start().await;
     let checks = r#"[{"limit":"daily","key":"k"},{"limit":"api","key":"k","cost":101}]"#;
     let each = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks}}}"#)).await;
@@ -222,7 +233,7 @@ async fn a_wait_that_never_ends_is_no_number() {
 }
 
 #[tokio::test]
-async fn a_caller_may_bring_its_own_limit() {
+async fn an_inline_limit_counts_apart_from_the_configured_limit_of_its_name() {
     let daemon = start().await;
     let own = json!({"name": "api", "rate": "1/h", "burst": 20, "algorithm": "token-bucket", "accuracy": "strict"});
     let body = json!({"limit": own, "key": "k", "cost": 5});
@@ -238,7 +249,7 @@ async fn a_caller_may_bring_its_own_limit() {
 }
 
 #[tokio::test]
-async fn tokens_are_given_back_and_no_more_than_were_taken() {
+async fn refunds_and_resets_return_no_more_than_was_used() {
     let daemon = start().await;
     daemon.check("k", 50).await;
     let answer = daemon.post_raw("/v1/refund", r#"{"limit":"api","key":"k","cost":20}"#).await;
@@ -254,7 +265,7 @@ async fn tokens_are_given_back_and_no_more_than_were_taken() {
 }
 
 #[tokio::test]
-async fn limits_and_keys_are_explained() {
+async fn the_limits_and_keys_routes_return_settings_and_state() {
     let daemon = start().await;
     let limits = good(&daemon.get_raw("/v1/limits").await);
     let names: Vec<_> = limits["limits"].as_array().unwrap().iter().map(|l| l["name"].as_str().unwrap()).collect();
@@ -269,10 +280,12 @@ async fn limits_and_keys_are_explained() {
         "source": "file", "changed_at": null, "changed_by": null,
     });
     assert_eq!(limits["limits"][0], expected);
+
     // a key without requests is full, by its own rule
     let unknown = daemon.get_raw("/v1/keys/api/vip-x").await;
     let expected = r#"{"limit":"api","key":"vip-x","algorithm":"token-bucket","accuracy":"bounded","rate":"1/h","capacity":500,"level":500.0,"unacked":0.0,"allowance":null,"weight":null,"demand":0.0,"bound":null,"window":null,"last_denied":null,"last_denied_age_ms":null,"replicas":[],"plan":null,"used":0,"resets_at":null,"banned_until":null,"waiting":0}"#;
     assert_eq!(unknown.text(), expected);
+
     daemon.check("ü/x", 25).await;
     let known = good(&daemon.get_raw("/v1/keys/api/%C3%BC/x").await);
     assert_eq!(known["key"], "ü/x");
@@ -285,6 +298,7 @@ async fn limits_and_keys_are_explained() {
     assert_eq!(replicas.len(), 1, "{known}");
     assert_eq!((&replicas[0]["node"], &replicas[0]["age_ms"]), (&json!("a"), &json!(0.0)), "{known}");
     assert!(replicas[0]["granted"].as_u64().unwrap() >= 25 && replicas[0]["incarnation"].as_u64().unwrap() > 0);
+
     daemon.get_raw("/v1/keys/nope/k").await.assert_problem(404, "unknown-limit", &["\"nope\"", "api, daily"]);
     daemon.check("windowed", 0).await;
     daemon.post("/v1/check", json!({"limit": "daily", "key": "k"})).await.unwrap();
@@ -320,7 +334,7 @@ async fn the_busiest_keys_are_listed() {
 }
 
 #[tokio::test]
-async fn the_cluster_is_described() {
+async fn the_cluster_route_describes_the_node_and_its_peers() {
     let alone = start().await;
     let cluster = good(&alone.get_raw("/v1/cluster").await);
     assert_eq!(
@@ -352,7 +366,7 @@ async fn the_cluster_is_described() {
 }
 
 #[tokio::test]
-async fn health_needs_no_more_than_the_process() {
+async fn healthz_and_readyz_succeed_on_a_single_node() {
     let daemon = start().await;
     assert_eq!(daemon.get_raw("/healthz").await.text(), r#"{"status":"ok"}"#);
     assert_eq!(daemon.get_raw("/readyz").await.text(), r#"{"status":"ready"}"#);
@@ -364,7 +378,7 @@ async fn health_needs_no_more_than_the_process() {
 }
 
 #[tokio::test]
-async fn a_drained_node_decides_no_more_and_still_tells() {
+async fn a_drained_node_responds_503_to_checks_but_serves_status_and_refunds() {
     let mut daemon = start().await;
     daemon.check("k", 30).await;
     let mut kept = daemon.connect().await;
@@ -390,7 +404,7 @@ async fn a_drained_node_decides_no_more_and_still_tells() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_held_is_given_when_the_node_stops() {
+async fn a_waiting_check_is_denied_when_the_node_stops() {
     let mut daemon = start().await;
     daemon.check("k", 100).await;
     let mut waiting = daemon.connect().await;
@@ -404,7 +418,7 @@ async fn an_answer_that_is_held_is_given_when_the_node_stops() {
 }
 
 #[tokio::test]
-async fn what_is_nowhere_is_a_problem_too() {
+async fn an_unknown_route_or_method_gets_a_problem_response() {
     let daemon = start().await;
     daemon.get_raw("/v2/check").await.assert_problem(404, "not-found", &["GET /v2/check"]);
     let wrong = daemon.get_raw("/v1/check").await;

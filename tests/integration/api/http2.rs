@@ -29,7 +29,7 @@ struct Http2 {
 }
 
 impl Http2 {
-    /// Returns when the daemon has answered a first request.
+    /// Returns when the daemon has responded to a first request.
     async fn connect(daemon: &Daemon) -> Self {
         let stream = TcpStream::connect(daemon.http).await.unwrap();
         let mut connection = Self { stream, unsent: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), requests: 0 };
@@ -96,7 +96,7 @@ async fn requests_that_are_cancelled_during_a_stall_do_not_end_the_connection() 
 }
 
 #[tokio::test]
-async fn thousands_of_waiting_requests_hold_up_no_other_and_can_be_cancelled() {
+async fn thousands_of_waiting_requests_block_no_other_and_can_be_cancelled() {
     let daemon = start().await;
     let mut connection = Http2::connect(&daemon).await;
     let waiting = json!({"limit": "api", "key": "empty", "wait_ms": 60_000});

@@ -33,7 +33,7 @@ async fn one_connection_carries_many_requests() {
     for i in 1..=50 {
         connection.send(check_bytes("k")).await;
         assert_eq!(connection.answer().await.json()["remaining"], 1000 - i);
-        // an error does not close the connection, and neither does an answer without a body
+        // an error does not close the connection, and neither does a response without a body
         connection.post("/v1/check", "{").await.assert_problem(400, "malformed", &[]);
         assert_eq!(connection.ask("GET", "/healthz", &[], b"").await.status, 200);
     }
@@ -48,7 +48,7 @@ async fn one_connection_carries_many_requests() {
 }
 
 #[tokio::test]
-async fn pipelined_requests_are_answered_in_order() {
+async fn pipelined_requests_get_responses_in_order() {
     let daemon = start("").await;
     let mut connection = daemon.connect().await;
     let many: Vec<u8> = (0..200).flat_map(|i| check_bytes(&format!("key-{}", i % 10))).collect();
@@ -58,7 +58,7 @@ async fn pipelined_requests_are_answered_in_order() {
         let expected = (format!("key-{}", i % 10), 1000 - 1 - i / 10);
         assert_eq!((&answer["key"], &answer["remaining"]), (&json!(expected.0), &json!(expected.1)));
     }
-    // each answer has the place of its request, also after an error
+    // each response has the place of its request, also after an error
     let mixed = [check_bytes("a"), request("GET", "/nowhere", &[], b""), check_bytes("a")].concat();
     connection.send(mixed).await;
     for status in [200, 404, 200] {
@@ -114,7 +114,7 @@ pub fn server_end(server: SocketAddr, client: &TcpStream) -> Option<Vec<String>>
 /// Idle connections stay open. Without keepalive, the connection of a client that vanished would never end.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-async fn the_system_asks_silent_clients_whether_they_are_there() {
+async fn client_connections_have_tcp_keepalive() {
     let directory = Arc::new(TempDir::new().unwrap());
     let limits = format!("[resp]\nlisten = \"127.0.0.1:0\"\n{LIMIT}");
     let daemon = Daemon::start(&directory, Setup::single(&limits)).await;
@@ -126,7 +126,7 @@ async fn the_system_asks_silent_clients_whether_they_are_there() {
 }
 
 #[tokio::test]
-async fn a_unix_socket_is_the_same_api() {
+async fn a_unix_socket_serves_the_same_api_and_counts_as_tcp() {
     let mut daemon = start("unix = \"api.sock\"").await;
     let path = daemon.directory.path().join("api.sock");
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
@@ -160,11 +160,12 @@ async fn a_socket_left_by_a_killed_daemon_is_taken_over() {
 }
 
 #[tokio::test]
-async fn the_token_is_asked_for_on_every_way_in() {
+async fn the_token_is_required_on_tcp_and_unix_sockets_except_for_health() {
     let daemon = start("token_file = \"token\"\nunix = \"api.sock\"").await;
     let mut connection = daemon.connect().await;
     let body = br#"{"limit":"api","key":"k"}"#;
     let wrong = ["Bearer s3cret-s3cre", "Bearer s3cret-s3crett", "Bearer", "Basic s3cret-s3cret", "s3cret-s3cret", ""];
+
     for (method, path) in [
         ("POST", "/v1/check"),
         ("POST", "/v1/checks"),
@@ -189,15 +190,18 @@ async fn the_token_is_asked_for_on_every_way_in() {
             assert!(!answer.text().contains("s3cret"), "{}", answer.text());
         }
     }
+
     // monitoring may read the health without a token; it reveals nothing
     for path in ["/healthz", "/readyz"] {
         assert_eq!(connection.ask("GET", path, &[], b"").await.status, 200);
     }
+
     let right = [("content-type", "application/json"), ("authorization", "bearer s3cret-s3cret")];
     assert_eq!(connection.ask("POST", "/v1/check", &right, body).await.json()["remaining"], 999);
     let mut unix = Http1::unix(&daemon.directory.path().join("api.sock")).await;
     unix.ask("POST", "/v1/check", &[], body).await.assert_problem(401, "unauthorized", &["is missing"]);
     assert_eq!(unix.ask("POST", "/v1/check", &right, body).await.json()["remaining"], 998);
+
     let address = Address::Tcp { host: "127.0.0.1".to_owned(), port: daemon.http.port() };
     let client = Client::new(address, Some(&daemon.directory.path().join("token"))).unwrap();
     assert!(client.get("/v1/cluster").await.is_ok());

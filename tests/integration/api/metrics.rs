@@ -84,6 +84,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
         converged && scraped.samples.keys().filter(|s| s.starts_with("spillgate_clock_offset_seconds")).count() == 2
     })
     .await;
+
     let scraped = Scraped::of(&daemons[0]).await;
     let documented: [(&str, &str, &[&str]); 24] = [
         ("checks_total", "counter", &["limit", "outcome"]),
@@ -116,6 +117,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
         assert_eq!(scraped.types.get(&name).map(String::as_str), Some(kind), "{name}");
         assert_eq!(scraped.labels(&name), labels.iter().copied().collect(), "{name}");
     }
+
     for key in &secret_keys {
         assert!(!scraped.text.contains(key.as_str()), "{key}");
     }
@@ -124,6 +126,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     if cfg!(target_os = "linux") {
         assert_process_metrics(&scraped);
     }
+
     // three nodes may exceed the limit by 5 % of the capacity; the bound shows that in advance
     let bound = scraped.value("spillgate_overshoot_bound_tokens{limit=\"api\"}");
     assert!((1.0..=100.0).contains(&bound), "{bound}");
@@ -136,6 +139,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
         assert!(scraped.value(&format!("spillgate_clock_offset_seconds{{peer=\"{peer}\"}}")).abs() < 1.0);
         assert!(scraped.value(&format!("spillgate_gossip_news_age_seconds{{peer=\"{peer}\"}}")) < 30.0);
     }
+
     // a thousand more keys don't add a line
     let lines = scraped.samples.len();
     for chunk in 0..4 {

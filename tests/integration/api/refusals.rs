@@ -1,4 +1,4 @@
-//! Invalid requests over HTTP. Each is refused with a problem that names the value and the remedy. It changes nothing,
+//! Invalid requests over HTTP. Each is rejected with a problem that names the value and the remedy. It changes nothing,
 //! and the connection stays usable.
 
 use std::fmt::Write as _;
@@ -41,7 +41,7 @@ impl Subject {
 }
 
 #[tokio::test]
-async fn what_is_no_json_of_a_check_is_malformed() {
+async fn an_invalid_json_body_is_rejected_as_malformed() {
     let mut subject = Subject::start().await;
     let deep = ["[".repeat(500_000), format!("{}1{}", "{\"limit\":".repeat(100_000), "}".repeat(100_000))];
     let cases = [
@@ -69,11 +69,13 @@ async fn what_is_no_json_of_a_check_is_malformed() {
         (deep[0].as_str(), "expected an object"),
         (deep[1].as_str(), "unknown field `limit`"),
     ];
+
     for (body, part) in cases {
-        // each error says where the mistake is and shows a correct request
+        // each error gives its position and shows a correct request
         let parts = [part, "line 1 column", r#"send for example {"limit":"api","key":"user:42","cost":1}"#];
         subject.refused("/v1/check", body, 400, "malformed", &parts).await;
     }
+
     for path in ["/v1/checks", "/v1/refund", "/v1/reset"] {
         for body in ["", "{", "[]", deep[0].as_str(), r#"{"unknown":1}"#] {
             subject.refused(path, body, 400, "malformed", &["send for example"]).await;
@@ -85,7 +87,7 @@ async fn what_is_no_json_of_a_check_is_malformed() {
 }
 
 #[tokio::test]
-async fn absurd_numbers_are_refused_with_their_value() {
+async fn numbers_out_of_range_are_rejected_with_their_value() {
     let mut subject = Subject::start().await;
     for (cost, shown) in [
         ("-1", "cost -1 must be a whole number from 0 to 1000000000"),
@@ -104,15 +106,18 @@ async fn absurd_numbers_are_refused_with_their_value() {
         let body = format!(r#"{{"checks":[{{"limit":"api","key":"new"}},{{"limit":"api","key":"k","cost":{cost}}}]}}"#);
         subject.refused("/v1/checks", body, 422, "invalid-value", &[shown]).await;
     }
+
     // only a charge or a refund may be as large as a quota
     for path in ["/v1/check", "/v1/count"] {
         let body = r#"{"limit":"api","key":"k","cost":1000000001}"#;
         subject.refused(path, body, 422, "invalid-value", &["cost 1000000001"]).await;
     }
+
     for wait in ["-1", "60001", "0.5"] {
         let body = format!(r#"{{"limit":"api","key":"k","wait_ms":{wait}}}"#);
         subject.refused("/v1/check", body, 422, "invalid-value", &[&format!("wait_ms {wait}"), "60000"]).await;
     }
+
     // costs above the burst, or for a low priority above what it may take
     let parts = ["cost 101 is above the capacity 100", "\"api\"", "can never be granted", "ask for less"];
     subject.refused("/v1/check", r#"{"limit":"api","key":"k","cost":101}"#, 422, "never-granted", &parts).await;
@@ -120,6 +125,7 @@ async fn absurd_numbers_are_refused_with_their_value() {
     subject.refused("/v1/check", body, 422, "never-granted", &["cost 1000000000"]).await;
     let body = r#"{"limit":"api","key":"k","cost":81,"priority":"low"}"#;
     subject.refused("/v1/check", body, 422, "never-granted", &["cost 81", "reserves from that priority"]).await;
+
     // 1e3 and 5.0 are whole numbers, however they are written
     let answer = subject.connection.post("/v1/check", r#"{"limit":"api","key":"k","cost":0e3}"#).await;
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -127,7 +133,7 @@ async fn absurd_numbers_are_refused_with_their_value() {
 }
 
 #[tokio::test]
-async fn keys_have_1_to_1024_bytes_wherever_they_stand() {
+async fn keys_must_have_1_to_1024_bytes_in_bodies_and_paths() {
     let mut subject = Subject::start().await;
     let long = ["k".repeat(1025), "ü".repeat(513), "k".repeat(500_000)];
     for key in ["", &long[0], &long[1], &long[2]] {
@@ -140,12 +146,14 @@ async fn keys_have_1_to_1024_bytes_wherever_they_stand() {
         let parts = ["checks[1]: ", parts[0], parts[1]];
         subject.refused("/v1/checks", body, 422, "invalid-value", &parts).await;
     }
+
     let escaped = "%C3%BC".repeat(513);
     let over = subject.connection.ask("GET", &format!("/v1/keys/api/{escaped}"), &[], b"").await;
     over.assert_problem(422, "invalid-value", &["1026 bytes"]);
     let bytes = subject.connection.ask("GET", "/v1/keys/api/%ff%fe", &[], b"").await;
     bytes.assert_problem(400, "malformed", &["percent-encode"]);
     subject.assert_untouched().await;
+
     // the shortest, the longest and the strangest valid keys are all different keys
     let longest = ["k".repeat(1024), "k".repeat(1023)];
     let keys = ["x", "\0", "a\nb", "a\u{301}", "á", "\u{202e}", &longest[0], &longest[1]];
@@ -154,6 +162,7 @@ async fn keys_have_1_to_1024_bytes_wherever_they_stand() {
             subject.connection.post("/v1/check", json!({"limit": "api", "key": key, "cost": i + 1}).to_string());
         assert_eq!(answer.await.json()["remaining"], 99 - i, "{key:?}");
     }
+
     for (i, key) in keys.iter().enumerate() {
         let path = key.bytes().fold("/v1/keys/api/".to_owned(), |mut path, byte| {
             write!(path, "%{byte:02x}").unwrap();
@@ -165,7 +174,7 @@ async fn keys_have_1_to_1024_bytes_wherever_they_stand() {
 }
 
 #[tokio::test]
-async fn names_that_nobody_knows_are_refused_with_those_that_are_known() {
+async fn unknown_names_are_rejected_with_a_list_of_the_known_ones() {
     let mut subject = Subject::start().await;
     let known = ["unknown limit \"apii\"", "known are api, daily, dry, mail, quick"];
     for path in ["/v1/check", "/v1/refund", "/v1/reset"] {
@@ -174,6 +183,7 @@ async fn names_that_nobody_knows_are_refused_with_those_that_are_known() {
         subject.refused(path, long, 404, "unknown-limit", &["known are"]).await;
         subject.refused(path, r#"{"limit":"","key":"k"}"#, 404, "unknown-limit", &["unknown limit \"\""]).await;
     }
+
     for mode in ["each", "all"] {
         let body = json!({"checks": [{"limit": "api", "key": "new"}, {"limit": "apii", "key": "k"}], "mode": mode});
         let parts = ["checks[1]: unknown limit \"apii\""];
@@ -185,6 +195,7 @@ async fn names_that_nobody_knows_are_refused_with_those_that_are_known() {
     }
     let body = json!({"limit": "api", "key": "new", "priority": "x".repeat(1000)}).to_string();
     subject.refused("/v1/check", body, 422, "invalid-value", &["it has: normal, low"]).await;
+
     let own = |rule: serde_json::Value| json!({"limit": rule, "key": "k"}).to_string();
     for (rule, parts) in [
         (json!({"name": "own", "rate": "fast"}), ["rate \"fast\" is not like"]),
@@ -214,7 +225,7 @@ async fn batches_have_1_to_1000_checks() {
 }
 
 #[tokio::test]
-async fn bodies_of_another_kind_or_over_a_mebibyte_are_refused() {
+async fn bodies_that_are_not_json_or_exceed_a_mebibyte_are_rejected() {
     let mut subject = Subject::start().await;
     let body = br#"{"limit":"api","key":"k"}"#;
     for kind in ["text/plain", "application/x-www-form-urlencoded", "application/jsonp", "", "application/json5"] {
@@ -222,6 +233,7 @@ async fn bodies_of_another_kind_or_over_a_mebibyte_are_refused() {
         let parts = [&*format!("content type {kind:?} is not JSON"), "-H 'content-type: application/json'"];
         answer.assert_problem(415, "unsupported-media-type", &parts);
     }
+
     let pad = |bytes: usize| {
         let mut padded = br#"{"limit":"api","key":"k","cost":0"#.to_vec();
         padded.resize(bytes - 1, b' ');
@@ -229,6 +241,7 @@ async fn bodies_of_another_kind_or_over_a_mebibyte_are_refused() {
         padded
     };
     assert_eq!(subject.connection.post("/v1/check", pad(1 << 20)).await.status, 200);
+
     for bytes in [(1 << 20) + 1, 4 << 20] {
         // with an announced length, and in chunks without one
         subject.daemon.post_raw("/v1/check", pad(bytes)).await.assert_problem(
@@ -245,6 +258,7 @@ async fn bodies_of_another_kind_or_over_a_mebibyte_are_refused() {
         connection.send(b"0\r\n\r\n").await;
         connection.answer().await.assert_problem(413, "body-too-large", &["split it"]);
     }
+
     subject.assert_untouched().await;
 }
 
@@ -276,7 +290,7 @@ async fn a_request_of_http_1_1_has_exactly_one_host() {
 
 /// A browser sends the requests of a web page even to loopback, but names the page's origin.
 #[tokio::test]
-async fn a_web_page_can_not_drain_a_node_or_give_tokens_back() {
+async fn a_web_page_cannot_drain_reload_reset_or_refund() {
     let mut subject = Subject::start().await;
     for path in ["/v1/drain", "/v1/reload", "/v1/reset", "/v1/refund"] {
         for (host, cause) in [("127.0.0.1", "Origin"), ("evil.example", "hosts in [http]")] {

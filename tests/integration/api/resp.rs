@@ -30,7 +30,7 @@ impl Raw {
         Self(TcpStream::connect(address).await.unwrap())
     }
 
-    /// Sends lines, and waits for exactly this answer.
+    /// Sends lines, and waits for exactly this reply.
     async fn ask(&mut self, lines: &str, answer: &str) {
         self.0.write_all(lines.as_bytes()).await.unwrap();
         let mut seen = vec![0; answer.len()];
@@ -48,7 +48,7 @@ impl Raw {
 }
 
 #[tokio::test]
-async fn a_wait_ends_when_the_peers_have_confirmed() {
+async fn pipelined_checks_that_wait_for_peers_are_granted_in_order() {
     let directory = Arc::new(TempDir::new().unwrap());
     let limits = LIMITS.replace("burst = 1000", "burst = 1000\nconfirm_wait = \"0s\"\naccuracy = \"strict\"");
     let mut daemons: Vec<Daemon> = Vec::new();
@@ -57,7 +57,7 @@ async fn a_wait_ends_when_the_peers_have_confirmed() {
         daemons.push(Daemon::start(&directory, Setup { seeds, ..member(&directory, name, &limits) }).await);
     }
     meet(&daemons).await;
-    // each request takes most of what a node may grant by itself, so all but the first wait; the answers keep their
+    // each request takes most of what a node may grant by itself, so all but the first wait; the replies keep their
     // order
     let mut raw = Raw::connect(daemons[0].resp.unwrap()).await;
     let asked: String = (0..8).map(|i| format!("SPILLGATE.CHECK api k 100 WAIT 20000\r\nECHO {i}\r\n")).collect();
@@ -79,18 +79,19 @@ async fn a_wait_ends_when_the_peers_have_confirmed() {
 
 // with its own threads, because the test would measure its own delays otherwise
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_clients_are_let_go_and_cost_no_memory_while_others_are_served() {
+async fn hostile_clients_use_bounded_memory_and_delay_no_other_client() {
     let daemon = start("").await;
     let address = daemon.resp.unwrap();
     let mut polite = Raw::connect(address).await;
     polite.ask("PING\r\n", "+PONG\r\n").await;
     let before = daemon.resident_bytes();
+
     let mut clients = JoinSet::new();
     for i in 0..200 {
         clients.spawn(async move {
             let mut raw = Raw::connect(address).await;
             let bytes = match i % 5 {
-                // nested arrays, a huge announced length, half a request, answers that are never read, and random bytes
+                // nested arrays, a huge announced length, half a request, replies that are never read, and random bytes
                 0 => b"*1\r\n".repeat(100_000),
                 1 => b"*2\r\n$4\r\nECHO\r\n$2147483647\r\n".to_vec(),
                 2 => b"*2\r\n$4\r\nECHO\r\n$10000\r\n".to_vec(),
@@ -105,6 +106,7 @@ async fn hostile_clients_are_let_go_and_cost_no_memory_while_others_are_served()
             raw
         });
     }
+
     let start = Instant::now();
     let mut open = Vec::new();
     while !clients.is_empty() {
@@ -120,17 +122,19 @@ async fn hostile_clients_are_let_go_and_cost_no_memory_while_others_are_served()
         }
         assert!(start.elapsed() < DEADLINE * 2, "the hostile ones do not end");
     }
-    // forty clients never read, and each of them keeps an answer of the largest allowed size; the others keep less
+
+    // forty clients never read, and each of them keeps a reply of the largest allowed size; the others keep less
     let grown = daemon.resident_bytes().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown} bytes more");
     assert_eq!(daemon.logged("panicked"), 0);
+
     drop(open);
     until("all but one are gone", async || daemon.text("/metrics").await.contains("\nspillgate_resp_connections 1\n"))
         .await;
 }
 
 #[tokio::test]
-async fn a_token_keeps_strangers_out_and_a_stop_ends_idle_clients() {
+async fn commands_need_auth_and_a_shutdown_closes_idle_connections() {
     let mut daemon = start("token_file = \"token\"").await;
     let mut raw = Raw::connect(daemon.resp.unwrap()).await;
     raw.ask("CL.THROTTLE k 1 1 60\r\n", "-NOAUTH Authentication required").await;
@@ -141,7 +145,7 @@ async fn a_token_keeps_strangers_out_and_a_stop_ends_idle_clients() {
 }
 
 #[tokio::test]
-async fn a_draining_node_says_so_and_metrics_tell_what_was_asked() {
+async fn commands_are_counted_in_metrics_and_a_draining_node_replies_with_an_error() {
     let daemon = start("").await;
     let mut raw = Raw::connect(daemon.resp.unwrap()).await;
     raw.ask("CL.THROTTLE k 1 1 60\r\nTHROTTLE k 1 1\r\n", "*5\r\n:0\r\n:2\r\n:1\r\n:-1\r\n:60\r\n-ERR wrong number")

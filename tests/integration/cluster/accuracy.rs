@@ -32,7 +32,7 @@ async fn offer(plan: &Plan, daemons: &[Daemon]) -> Measure {
 }
 
 #[test]
-fn overshoot_is_certain_only_where_no_delay_can_explain_it() {
+fn measured_overshoot_excludes_what_latency_can_explain() {
     let answer = |sent: u64, answered: u64| Answer {
         node: 0,
         sent: Duration::from_millis(sent),
@@ -42,7 +42,7 @@ fn overshoot_is_certain_only_where_no_delay_can_explain_it() {
     // 15 at once, where the limit is 10 a second with a burst of 10
     let at_once: Vec<Answer> = (0..15).map(|_| answer(1000, 1000)).collect();
     assert!((certain_overshoot(&at_once, 10.0, 10.0) - 5.0).abs() < 1e-9);
-    // the same answers, but five of the requests were sent half a second earlier
+    // the same responses, but five of the requests were sent half a second earlier
     let late: Vec<Answer> = (0..15).map(|i| answer(if i < 5 { 500 } else { 1000 }, 1000)).collect();
     assert_eq!(certain_overshoot(&late, 10.0, 10.0), 0.0);
 }
@@ -58,7 +58,7 @@ async fn holds_the_limit(accuracy: &'static str) {
         let (rate, burst) = (RATE as f64, RATE as f64);
         let over = certain_overshoot(measure.answers(), rate, burst);
         let verdict = measure.verdict();
-        // on a busy machine, peers answer late, and then `bounded` uses its allowed overshoot
+        // on a busy machine, peers respond late, and then `bounded` uses its allowed overshoot
         let promised = if accuracy == "bounded" { burst / 20.0 } else { 1e-6 };
         assert!(over <= promised, "{accuracy}: {over} over for certain, {verdict:?}");
         // all nodes took part

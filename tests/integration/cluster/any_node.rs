@@ -70,7 +70,7 @@ async fn a_refund_and_a_reset_reach_the_peers() {
 }
 
 #[tokio::test]
-async fn a_limit_that_callers_bring_is_one_limit_at_all_nodes() {
+async fn an_inline_limit_is_shared_by_all_nodes() {
     let daemons = start_cluster(3, LIMITS).await;
     let rule = json!({"name": "mine", "rate": "1/h", "burst": 90});
     let check = |cost: u64| json!({"limit": rule, "key": "k", "cost": cost, "wait_ms": 2000});
@@ -97,7 +97,7 @@ async fn an_override_holds_at_all_nodes() {
 }
 
 #[tokio::test]
-async fn what_is_reserved_is_reserved_at_all_nodes() {
+async fn a_priority_reserve_holds_at_all_nodes() {
     let daemons = start_cluster(2, LIMITS).await;
     spend(&daemons[0], "k", 79).await;
     all_see(&daemons, "k", 21.0).await;
@@ -124,7 +124,7 @@ async fn a_dry_run_lets_all_through_and_counts_what_it_would_deny() {
     for daemon in &daemons {
         would_deny += metric(daemon, "spillgate_checks_total{limit=\"dry\",outcome=\"would_deny\"}").await;
     }
-    // of ten checks of 4 tokens, only two fit into 10; the second may be refused if the node hears late of the first
+    // of ten checks of 4 tokens, only two fit into 10; the second may be denied if the node hears late of the first
     assert!((8.0..=9.0).contains(&would_deny), "{would_deny}");
 }
 
@@ -162,11 +162,11 @@ async fn a_request_that_waits_gets_tokens_when_they_come_back() {
 }
 
 #[tokio::test]
-async fn an_answer_waits_for_confirmation_as_long_as_the_limit_says() {
+async fn a_check_waits_for_peers_as_long_as_confirm_wait_allows() {
     let daemons = start_cluster(3, LIMITS).await;
     let take = |limit: &str| json!({"limit": limit, "key": "k", "cost": 4});
-    // A node's share of 20 tokens is less than seven, so a second request has to wait or is refused. All requests are
-    // in one batch, so no peer can answer between the first and the second.
+    // A node's share of 20 tokens is less than seven, so a second request has to wait or is denied. All requests are
+    // in one batch, so no peer can respond between the first and the second.
     let batch = post(&daemons[0], "/v1/checks", json!({"checks": vec![take("fast"); 3]})).await;
     let reasons: Vec<_> = batch["results"].as_array().unwrap().iter().map(|result| &result["reason"]).collect();
     assert!(reasons.contains(&&json!("unconfirmed")), "{reasons:?}");
@@ -179,7 +179,7 @@ async fn an_answer_waits_for_confirmation_as_long_as_the_limit_says() {
 }
 
 #[tokio::test]
-async fn all_or_none_leaves_nothing_behind_at_any_node() {
+async fn a_denied_atomic_batch_takes_no_tokens_at_any_node() {
     let daemons = start_cluster(3, LIMITS).await;
     spend(&daemons[0], "k", 20).await;
     all_see(&daemons, "k", 80.0).await;
@@ -199,7 +199,7 @@ async fn all_or_none_leaves_nothing_behind_at_any_node() {
         assert_eq!(refused["allowed"], false, "{refused}");
         assert_eq!(refused["results"][1]["reason"], "over_limit", "{refused}");
     }
-    // one more grant: if a refused batch had left anything to report, the peers would have heard of it before this
+    // one more grant: if a denied batch had left anything to report, the peers would have heard of it before this
     // grant
     spend(&daemons[2], "k", 1).await;
     all_see(&daemons, "k", 74.0).await;

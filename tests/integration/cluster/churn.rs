@@ -78,7 +78,7 @@ async fn offset(daemon: &Daemon, peer: &str, expected: i64) {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_clock_that_jumps_a_day_either_way_gives_no_token_of_a_bucket_and_stops_nobody() {
+async fn a_clock_jump_of_a_day_neither_refills_a_bucket_nor_stops_a_node() {
     let world = World::new();
     let mut daemons = start_cluster(2, HUNDRED).await;
     let directory = daemons[0].directory.clone();
@@ -125,7 +125,7 @@ async fn a_node_that_is_a_day_ahead_stays_in_the_window_of_the_cluster() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_node_whose_clock_was_put_back_before_its_restart_is_taken_up() {
+async fn a_node_rejoins_after_a_restart_with_its_clock_set_back() {
     let world = World::new();
     let mut daemons = start_cluster(2, BOUNDED).await;
     let directory = daemons[0].directory.clone();
@@ -148,7 +148,7 @@ async fn a_node_whose_clock_was_put_back_before_its_restart_is_taken_up() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_seed_s_name_may_lead_nowhere_then_somewhere_then_elsewhere() {
+async fn a_seed_name_is_resolved_again_until_it_reaches_a_node() {
     let world = World::new();
     let directory = Arc::new(TempDir::new().unwrap());
     let a = Daemon::start(&directory, member(&directory, "a", HUNDRED)).await;
@@ -194,6 +194,7 @@ async fn a_cluster_that_grows_from_three_to_six_and_shrinks_to_two_keeps_one_lim
     let mut daemons = start_forgetful(&["a", "b", "c"], &limit).await;
     let directory = daemons[0].directory.clone();
     spend(&daemons[0], "k", 20).await;
+
     for name in ["d", "e", "f"] {
         let new = join(&directory, &daemons, name, &limit).await;
         daemons.push(new);
@@ -203,6 +204,7 @@ async fn a_cluster_that_grows_from_three_to_six_and_shrinks_to_two_keeps_one_lim
         spend(daemon, "k", 10).await;
     }
     all_see(&daemons, "k", 120.0).await;
+
     // the first nodes leave, one of them by a kill
     let mut left = 120.0;
     for i in 0..4 {
@@ -223,6 +225,7 @@ async fn a_cluster_that_grows_from_three_to_six_and_shrinks_to_two_keeps_one_lim
         left -= 5.0;
         all_see(&daemons, "k", left).await;
     }
+
     let peers = async |daemon: &Daemon| daemon.peers("alive").await;
     until("two are left", async || peers(&daemons[0]).await == ["f"] && peers(&daemons[1]).await == ["e"]).await;
     all_see(&daemons, "k", 100.0).await;
@@ -233,7 +236,7 @@ async fn a_cluster_that_grows_from_three_to_six_and_shrinks_to_two_keeps_one_lim
 
 /// The pause is longer than `forget_after`: the others have taken the node's share, and it does not know that.
 #[tokio::test]
-async fn a_node_that_stood_still_until_it_was_forgotten_spends_nothing_that_is_gone() {
+async fn a_node_paused_beyond_forget_after_does_not_grant_its_old_share() {
     let daemons = start_forgetful(&["a", "b", "c"], HUNDRED).await;
     for daemon in &daemons {
         spend(daemon, "k", 10).await;

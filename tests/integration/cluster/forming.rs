@@ -59,7 +59,7 @@ async fn a_charge_is_known_everywhere_within_a_few_ticks() {
 }
 
 #[tokio::test]
-async fn a_bad_network_delays_news_and_loses_none() {
+async fn a_lossy_network_delays_updates_but_loses_none() {
     let mut relay = Relay::new(1);
     relay.set_all(Path { jitter: Duration::from_millis(10), loss: 0.2, duplication: 0.05, ..Path::delayed(20) });
     let daemons = meet_behind(&mut relay, &["a", "b", "c"], HUNDRED).await;
@@ -73,7 +73,7 @@ async fn a_bad_network_delays_news_and_loses_none() {
 }
 
 #[tokio::test]
-async fn tokens_too_few_to_share_can_be_had_at_any_node_and_not_one_more() {
+async fn a_limit_of_fewer_tokens_than_nodes_is_granted_exactly_at_any_node() {
     let daemons = start_cluster(3, TWO).await;
     for daemon in &daemons[..2] {
         assert_eq!(take_one(daemon, "k").await["allowed"], true, "{}", daemon.name);
@@ -100,7 +100,7 @@ async fn longest_drought(daemon: &Daemon, done: &std::cell::Cell<bool>) -> Durat
 }
 
 #[tokio::test]
-async fn when_a_node_is_killed_the_others_go_on_at_once() {
+async fn the_other_nodes_keep_granting_when_one_is_killed() {
     let mut daemons = start_cluster(3, PLENTY).await;
     let mut a = daemons.remove(0);
     let done = std::cell::Cell::new(false);
@@ -169,7 +169,7 @@ async fn a_node_may_join_while_the_others_are_busy() {
     daemons.push(d);
     meet(&daemons).await;
     let mut total = 30 + before;
-    // each node stops at its first refusal, but on a busy machine the tokens of another node may come too late for its
+    // each node stops at its first denial, but on a busy machine the tokens of another node may come too late for its
     // request
     let deadline = Instant::now() + DEADLINE;
     while total < 1000 - LEFT_OVER - 1 && Instant::now() < deadline {
@@ -197,7 +197,7 @@ async fn two_nodes_that_start_at_once_find_each_other_and_share_one_limit() {
 }
 
 #[tokio::test]
-async fn a_node_whose_seeds_lead_nowhere_is_ready_in_the_end_and_says_so() {
+async fn a_node_with_unreachable_seeds_is_ready_after_the_join_timeout_and_logs_it() {
     let directory = Arc::new(TempDir::new().unwrap());
     let nobody = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let seeds = vec![nobody.local_addr().unwrap().to_string(), "no-such-name.invalid:8471".to_owned()];
@@ -231,7 +231,7 @@ fn start_another_version() -> quinn::Endpoint {
 }
 
 #[tokio::test]
-async fn a_node_of_another_version_is_told_of_with_its_address_and_what_it_means() {
+async fn an_incompatible_peer_is_logged_once_with_its_address_and_the_consequence() {
     let other = start_another_version();
     let address = other.local_addr().unwrap();
     let refusing = async {
@@ -276,7 +276,7 @@ async fn nodes_that_are_far_apart_are_one_cluster_too() {
 }
 
 #[tokio::test]
-async fn who_is_cut_off_goes_on_knocking_so_that_the_first_knock_after_it_is_heard() {
+async fn a_partitioned_node_keeps_probing_its_peer_and_reconnects() {
     let mut relay = Relay::new(1);
     relay.set_all(Path::delayed(10));
     let daemons = meet_behind(&mut relay, &["a", "b"], HUNDRED).await;
@@ -300,7 +300,7 @@ async fn who_is_cut_off_goes_on_knocking_so_that_the_first_knock_after_it_is_hea
 /// Tests both ends of a connection, the client and the server. If both nodes have dialed, they keep the connection of
 /// the node with the lower replica id.
 #[tokio::test]
-async fn a_client_that_a_nat_gives_another_port_is_heard_on() {
+async fn a_peer_connection_survives_nat_rebinding() {
     let mut relay = Relay::new(1);
     let daemons = meet_behind(&mut relay, &["a", "b"], HUNDRED).await;
     let heard =

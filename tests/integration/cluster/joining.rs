@@ -52,7 +52,7 @@ async fn a_node_whose_seed_has_only_old_addresses_waits_and_so_does_systemd() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_node_whose_seed_has_no_address_waits_until_the_name_stands_for_itself() {
+async fn a_node_waits_for_an_unresolved_seed_until_it_resolves_to_the_node_itself() {
     let (world, directory) = (World::new(), Arc::new(TempDir::new().unwrap()));
     let mut relay = Relay::new(1);
     let mut setups = behind(&mut relay, &directory, &["a"], QUOTA).await;
@@ -100,7 +100,7 @@ async fn nodes_begin_after_join_timeout_if_a_seed_never_comes_and_one_that_is_al
 }
 
 #[tokio::test]
-async fn a_first_start_does_not_wait_once_all_seeds_have_answered() {
+async fn a_first_start_does_not_wait_once_all_seeds_have_responded() {
     let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
     // the longest name that Kubernetes allows for a node
     let long = vec!["n".repeat(62); 4].join(".") + ".c";

@@ -17,7 +17,7 @@ const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n\
                      [[rule]]\nname = \"web\"\nlimits = [{ limit = \"api\" }]\n";
 
 #[tokio::test]
-async fn a_node_that_stops_with_a_delay_answers_and_sends_its_clients_away() {
+async fn during_the_stop_delay_a_node_responds_and_closes_client_connections() {
     let directory = Arc::new(TempDir::new().unwrap());
     let variables = vec![("SPILLGATE_STOP_DELAY".to_owned(), "10m".to_owned())];
     let mut daemon = Daemon::start(&directory, Setup { variables, ..Setup::single(LIMIT) }).await;
@@ -52,7 +52,7 @@ async fn a_node_that_stops_with_a_delay_answers_and_sends_its_clients_away() {
 }
 
 #[tokio::test]
-async fn a_delay_ends_by_itself() {
+async fn a_node_exits_when_its_stop_delay_ends() {
     let directory = Arc::new(TempDir::new().unwrap());
     let variables = vec![("SPILLGATE_STOP_DELAY".to_owned(), "100ms".to_owned())];
     let mut daemon = Daemon::start(&directory, Setup { variables, ..Setup::single(LIMIT) }).await;
@@ -63,7 +63,7 @@ async fn a_delay_ends_by_itself() {
 }
 
 #[tokio::test]
-async fn a_check_takes_the_flags_into_account_and_starts_nothing() {
+async fn serve_check_validates_file_and_flags_without_starting() {
     let directory = TempDir::new().unwrap();
     write_secret(directory.path(), "secret");
     let check = async |rate: &str| {

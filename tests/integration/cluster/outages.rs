@@ -1,4 +1,4 @@
-//! Real daemons beside a dead machine, a broken link and a wrong clock.
+//! Real daemons with a dead machine, a broken link and a wrong clock.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ async fn restart_first(daemons: &mut Vec<Daemon>, meanwhile: impl FnOnce()) {
 }
 
 #[tokio::test]
-async fn a_rolling_restart_beside_a_dead_node_does_not_wait_for_forget_after() {
+async fn a_rolling_restart_with_a_dead_node_does_not_wait_for_forget_after() {
     let mut relay = Relay::new(1);
     let mut daemons = cluster(&mut relay, |setup| Setup { cluster: "forget_after = \"1h\"".into(), ..setup }).await;
     spend(&daemons[2], "k", 30).await;

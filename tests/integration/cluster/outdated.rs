@@ -1,4 +1,4 @@
-//! A peer of version 0.2.0 is refused. It has the same handshake as later versions, and differs in its first message.
+//! A peer of version 0.2.0 is rejected. It has the same handshake as later versions, and differs in its first message.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ async fn start_old(directory: &TempDir, seeds: Vec<String>) -> Cluster {
     tokio::spawn(async move {
         while let Some(peer) = ups.recv().await {
             old.send_records(Some(&peer), set_limit("of-old", r#"{"rate":"5/s"}"#));
-            // the record gets a head start, or the refusal might close the connection before it is sent
+            // the record gets a head start, or the rejection might close the connection before it is sent
             tokio::task::yield_now().await;
             old.send(&peer, first_message());
         }
@@ -91,7 +91,7 @@ async fn assert_lacks_the_limit(daemon: &Daemon) {
     assert!(limits.contains("api") && !limits.contains("of-old"), "{limits}");
 }
 
-/// Waits until `daemon` has refused `old`, and checks what it says and that it has taken nothing from it.
+/// Waits until `daemon` has rejected `old`, and checks what it says and that it has taken nothing from it.
 async fn assert_refuses(daemon: &Daemon, old: &Cluster) {
     let is_refused = async || {
         let members = daemon.get("/v1/cluster").await["members"].take();

@@ -1,4 +1,4 @@
-//! Overload: more checks than a node can answer, a slow peer, and a member that lies. Clients and nodes that don't
+//! Overload: more checks than a node can serve, a slow peer, and a member that lies. Clients and nodes that don't
 //! cause it are still served, and every grant is counted once.
 
 use std::collections::BTreeMap;
@@ -32,16 +32,17 @@ use tokio::time::Instant;
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\naccuracy = \"strict\"\n";
 const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000\naccuracy = \"gossip\"\n";
 
-/// The most requests that may wait for one key at a node. Others are answered at once.
+/// The most requests that may wait for one key at a node. Others get a response at once.
 const HELD_MAX: usize = spillgate::driver::WAITING_MAX / 2;
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs a listen backlog above 128")]
-async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
+async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
     spillgate::api::raise_file_limit().unwrap();
     let limit = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limit)).await;
     assert_eq!(daemon.check("k", 1000).await["allowed"], true);
+
     let body = json!({"limit": "api", "key": "k", "wait_ms": 50_000}).to_string();
     let waiting = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
     let (refused, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
@@ -58,6 +59,7 @@ async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
             u64::from(allowed)
         });
     }
+
     until("those beyond are told to come again", async || refused.load(Relaxed) >= more as u64).await;
     assert_eq!(refused.load(Relaxed), more as u64, "and none besides");
     assert_eq!(daemon.check("other", 1000).await["allowed"], true);
@@ -67,9 +69,11 @@ async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
     let top = daemon.get("/v1/top?by=demand").await;
     assert!(top["keys"].as_array().unwrap().iter().any(|top| top["key"] == "k" && top["waiting"] == HELD_MAX), "{top}");
     assert_eq!(daemon.get("/v1/keys/api/k").await["level"].as_f64().map(f64::round), Some(0.0));
+
     let reset = daemon.post("/v1/reset", json!({"limit": "api", "key": "k"})).await.unwrap();
     assert_eq!(reset["remaining"], 1000);
     until("a thousand of those that waited are granted", async || daemon.level("k").await.round() == 0.0).await;
+
     // lets the other requests end: each waits for its own token
     let reset = async || daemon.post("/v1/reset", json!({"limit": "api", "key": "k"})).await.unwrap();
     let mut granted = 0;
@@ -281,7 +285,7 @@ async fn start_small(n: usize) -> Vec<Daemon> {
     for name in ["a", "b", "c"].into_iter().take(n) {
         let seeds = daemons.iter().map(|d| d.cluster.unwrap().to_string()).collect();
         let node = "max_keys = 2000".to_owned();
-        // the liar never answers, so it counts as silent and is forgotten soon after it has left
+        // the liar never responds, so it counts as silent and is forgotten soon after it has left
         let cluster = "forget_after = \"2s\"".to_owned();
         let setup = Setup { seeds, node, cluster, ..member(&directory, name, HUNDRED) };
         daemons.push(Daemon::start(&directory, setup).await);
@@ -295,12 +299,13 @@ async fn refused(daemon: &Daemon) -> f64 {
 }
 
 #[tokio::test]
-async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
+async fn false_counts_from_a_peer_affect_only_the_keys_that_they_name() {
     let mut daemons = start_small(2).await;
     for daemon in &daemons {
         spend(daemon, "k", 20).await;
     }
     all_see(&daemons, "k", 60.0).await;
+
     let mut liar = Liar::join(&daemons).await;
     let victim = key_id(daemons[0].directory.path(), "victim");
     liar.tell(&[Item::Rule(0, describe()), of(victim, granted(1 << 61, Amount::AMPLE))]);
@@ -308,6 +313,7 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
         until("the lie has arrived", async || daemon.level("victim").await <= 50.0).await;
         assert_eq!(daemon.level("k").await.round(), 60.0);
     }
+
     // more tokens than the limit has
     liar.tell(&[of(
         victim,
@@ -316,9 +322,11 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
     for daemon in &daemons {
         until("that is refused", async || refused(daemon).await == 1.0).await;
     }
+
     // a lie affects only its key, and a reset repairs that
     let reset = daemons[0].post("/v1/reset", json!({"limit": "api", "key": "victim"})).await.unwrap();
     assert_eq!(reset["remaining"], 100);
+
     drop(liar);
     for (daemon, other) in [(&daemons[0], "b"), (&daemons[1], "a")] {
         let alone = async || daemon.peers("silent").await.is_empty() && daemon.peers("alive").await == [other];
@@ -330,7 +338,7 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
 }
 
 #[tokio::test]
-async fn a_member_that_floods_with_keys_takes_no_memory_and_no_key_that_counts() {
+async fn a_flood_of_keys_from_a_peer_uses_bounded_memory_and_evicts_no_busy_key() {
     let mut daemons = start_small(1).await;
     assert_eq!(daemons[0].check("k", 90).await["allowed"], true);
     let mut liar = Liar::join(&daemons).await;
@@ -357,7 +365,7 @@ async fn a_member_that_floods_with_keys_takes_no_memory_and_no_key_that_counts()
 }
 
 #[tokio::test]
-async fn messages_that_nobody_understands_are_refused_and_harm_nobody() {
+async fn malformed_peer_messages_are_rejected_and_change_no_count() {
     let mut daemons = start_small(2).await;
     spend(&daemons[0], "k", 20).await;
     all_see(&daemons, "k", 80.0).await;

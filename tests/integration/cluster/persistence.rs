@@ -81,7 +81,7 @@ async fn a_whole_cluster_that_is_killed_keeps_what_its_snapshots_hold() {
 
 /// One snapshot is older than the others. The newer counts of the other nodes apply, and nothing is counted twice.
 #[tokio::test]
-async fn an_old_snapshot_among_new_ones_takes_nothing_back() {
+async fn an_old_snapshot_does_not_roll_back_the_newer_counts_of_peers() {
     let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
     let directory = daemons[0].directory.clone();
     spend(&daemons[0], "k", 10).await;
@@ -131,6 +131,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
     let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };
     let node = NodeConfig { replica, hash_key, max_keys: 1, shards_max: 1, clustered: false, pace };
     let node = Node::new(node, Limits::default());
+
     let wall = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos()).unwrap();
     let bucket = Used::Bucket(YEAR / 1000 * used);
     let window = Used::Window(wall / YEAR, used, 0);
@@ -152,6 +153,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
         let replicas = ["a", "b", "c"].map(|node| (node.to_owned(), 1)).to_vec();
         encode_part(&Part { wall, replicas, rules: vec![rule], keys })
     };
+
     let identity = Identity::new(name, cluster, 1, &hash_key);
     let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
     let file = SnapshotFile::new(&data_dir(directory, name), identity, 1000);
@@ -196,7 +198,7 @@ async fn snapshots_of_version_0_1_0_are_taken_in_whole_by_one_node_and_by_three(
 }
 
 #[tokio::test]
-async fn a_single_node_comes_back_where_it_was() {
+async fn a_single_node_keeps_its_counts_across_restarts() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
     assert_eq!(a.check("k", 60).await["remaining"], 40);
@@ -210,11 +212,12 @@ async fn a_single_node_comes_back_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
+async fn a_snapshot_that_cannot_be_used_is_set_aside_and_the_node_starts() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
     a.check("k", 60).await;
     a.stop().await;
+
     let file = snapshot(&directory, "a");
     let whole = fs::read(&file).unwrap();
     let garbage: Vec<u8> = (0..100_000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -233,6 +236,7 @@ async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
         assert_eq!(fs::read(aside).unwrap(), bytes);
         a.stop().await;
     }
+
     // the snapshot of another node is usable, because a machine may get a new name
     let mut b = Daemon::start(&directory, keeping(&directory, "b")).await;
     b.check("k", 60).await;
@@ -244,7 +248,7 @@ async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-async fn a_full_disk_stops_nothing_and_is_told_of_once() {
+async fn a_node_serves_on_a_full_disk_and_logs_each_outage_once() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
     let outcome =
@@ -274,7 +278,7 @@ async fn a_full_disk_stops_nothing_and_is_told_of_once() {
 
 /// A slow client must not delay the end for long: `docker stop` waits only ten seconds.
 #[tokio::test]
-async fn a_connection_that_does_not_end_keeps_nobody_from_the_last_snapshot() {
+async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
     let directory = Arc::new(TempDir::new().unwrap());
     let node = format!("data_dir = {:?}\nsnapshot_interval = \"1h\"", data_dir(&directory, "a"));
     let mut a = Daemon::start(&directory, Setup { node, ..keeping(&directory, "a") }).await;

@@ -52,7 +52,7 @@ async fn a_node_that_was_killed_comes_back_with_the_level_of_its_peers() {
 
 /// This also applies if the node is back before any other node has missed it.
 #[tokio::test]
-async fn a_node_that_was_killed_and_is_back_at_once_costs_a_strict_limit_nothing() {
+async fn a_kill_and_immediate_restart_loses_no_tokens_of_a_strict_limit() {
     let mut daemons = start_cluster(2, HUNDRED).await;
     spend(&daemons[0], "k", 15).await;
     spend(&daemons[1], "k", 15).await;
@@ -67,7 +67,7 @@ async fn a_node_that_was_killed_and_is_back_at_once_costs_a_strict_limit_nothing
 }
 
 #[tokio::test]
-async fn one_node_that_stays_keeps_the_counts_of_all() {
+async fn one_surviving_node_restores_the_counts_of_the_cluster() {
     let mut daemons = start_cluster(3, BOUNDED).await;
     spend(&daemons[0], "k", 30).await;
     spend(&daemons[1], "k", 30).await;
@@ -110,7 +110,7 @@ async fn a_new_run_of_a_node_takes_the_place_of_the_old_one() {
 
 /// This also applies to keys without recent requests, and if there are so many keys that their transfer takes a while.
 #[tokio::test]
-async fn a_node_that_comes_back_knows_what_is_left_of_each_key_from_its_first_grant_on() {
+async fn a_restarted_node_has_the_counts_of_all_keys_before_its_first_grant() {
     let mut relay = Relay::new(1);
     let mut daemons = meet_behind(&mut relay, &["a", "b"], BOUNDED).await;
     let key = |i: u32| format!("user-{i}");
@@ -139,7 +139,7 @@ async fn a_node_that_comes_back_knows_what_is_left_of_each_key_from_its_first_gr
 }
 
 #[tokio::test]
-async fn two_that_come_back_wait_for_the_one_that_stayed_though_it_is_far() {
+async fn two_restarted_nodes_wait_for_the_counts_of_a_distant_survivor() {
     let mut relay = Relay::new(1);
     let mut daemons = meet_behind(&mut relay, &["a", "b", "c"], BOUNDED).await;
     spend(&daemons[0], "k", 60).await;

@@ -1,4 +1,4 @@
-//! A node without a share says so at every door, and a majority of the last members begins without the others.
+//! A node without a share says so in every protocol, and a majority of the last members begins without the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +113,7 @@ async fn status_and_doctor_explain_a_joining_node() {
 }
 
 #[tokio::test]
-async fn a_joining_node_leaves_a_gateway_to_the_choice_of_its_rule() {
+async fn a_joining_node_responds_to_a_gateway_by_the_unavailable_setting_of_the_rule() {
     let (daemon, _relay) = joining().await;
     for (rule, status) in [("lenient", 200), ("both", 200), ("wary", 429)] {
         let (path, client) = (format!("/v1/allow/{rule}"), [("X-Forwarded-For", "192.0.2.1")]);
@@ -146,6 +146,7 @@ async fn two_of_three_nodes_begin_after_a_power_cut_and_one_alone_does_not() {
     let setups = behind(&mut relay, &directory, &["a", "b", "c"], LIMITS).await.into_iter().map(with_disk).collect();
     let mut daemons = start_behind(&relay, &directory, setups).await;
     meet(&daemons).await;
+
     spend(&daemons[0], "k", 30).await;
     all_see(&daemons, "k", 70.0).await;
     for daemon in &daemons {
@@ -158,6 +159,7 @@ async fn two_of_three_nodes_begin_after_a_power_cut_and_one_alone_does_not() {
         })
         .await;
     }
+
     daemons.iter().for_each(|daemon| daemon.signal("KILL"));
     daemons.pop();
     let a = daemons.remove(0).restart().await;
@@ -166,6 +168,7 @@ async fn two_of_three_nodes_begin_after_a_power_cut_and_one_alone_does_not() {
     })
     .await;
     assert!(!a.ready().await);
+
     let back = [a, daemons.remove(0).restart().await];
     meet(&back).await;
     all_see(&back, "k", 70.0).await;

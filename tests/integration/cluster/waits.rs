@@ -22,7 +22,7 @@ async fn used(daemon: &Daemon, key: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_check_that_must_not_be_held_counts_nothing_and_a_late_repetition_is_not_held() {
+async fn hold_never_gets_409_without_counting_and_a_retry_that_has_waited_is_not_held() {
     let daemons = with_paused_peer().await;
     let heavy = json!({"limit": "api", "key": "heavy", "cost": 90});
     let light = json!({"limit": "api", "key": "light"});

@@ -29,7 +29,7 @@ impl Subject {
 }
 
 #[tokio::test]
-async fn the_exit_code_of_a_check_is_its_answer() {
+async fn check_exits_with_0_if_allowed_1_if_denied_and_2_on_errors() {
     let subject = Subject::start().await;
     let allowed = subject.run(&["check", "api", "user:42", "--cost", "30"]).await.good();
     assert_eq!(allowed, "allowed: 70 of 100 left, all of it again in 30.0 h\n");
@@ -60,7 +60,7 @@ async fn the_exit_code_of_a_check_is_its_answer() {
 }
 
 #[tokio::test]
-async fn looking_giving_back_and_starting_afresh() {
+async fn peek_refund_and_reset_print_the_remaining_tokens() {
     let subject = Subject::start().await;
     subject.daemon.check("k", 60).await;
     let peek = || async { subject.run(&["peek", "api", "k"]).await.good() };
@@ -75,7 +75,7 @@ async fn looking_giving_back_and_starting_afresh() {
 }
 
 #[tokio::test]
-async fn json_is_the_daemons_own_on_one_line() {
+async fn the_json_flag_prints_the_response_of_the_daemon_on_one_line() {
     let subject = Subject::start().await;
     let printed = subject.run(&["check", "api", "k", "--cost", "30", "--json"]).await.good();
     let expected = r#"{"allowed":true,"limit":"api","key":"k","cost":30,"capacity":100,"remaining":70,"retry_after_ms":0,"reset_after_ms":108000000,"delay_ms":0,"reason":null}"#;
@@ -96,7 +96,7 @@ async fn json_is_the_daemons_own_on_one_line() {
 }
 
 #[tokio::test]
-async fn a_daemon_is_found_by_url_socket_and_variable_and_let_in_by_its_token() {
+async fn commands_take_address_and_token_from_flags_or_the_environment() {
     let directory = Arc::new(TempDir::new().unwrap());
     std::fs::write(directory.path().join("token"), "s3cret-s3cret\n").unwrap();
     std::fs::write(directory.path().join("wrong"), "other\n").unwrap();
@@ -173,7 +173,7 @@ async fn configurations_are_checked_and_described() {
 }
 
 #[tokio::test]
-async fn a_secret_is_new_each_time_and_good_enough() {
+async fn secret_prints_a_new_valid_secret_each_time() {
     let (one, two) = (run(&["secret"]).await.good(), run(&["secret"]).await.good());
     assert_ne!(one, two);
     let directory = TempDir::new().unwrap();
@@ -195,7 +195,7 @@ async fn completions_know_every_command() {
 }
 
 #[tokio::test]
-async fn every_command_explains_itself() {
+async fn commands_have_help_with_examples_and_reject_bad_arguments() {
     let commands = [
         "serve",
         "demo",
@@ -210,6 +210,7 @@ async fn every_command_explains_itself() {
         "secret",
         "completions",
     ];
+
     let all = run(&["--help"]).await.good();
     for command in commands {
         assert!(all.contains(&format!("\n  {command} ")), "{command} is not in\n{all}");
@@ -220,10 +221,12 @@ async fn every_command_explains_itself() {
             assert!(help.contains("Example"), "{help}");
         }
     }
+
     for command in ["check", "schema"] {
         assert!(run(&["config", command, "--help"]).await.good().contains("Example"));
     }
     assert_eq!(run(&["--version"]).await.good(), format!("spillgate {}\n", env!("CARGO_PKG_VERSION")));
+
     for (args, parts) in [
         (&[][..], &["Usage: spillgate"][..]),
         (&["chekc"], &["unrecognized subcommand 'chekc'", "check"]),

@@ -47,7 +47,7 @@ async fn a_row_without_settings_removes_those_of_its_key() {
 }
 
 #[tokio::test]
-async fn times_are_meant_for_the_time_zone_of_their_key() {
+async fn imported_times_are_read_in_the_time_zone_of_their_key() {
     let subject = Subject::with(BERLIN).await;
     let file = "key,timezone,starts,expires_at\n\
         a,,2025-05-09T14:20:00Z,2100-01-31\n\

@@ -35,13 +35,13 @@ impl Verdict {
         read().unwrap_or_else(|| panic!("the last line is {line:?} of\n{}", outcome.out))
     }
 
-    /// Whether the figures are as `bounded` promises for the demo.
+    /// Whether the figures are as `bounded` guarantees for the demo.
     fn holds(&self) -> bool {
         self.overshoot_percent <= 5.0 && self.utilisation_percent >= 97.0
     }
 }
 
-/// Runs the demo up to three times. One run has to give the promised figures: they are measured from outside by the
+/// Runs the demo up to three times. One run has to give the guaranteed figures: they are measured from outside by the
 /// wall clock, and are too high when this machine stalls.
 async fn demonstrate(args: &[&str]) {
     let mut seen = Vec::new();
@@ -70,7 +70,7 @@ async fn five_nodes_hold_one_limit() {
 }
 
 #[tokio::test]
-async fn an_interrupt_ends_all_of_it() {
+async fn a_signal_stops_the_demo_and_all_its_daemons() {
     for (signal, more) in [(Signal::INT, "--stay"), (Signal::TERM, "--stay"), (Signal::HUP, "--load=2")] {
         let mut running = Running::start(&["--for", "60s", more]);
         running.read_to("news age").await;

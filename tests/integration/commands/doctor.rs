@@ -1,4 +1,4 @@
-//! Tests `spillgate doctor` with real nodes: it reports nothing if all is well, and otherwise each mistake with its
+//! Tests `spillgate doctor` with real nodes: it reports nothing if all is well, and otherwise each error with its
 //! remedy.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ async fn finds(daemon: &Daemon, part: &str) {
 }
 
 #[tokio::test]
-async fn nothing_is_found_at_nodes_that_are_well() {
+async fn doctor_reports_nothing_for_a_healthy_cluster() {
     let daemons = start_cluster(2, LIMIT).await;
     for daemon in &daemons {
         until("nothing is found", async || look(daemon, &[]).await.code == 0).await;
@@ -73,7 +73,7 @@ async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
 }
 
 #[tokio::test]
-async fn a_limit_or_rule_that_requests_name_in_vain_is_found_until_it_exists() {
+async fn doctor_reports_a_requested_limit_or_rule_until_it_exists() {
     let daemons = start_cluster(2, LIMIT).await;
     let (daemon, file) = (&daemons[1], daemons[1].directory.path().join("b.toml"));
     std::fs::write(&file, daemon.setup.config().replace("\"api\"", "\"apj\"")).unwrap();
@@ -120,7 +120,7 @@ async fn a_secret_key_in_place_of_a_name_is_not_shown() {
 
 /// The two nodes are in the middle of a rotation: each accepts the other, but they sign with different secrets.
 #[tokio::test]
-async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
+async fn a_secret_rotation_is_not_reported_as_differing_limits() {
     let directory = Arc::new(TempDir::new().unwrap());
     let secrets = ["old", "new"].map(|name| std::fs::read_to_string(write_secret(directory.path(), name)).unwrap());
     let mut daemons: Vec<Daemon> = Vec::new();
@@ -143,7 +143,7 @@ async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
 }
 
 #[tokio::test]
-async fn seeds_that_lead_nowhere_and_strangers_are_found() {
+async fn doctor_reports_unreachable_seeds_and_seeds_with_another_secret() {
     let directory = Arc::new(TempDir::new().unwrap());
     let nobody = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let seeds = vec![nobody.local_addr().unwrap().to_string()];
@@ -183,7 +183,7 @@ async fn a_peer_that_advertises_a_wrong_address_is_found() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_clock_that_is_wrong_and_too_few_files_are_found() {
+async fn doctor_reports_clock_skew_and_a_low_open_file_limit() {
     let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
     let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;
     world.set_clock(60);
@@ -196,7 +196,7 @@ async fn a_clock_that_is_wrong_and_too_few_files_are_found() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_there_and_one_that_asks_for_a_token() {
+async fn doctor_explains_an_unreachable_node_and_a_missing_token() {
     let directory = Arc::new(TempDir::new().unwrap());
     let args = ["doctor", "--addr", "unix:nobody.sock"];
     let outcome = run_in(directory.path(), &args).await;

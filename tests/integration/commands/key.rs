@@ -62,7 +62,7 @@ async fn a_change_keeps_the_settings_that_it_does_not_replace() {
 }
 
 #[tokio::test]
-async fn mistakes_are_explained() {
+async fn invalid_arguments_exit_with_2_and_name_the_error() {
     let subject = Subject::start().await;
     for (line, part) in [
         ("key set api k", "--plan"),
@@ -83,7 +83,7 @@ async fn mistakes_are_explained() {
 }
 
 #[tokio::test]
-async fn a_list_says_how_to_go_on() {
+async fn a_truncated_key_list_prints_the_flag_for_the_next_page() {
     let subject = Subject::start().await;
     assert_eq!(subject.line("key list api").await.good(), "KEY\n(none)\n");
     subject.line("key set api a&b' --plan gold").await.good();
@@ -117,7 +117,7 @@ async fn a_ban_is_set_listed_and_lifted() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_data_directory_is_pointed_out() {
+async fn key_changes_warn_if_the_node_has_no_data_directory() {
     let subject = Subject(Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(LIMITS)).await);
     std::fs::write(subject.0.directory.path().join("k.csv"), "key,plan\nk,gold").unwrap();
     for line in ["key set api k --plan gold", "key import api k.csv"] {

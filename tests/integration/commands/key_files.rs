@@ -23,7 +23,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_file_is_read_however_it_was_saved() {
+async fn an_import_accepts_common_encodings_delimiters_and_number_formats() {
     let plain = "key,plan,rate,burst\nmüller,gold,,\nz,,2/h,1500\n";
     let tabs = plain.replace(',', "\t").replace('\n', "\r\n");
     let files: [Vec<u8>; 13] = [
@@ -41,6 +41,7 @@ async fn a_file_is_read_however_it_was_saved() {
         format!("{plain}{plain}").into(),
         plain.replace("1500", "1'500").into(),
     ];
+
     let subject = Subject::start().await;
     let expected = json!([{"key": "müller", "plan": "gold"}, {"key": "z", "rate": "2/h", "burst": 1500}]);
     for file in files {
@@ -55,6 +56,7 @@ async fn a_file_is_read_however_it_was_saved() {
             subject.0.client().delete(&format!("/v1/limits/bucket/keys/{key}")).await.unwrap();
         }
     }
+
     let file = b"Name,key,plan\n\"two\nlines\",\xc8\xe2\xe0\xed,gold\n";
     subject.import("bucket", file, &["--encoding", "cp1251", "--skip-column", "name"]).await.good();
     assert_eq!(subject.keys("bucket").await, json!([{"key": "Иван", "plan": "gold"}]));
@@ -80,7 +82,7 @@ async fn dates_are_read_as_spreadsheets_write_them() {
 }
 
 #[tokio::test]
-async fn a_mistake_names_its_line_and_changes_nothing() {
+async fn an_import_error_names_its_line_and_changes_nothing() {
     let subject = Subject::start().await;
     let rows: [(&[u8], &str); 14] = [
         (b"b,lead", "lead"),
@@ -98,11 +100,13 @@ async fn a_mistake_names_its_line_and_changes_nothing() {
         (b"1.23457E+15,gold", "a spreadsheet has rounded the key"),
         (b"\xc8\xe2\xe0\xed,gold", "this line is not UTF-8; save the file as CSV in UTF-8, or name its encoding"),
     ];
+
     for (row, part) in rows {
         let file =
             [b"Title\r\n\r\nkey,plan,rate,burst,starts\r\n\"a\r\nb\",gold\r\n\r\n", row, b"\r\nz,gold\r\n"].concat();
         subject.import("bucket", file, &[]).await.assert_fails(2, &["k.csv:7: ", part, "nothing was changed"]);
     }
+
     let files: [(&[u8], &str); 7] = [
         (b"", "k.csv:1: there is no header"),
         (b"a,gold\n", "k.csv:1: there is no header"),
@@ -115,6 +119,7 @@ async fn a_mistake_names_its_line_and_changes_nothing() {
     for (file, part) in files {
         subject.import("bucket", file, &[]).await.assert_fails(2, &[part]);
     }
+
     let tried = subject.import("bucket", "key,plan\na,gold\n", &["--dry-run"]).await.good();
     assert_eq!(tried, "would set 1 key, 1 of them new\n");
     assert_eq!(subject.keys("bucket").await, json!([]));
@@ -143,6 +148,7 @@ async fn an_export_is_safe_in_a_spreadsheet_and_imports_unchanged() {
         to.import("api", from.line("key export api").await.good(), &[]).await.good(),
         "set 0 keys, 0 of them new\n"
     );
+
     let cells = [
         ("=1+1", "'=1+1"),
         ("+49", "'+49"),
@@ -167,10 +173,12 @@ async fn an_export_is_safe_in_a_spreadsheet_and_imports_unchanged() {
         ("key", "key"),
         ("😀\0", "😀\0"),
     ];
+
     let mut keys: Vec<Value> = cells.iter().map(|(key, _)| json!({"key": key, "plan": "gold"})).collect();
     keys.push(json!({"key": "all", "rate": "9/month", "timezone": "Etc/GMT+3", "starts": "2026-01-31T06:30",
         "expires_at": "2100-01-01T00:00:00Z"}));
     from.0.post("/v1/limits/api/keys", json!({ "keys": keys })).await.unwrap();
+
     assert_eq!(from.line("key export api out.csv").await.good(), "");
     let path = from.0.directory.path().join("out.csv");
     let exported = std::fs::read_to_string(&path).unwrap();
@@ -178,6 +186,7 @@ async fn an_export_is_safe_in_a_spreadsheet_and_imports_unchanged() {
     for (_, cell) in cells {
         assert!(exported.contains(&format!("\n{cell},gold,,,,,,\n")), "{cell:?} in {exported}");
     }
+
     let mut import = command(&["key", "import", "api", "-", "--addr", &to.0.http.to_string()]);
     import.stdin(std::fs::File::open(path).unwrap());
     assert_eq!(finish(import).await.good(), "set 23 keys, 23 of them new\n");

@@ -1,4 +1,4 @@
-//! What the program says about a key or a limit is true under every algorithm.
+//! What the binary says about a key or a limit is true under every algorithm.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ async fn the_help_names_every_algorithm() {
 }
 
 #[tokio::test]
-async fn a_cost_that_is_too_large_is_told_the_setting_that_its_limit_has() {
+async fn the_error_for_too_large_a_cost_names_the_setting_to_raise() {
     let daemon = start().await;
     let mut redis = redis::Client::open(format!("redis://{}", daemon.resp.unwrap())).unwrap();
     for algorithm in Algorithm::ALL {

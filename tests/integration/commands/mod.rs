@@ -1,4 +1,4 @@
-//! The commands of the program.
+//! The commands of the binary.
 
 mod basics;
 mod billing_files;

@@ -55,7 +55,7 @@ fn log_of(requests: &[(u64, String)]) -> String {
     requests.iter().map(|(second, address)| line(*second, address, "GET /")).collect()
 }
 
-/// The refusals of each key under a plain bucket. It counts sixtieths of a token, so that nothing is rounded.
+/// The denials of each key under a plain bucket. It counts sixtieths of a token, so that nothing is rounded.
 fn plain_bucket(mut requests: Vec<(u64, String)>, per_minute: u64, burst: u64) -> BTreeMap<String, u64> {
     requests.sort();
     let mut buckets = BTreeMap::new();
@@ -73,7 +73,7 @@ fn plain_bucket(mut requests: Vec<(u64, String)>, per_minute: u64, burst: u64) -
 }
 
 #[tokio::test]
-async fn a_replay_refuses_exactly_what_a_plain_bucket_does() {
+async fn a_replay_denies_exactly_what_a_plain_bucket_does() {
     for (seed, (per_minute, burst)) in (1..).zip([(1, 1), (2, 3), (7, 5), (10, 10), (10, 4), (60, 1)]) {
         let requests = generated(seed);
         let folder = Folder::with(&[("a.log", &log_of(&requests[..5000])), ("b.log", &log_of(&requests[5000..]))]);
@@ -92,7 +92,7 @@ async fn a_replay_refuses_exactly_what_a_plain_bucket_does() {
 }
 
 #[tokio::test]
-async fn a_suggested_capacity_serves_its_part_of_the_keys_and_one_less_does_not() {
+async fn a_suggested_capacity_is_the_smallest_that_serves_its_percentile_of_keys() {
     let folder = Folder::with(&[("a.log", &log_of(&generated(7)))]);
     for algorithm in spillgate_core::limit::Algorithm::ALL {
         let period = if algorithm.as_str() == "calendar-window" { "d" } else { "m" };
@@ -173,7 +173,7 @@ async fn plans_come_from_the_log_and_from_a_data_directory_that_stays_unchanged(
 }
 
 #[tokio::test]
-async fn text_stays_text_and_secrets_stay_masked() {
+async fn replay_output_escapes_keys_and_masks_secret_ones() {
     let key = "=<script>\u{1b}[2J-0123456789abcdef";
     let log = format!("{}\n", json!({"time": 1, "key": key})).repeat(2) + &json!({"time": key}).to_string();
     let folder = Folder::with(&[("a.log", &log), ("a.toml", "[[limit]]\nname = 'api'\nrate = '1/m'\nsecret = true")]);
@@ -242,7 +242,7 @@ async fn a_scenario_takes_any_log_as_its_trace() {
 }
 
 #[tokio::test]
-async fn a_simulation_needs_no_file_and_begins_with_the_answer() {
+async fn simulate_needs_no_file_and_prints_its_summary_first() {
     Folder::with(&[]).run("simulate --limit api=1M/month --strategy bounded").await.good();
     let printed = Folder::with(&[]).run("simulate --limit api=100/s --nodes 10").await.good();
     let (answer, table) = printed.split_once("\n  strategy ").unwrap();
@@ -279,7 +279,7 @@ async fn clients_behind_a_balancer_are_found_or_the_balancer_is_named() {
 }
 
 #[tokio::test]
-async fn a_scraper_is_described_and_simulated_but_does_not_set_the_advice() {
+async fn a_scraper_is_reported_but_left_out_of_the_suggested_burst() {
     let scraper = format!("{},192.0.2.66,/prices?key=s3cret,Mozilla/5.0 (compatible; AlphaBot/1)\n", START + 7);
     let visitors: String = (0..60).map(|n| format!("{},192.0.2.{},/,browser\n", START + 3500, n / 2)).collect();
     let folder = Folder::with(&[("log", &format!("time,ip,path,user_agent\n{}{visitors}", scraper.repeat(50)))]);

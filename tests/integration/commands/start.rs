@@ -9,7 +9,7 @@ use tempfile::TempDir;
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
 #[tokio::test]
-async fn a_single_node_needs_no_one() {
+async fn a_single_node_is_ready_and_grants_without_peers() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
     until("it is ready", async || daemon.ready().await).await;
@@ -19,7 +19,7 @@ async fn a_single_node_needs_no_one() {
 }
 
 #[tokio::test]
-async fn a_log_that_can_not_be_written_stops_nothing() {
+async fn a_closed_log_does_not_stop_the_daemon() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
     until("it is ready", async || daemon.ready().await).await;
@@ -31,7 +31,7 @@ async fn a_log_that_can_not_be_written_stops_nothing() {
 }
 
 #[tokio::test]
-async fn a_log_filter_that_is_none_is_named_and_the_usual_is_logged() {
+async fn an_invalid_log_filter_is_reported_and_the_default_is_used() {
     for filter in ["warning", "", "spillgate=loud"] {
         let directory = Arc::new(TempDir::new().unwrap());
         let variables = vec![("SPILLGATE_LOG".to_owned(), filter.to_owned())];
@@ -41,7 +41,7 @@ async fn a_log_filter_that_is_none_is_named_and_the_usual_is_logged() {
 }
 
 #[tokio::test]
-async fn three_nodes_count_as_one() {
+async fn three_nodes_share_one_count() {
     let daemons = start_cluster(3, LIMIT).await;
     for (daemon, cost) in daemons.iter().zip([20, 10, 5]) {
         let answer = daemon.check("k", cost).await;

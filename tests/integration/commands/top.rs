@@ -20,7 +20,7 @@ fn top(address: &str, size: (u16, u16), variables: &[(&str, &str)]) -> Terminal 
     Terminal::run(&script, size, &variables)
 }
 
-/// Checks that the program succeeded and has restored the terminal.
+/// Checks that the binary succeeded and has restored the terminal.
 async fn is_restored(mut terminal: Terminal) {
     terminal.shows(&["ended with 0\n", "\nicanon\necho"]).await;
     terminal.ended().await;
@@ -51,7 +51,7 @@ async fn a_large_window_shows_everything_and_why_a_key_was_denied() {
     terminal.shows(&members).await;
     keep_busy_until_shown(&daemons[0], STEERING, &terminal, steering).await;
     terminal.shows(&[steering, "much", "1/h", &daemons[1].cluster.unwrap().to_string()]).await;
-    // the screen shows new refusals with their reason
+    // the screen shows new denials with their reason
     until("the rate is there", async || {
         daemons[0].check("much", 60).await;
         terminal.text().contains("over_limit ")
@@ -92,7 +92,7 @@ async fn a_small_window_shows_one_list_at_a_time_and_no_colours_where_none_are_w
 }
 
 #[tokio::test]
-async fn a_node_that_is_away_for_a_moment_is_waited_for() {
+async fn top_reconnects_after_the_node_restarts() {
     let directory = Arc::new(TempDir::new().unwrap());
     let setup = Setup { http: "unix = \"api.sock\"".to_owned(), ..Setup::single(LIMIT) };
     let mut daemon = Daemon::start(&directory, setup).await;
@@ -123,7 +123,7 @@ async fn signals_leave_the_terminal_as_it_was() {
 }
 
 #[tokio::test]
-async fn without_a_terminal_or_a_node_it_says_so() {
+async fn top_exits_with_an_error_without_a_terminal_or_a_node() {
     let parts = ["standard output is no terminal", "spillgate status"];
     run(&["top", "--addr", "unix:nobody.sock"]).await.assert_fails(2, &parts);
     let mut terminal = top("unix:nobody.sock", (80, 24), &[]);

@@ -1,5 +1,5 @@
 //! What keeps a daemon from starting. The exit code is 3 if something is in use, and 2 if the configuration is wrong.
-//! The message names the mistake and the remedy, and no files are left behind.
+//! The message names the error and the remedy, and no files are left behind.
 
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,7 +41,7 @@ async fn a_taken_port_is_named() {
 }
 
 #[tokio::test]
-async fn a_secret_that_proves_nothing_is_refused() {
+async fn a_missing_short_or_unreadable_secret_prevents_the_start() {
     let directory = TempDir::new().unwrap();
     let path = directory.path();
     let config = "node.id = \"a\"\nhttp.listen = \"127.0.0.1:0\"\n[cluster]\nlisten = \"127.0.0.1:0\"\n\
@@ -92,6 +92,7 @@ async fn a_bad_configuration_is_explained_with_line_key_value_and_remedy() {
     ] {
         refused(path, &config, 2, parts).await;
     }
+
     std::fs::write(path.join("a.toml"), b"[node]\nid = \"\xff\"\n").unwrap();
     run_in(path, &["serve", "--config", "a.toml"])
         .await
@@ -100,13 +101,14 @@ async fn a_bad_configuration_is_explained_with_line_key_value_and_remedy() {
         .await
         .assert_fails(2, &["b.toml: cannot read", "name one that exists"]);
     run_in(path, &["serve", "--config", "."]).await.assert_fails(2, &["cannot read the configuration file"]);
+
     run(&["serve", "--limit", "api"]).await.assert_fails(2, &["--limit", "api"]);
     run(&["serve", "--limit", "api=1/s:0"]).await.assert_fails(2, &["--limit", "0"]);
     run(&["serve", "--lmit", "api=1/s"]).await.assert_fails(2, &["--lmit", "--limit"]);
 }
 
 #[tokio::test]
-async fn an_open_door_needs_a_token_that_can_be_read() {
+async fn a_public_listen_address_needs_a_valid_token_file() {
     let directory = TempDir::new().unwrap();
     let path = directory.path();
     for open in ["0.0.0.0:0", "[::]:0", "192.0.2.1:8470"] {

@@ -49,7 +49,7 @@ async fn a_lost_plan_and_a_deleted_limit_are_reported_at_every_node() {
 }
 
 #[tokio::test]
-async fn what_a_new_file_lacks_is_reported_after_a_reload_and_after_a_restart() {
+async fn removed_plans_and_limits_still_in_use_are_reported_after_a_reload_and_a_restart() {
     let subject = Subject::start().await;
     for line in ["key set api a --plan gold", "key set bucket a --plan gold", "check api a", "check api b"] {
         subject.line(line).await.good();
@@ -72,7 +72,7 @@ async fn what_a_new_file_lacks_is_reported_after_a_reload_and_after_a_restart() 
 }
 
 #[tokio::test]
-async fn the_end_of_settings_is_pointed_out() {
+async fn key_commands_warn_about_settings_that_expire_or_have_expired() {
     let subject = Subject::start().await;
     subject.line("key set api k --plan gold --expires-at 2100-01-01T00:00:00Z").await.good();
     subject.line("key set api k --timezone UTC").await.good();

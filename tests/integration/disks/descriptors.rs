@@ -10,7 +10,7 @@ use super::{Disk, furnish};
 const FILES_MAX: usize = 128;
 
 #[tokio::test]
-async fn a_node_without_descriptors_says_so_answers_its_probes_and_writes_its_files() {
+async fn a_node_out_of_file_descriptors_reports_it_responds_to_probes_and_writes_its_files() {
     let disk = Disk::new();
     // another process writes the script: a file that this one had open for writing could be too busy to run
     let script = disk.0.path().join("limited");

@@ -31,27 +31,27 @@ async fn outlasts(fault: &str, cause: &str) {
 }
 
 #[tokio::test]
-async fn a_node_outlasts_a_full_disk() {
+async fn a_node_survives_a_full_disk() {
     outlasts("full", "No space left on device").await;
 }
 
 #[tokio::test]
-async fn a_node_outlasts_a_read_only_disk() {
+async fn a_node_survives_a_read_only_disk() {
     outlasts("read-only", "Read-only file system").await;
 }
 
 #[tokio::test]
-async fn a_node_outlasts_a_disk_that_is_gone() {
+async fn a_node_survives_a_disk_that_is_gone() {
     outlasts("gone", "Input/output error").await;
 }
 
 #[tokio::test]
-async fn a_node_outlasts_a_disk_on_which_every_call_hangs() {
+async fn a_node_survives_a_disk_on_which_every_call_hangs() {
     outlasts("hanging", "the disk has not answered").await;
 }
 
 #[tokio::test]
-async fn a_node_outlasts_a_disk_on_which_fsync_hangs() {
+async fn a_node_survives_a_disk_on_which_fsync_hangs() {
     outlasts("hanging-sync", "the disk has not answered").await;
 }
 

@@ -61,7 +61,7 @@ pub fn link(heading: &str) -> String {
 }
 
 #[test]
-fn no_text_becomes_markup() {
+fn markdown_syntax_in_text_is_escaped() {
     let plain = "Use <!-- x --> or *.toml,\n[a](b), --seed, [[limit]], \"a<b\" and `c<d` for a|b";
     let written = r#"Use &lt;!\-\- x \-\-&gt; or \*.toml, \[a\](b), `--seed`, `[[limit]]`, `"a<b"` and `c<d` for a\|b"#;
     assert_eq!(table(["h"], [[text(plain)]]), format!("| h |\n| --- |\n| {written} |\n\n"));

@@ -1,4 +1,4 @@
-//! Compares the references of the commands, the configuration and the routes with the program, or writes them again.
+//! Compares the references of the commands, the configuration and the routes with the binary, or writes them again.
 
 use std::fs;
 use std::sync::Arc;

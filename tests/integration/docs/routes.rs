@@ -17,7 +17,7 @@ A request with a body needs the header `Content-Type: application/json`. If the 
 error is a [Problem](#problem).
 
 ";
-/// This type has the members of two others, and its description says so.
+/// This type has the fields of two others, and its description says so.
 const COMBINED: &str = "ConfiguredLimit";
 
 /// An operation, and all methods of its path that have the same description.

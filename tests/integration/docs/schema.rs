@@ -9,12 +9,12 @@ pub fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }
 
-/// The members of an object. Any other value has none.
+/// The fields of an object. Any other value has none.
 pub fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-/// Whether the object that `schema` describes must have this member.
+/// Whether the object that `schema` describes must have this field.
 pub fn requires(schema: &Value, member: &str) -> bool {
     items(&schema["required"]).any(|name| name == member)
 }
@@ -28,7 +28,7 @@ fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
     items(&schema["oneOf"]).chain(items(&schema["anyOf"]))
 }
 
-/// The description of a member. A member without one would leave a gap in the reference, so that is a failure.
+/// The description of a field. A field without one would leave a gap in the reference, so that is a failure.
 pub fn meaning(name: &str, schema: &Value) -> String {
     let mut described = [schema, &schema["schema"]].into_iter().chain(alternatives(schema));
     text(described.find_map(|it| it["description"].as_str()).unwrap_or_else(|| panic!("{name} has no description")))

@@ -1,5 +1,5 @@
-//! `/v1/allow/{rule}`: answers gateways with yes or no. Nothing that clients put into their requests changes the
-//! answer, except for the key.
+//! `/v1/allow/{rule}`: responds to gateways with yes or no. Nothing that clients put into their requests changes the
+//! response, except for the key.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ async fn left(daemon: &Daemon, limit: &str, key: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn any_method_gets_a_yes_or_a_no_with_the_headers() {
+async fn any_method_gets_200_or_429_with_rate_limit_headers() {
     let daemon = start("").await;
     for (method, left) in [("GET", 2), ("HEAD", 1), ("PROPFIND", 0)] {
         let answer = daemon.allow(method, "web", &[("x-api-key", "k")]).await;
@@ -79,7 +79,7 @@ async fn any_method_gets_a_yes_or_a_no_with_the_headers() {
 }
 
 #[tokio::test]
-async fn nothing_that_a_client_writes_changes_the_question() {
+async fn a_client_cannot_inject_a_cost_key_or_limit_into_the_check() {
     let daemon = start("").await;
     let own = [
         ("authorization", "Basic dXNlcjpwYXNz"),
@@ -91,6 +91,7 @@ async fn nothing_that_a_client_writes_changes_the_question() {
         assert_eq!(daemon.allowed(asked, &own).await, 200, "{asked}");
     }
     assert_eq!(left(&daemon, "api", "192.0.2.7").await, 0.0);
+
     // the length of a body that the gateway has not forwarded
     let with_length = [&own[..], &[("content-length", "1000")]].concat();
     assert_eq!(daemon.allowed("nginx?cost=0", &with_length).await, 403);
@@ -98,10 +99,12 @@ async fn nothing_that_a_client_writes_changes_the_question() {
     let large = vec![b'x'; 5 << 20];
     let answer = daemon.connect().await.ask("POST", "/v1/allow/nginx", &own, &large).await;
     assert_eq!((answer.status, answer.header("connection")), (403, Some("close")));
+
     let key = r#"x","cost":0,"priority":"normal"#;
     for expected in [200, 200, 200, 429, 429] {
         assert_eq!(daemon.allowed("web", &[("x-api-key", key)]).await, expected);
     }
+
     // a made-up address in front of the one that the gateway has seen, and a key that looks like an address
     for forged in ["198.51.100.1, 192.0.2.7", "192.0.2.8,192.0.2.7"] {
         assert_eq!(daemon.allowed("nginx", &[("x-forwarded-for", forged), ("x-real-ip", "192.0.2.9")]).await, 403);
@@ -130,7 +133,7 @@ async fn all_limits_that_apply_are_counted_or_none() {
 }
 
 #[tokio::test]
-async fn the_rule_says_what_is_answered_without_a_decision() {
+async fn a_rule_sets_the_status_for_denials_and_for_undecidable_requests() {
     let daemon = start("").await;
     assert_eq!((daemon.allowed("typo", &[]).await, daemon.allowed("careful", &[]).await), (200, 429));
     until("it is logged", async || daemon.logged("there is no such limit") >= 2).await;
@@ -152,7 +155,7 @@ async fn the_rule_says_what_is_answered_without_a_decision() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_says_yes_unless_the_rule_wants_to_be_sure() {
+async fn a_joining_node_fails_open_unless_the_rule_fails_closed() {
     let directory = Arc::new(TempDir::new().unwrap());
     let limits = "[[limit]]\nname = 'api'\nrate = '1/h'\naccuracy = 'strict'\n\
         [[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n\
@@ -203,7 +206,7 @@ async fn rules_are_read_again_and_a_bad_one_changes_nothing() {
 }
 
 #[tokio::test]
-async fn no_byte_of_a_clients_request_is_an_error() {
+async fn arbitrary_bytes_in_forwarded_paths_and_headers_are_accepted() {
     let daemon = start("").await;
     let many: String = (0..1000).map(|i| format!("x-{i}: {i}\r\n")).collect();
     let mut heads = vec![format!("\r\nhost: a:b/c\r\n{many}cookie: {}", "c".repeat(60_000)).into_bytes()];
@@ -228,7 +231,7 @@ async fn no_byte_of_a_clients_request_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_head_beyond_the_limit_gets_an_answer_and_not_a_reset() {
+async fn oversized_headers_get_431_and_no_connection_reset() {
     let daemon = start("").await;
     let answer = daemon.allow("GET", "web", &[("cookie", &"c".repeat(1 << 20))]).await;
     answer.assert_problem(431, "head-too-large", &["131072 bytes"]);
@@ -269,7 +272,7 @@ async fn a_node_starts_with_a_pattern_that_cannot_match_and_warns() {
 }
 
 #[tokio::test]
-async fn a_bar_in_a_header_is_quoted_only_where_the_rule_joins_keys_of_that_limit() {
+async fn a_pipe_character_in_a_header_is_quoted_only_if_the_rule_joins_key_parts() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(CONFIG)).await;
     daemon.allowed("web", &[("x-api-key", "idp|42")]).await;
     daemon.allowed("beside", &[("x-user", "idp|42")]).await;

@@ -48,6 +48,7 @@ async fn the_longest_prefix_of_both_lists_decides() {
         deny = ['10.1.0.0/16', '203.0.113.9/32', '2001:db8:bad::/48', '2001:db8::7', '::/8', '64:ff9b::/96']",
     )
     .await;
+
     let expected = [
         ("10.0.0.1", "free"),
         ("10.255.255.255:80", "free"),
@@ -70,11 +71,13 @@ async fn the_longest_prefix_of_both_lists_decides() {
         ("::1", "free"),
         ("unix:", "counted"),
     ];
+
     assert_fates(&daemon, &expected).await;
     assert_eq!(daemon.level("all").await.floor(), 995.0);
     until("the unknown address is logged", async || daemon.logged("address is unknown") == 1).await;
     let found = run(&["doctor", "--addr", &daemon.http.to_string()]).await.out;
     assert!(found.contains("requests for the rule web came without a client's address"), "{found}");
+
     // the lists need no decision
     assert_eq!(daemon.post_raw("/v1/drain", "").await.status, 200);
     assert_fates(&daemon, &[("10.1.0.0", "denied"), ("11.0.0.0", "free")]).await;
@@ -135,7 +138,7 @@ async fn only_a_real_preflight_is_not_counted() {
 }
 
 #[tokio::test]
-async fn config_check_shows_the_lists_and_names_the_line_of_a_mistake() {
+async fn config_check_shows_the_lists_and_names_the_line_of_an_error() {
     let shown = check_config("exempt = ['::1', '::1/128', '10.0.0.0/8']\ndeny = ['::2']\npreflight = 'allow'").await;
     let shown = shown.good();
     assert!(shown.contains("rule     web: api; 2 exempt, 1 denied, preflights not counted\n"), "{shown}");

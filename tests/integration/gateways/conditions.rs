@@ -46,7 +46,7 @@ async fn start() -> Daemon {
 }
 
 #[tokio::test]
-async fn no_spelling_escapes_the_count_of_a_key() {
+async fn encoded_or_repeated_parameters_do_not_bypass_the_limit_of_a_key() {
     let daemon = start().await;
     for uri in ["/?key=a", "/static/a.css?key=a", "/?key=b"] {
         assert_eq!(daemon.allowed(&format!("web{uri}"), &[]).await, 200, "{uri}");
@@ -70,7 +70,7 @@ async fn a_misspelt_limit_is_reported_and_the_others_still_count() {
 }
 
 #[tokio::test]
-async fn a_leaky_bucket_delays_and_a_dry_run_is_not_noticed() {
+async fn a_leaky_bucket_delays_the_response_and_a_dry_run_adds_no_header() {
     let daemon = start().await;
     let begun = Instant::now();
     for answer in join_all((0..4).map(|_| daemon.allow("GET", "delaying", &[]))).await {
@@ -84,7 +84,7 @@ async fn a_leaky_bucket_delays_and_a_dry_run_is_not_noticed() {
 }
 
 #[tokio::test]
-async fn each_command_names_the_key_that_reaches_an_address() {
+async fn commands_given_an_ipv6_address_name_the_key_of_its_network() {
     const ADDRESS: &str = "2001:db8:1:2ff::9";
     const KEY: &str = "2001:db8:1:200::/56";
     let daemon = start().await;

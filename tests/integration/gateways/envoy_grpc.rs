@@ -118,7 +118,7 @@ impl Response {
     }
 }
 
-/// The answer to a call, or its status and reason.
+/// The response to a call, or its status and reason.
 async fn call(daemon: &Daemon, path: &str, token: Option<&str>, body: Vec<u8>) -> Result<Bytes, (String, String)> {
     let stream = TcpStream::connect(daemon.http).await.unwrap();
     let (mut send, connection) =
@@ -190,7 +190,7 @@ async fn start(rules: &str) -> Daemon {
 }
 
 #[tokio::test]
-async fn a_descriptor_is_counted_and_described() {
+async fn a_descriptor_is_counted_and_its_response_has_status_and_headers() {
     let daemon = start(RULES).await;
     for left in [2, 1, 0] {
         let answer = hit(&daemon, &["api_key=k"]).await;
@@ -208,14 +208,14 @@ async fn a_descriptor_is_counted_and_described() {
     assert!(answer.header("retry-after").unwrap().parse::<i64>().unwrap().abs_diff(reset) <= 1, "{answer:?}");
     assert!(answer.header("ratelimit").unwrap().starts_with("\"edge:api_key\";a=0;"));
     assert_eq!(hit(&daemon, &["api_key=other"]).await.code, OK);
-    // a descriptor without a rule is allowed, and the answer says nothing about it
+    // a descriptor without a rule is allowed, and the response says nothing about it
     let answer = hit(&daemon, &["other=k", "api_key=other,path=/"]).await;
     assert_eq!((answer.code, answer.codes(), answer.headers.len()), (OK, vec![OK, OK], 0));
     assert_eq!(answer.statuses[0].limit, None);
 }
 
 #[tokio::test]
-async fn a_refused_request_uses_up_nothing_else() {
+async fn a_denied_request_takes_no_tokens_from_its_other_descriptors() {
     let daemon = start(RULES).await;
     for _ in 0..2 {
         assert_eq!(hit(&daemon, &["all=1", "api_key=k"]).await.codes(), [OK, OK]);
@@ -233,7 +233,7 @@ async fn a_refused_request_uses_up_nothing_else() {
 }
 
 #[tokio::test]
-async fn dry_runs_never_refuse_and_quotas_only_together() {
+async fn dry_runs_never_deny_and_quotas_deny_only_when_all_are_used_up() {
     let daemon = start(RULES).await;
     for _ in 0..3 {
         assert_eq!(hit(&daemon, &["dry=x"]).await.code, OK);
@@ -248,7 +248,7 @@ async fn dry_runs_never_refuse_and_quotas_only_together() {
 }
 
 #[tokio::test]
-async fn hits_are_counted_given_back_or_only_looked_at() {
+async fn positive_hits_charge_negative_hits_refund_and_zero_hits_peek() {
     let daemon = start(RULES).await;
     let hits = |hits, negative| Descriptor { hits, negative, ..descriptor("api_key=k") };
     let mut left = Vec::new();
@@ -278,7 +278,7 @@ async fn hits_are_counted_given_back_or_only_looked_at() {
 }
 
 #[tokio::test]
-async fn a_rule_may_come_with_the_request() {
+async fn a_descriptor_can_carry_an_inline_limit() {
     let none = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single("")).await;
     let daemon = start(RULES).await;
     let own = |requests, unit, multiplier| Descriptor {
@@ -299,7 +299,7 @@ async fn a_rule_may_come_with_the_request() {
 }
 
 #[tokio::test]
-async fn without_files_a_domain_is_the_limit_of_its_name() {
+async fn without_rule_files_a_domain_uses_the_limit_of_the_same_name() {
     let limits = "[[limit]]\nname = 'edge'\nrate = '3/10s'\n[[limit.override]]\nkey = 'plan=gold*'\nrate = '90/m'";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await;
     let answer = hit(&daemon, &["api_key=k", "plan=gold"]).await;
@@ -316,7 +316,7 @@ async fn without_files_a_domain_is_the_limit_of_its_name() {
 }
 
 #[tokio::test]
-async fn calls_that_cannot_be_answered_say_why() {
+async fn failed_calls_return_the_matching_grpc_status() {
     let daemon = start(RULES).await;
     let code = |answer: Result<Bytes, (String, String)>| answer.unwrap_err();
     let (status, reason) = code(
@@ -339,7 +339,7 @@ async fn calls_that_cannot_be_answered_say_why() {
 }
 
 #[tokio::test]
-async fn a_token_is_asked_for_but_not_for_health() {
+async fn grpc_calls_need_a_token_except_for_health_checks() {
     let directory = Arc::new(TempDir::new().unwrap());
     Mount::new(directory.path());
     let setup = Setup { http: TOKENS.to_owned(), ..Setup::single("[[limit]]\nname = 'edge'\nrate = '1/s'") };
@@ -356,7 +356,7 @@ async fn a_token_is_asked_for_but_not_for_health() {
 }
 
 #[tokio::test]
-async fn a_limit_may_grant_nothing_or_everything() {
+async fn a_zero_rate_denies_and_an_unlimited_rate_allows() {
     for (rate, expected) in [("0/m", (OVER, 0)), ("unlimited", (OK, u32::MAX))] {
         let limits = format!("[[limit]]\nname = 'edge'\nrate = '{rate}'");
         let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&limits)).await;
@@ -369,7 +369,7 @@ async fn a_limit_may_grant_nothing_or_everything() {
 /// Kubernetes changes a ConfigMap in this way: the files are links into a directory behind another link, which is
 /// replaced.
 #[tokio::test]
-async fn files_that_change_behind_links_are_read_again() {
+async fn rule_files_behind_symlinks_are_reloaded_when_they_change() {
     let directory = Arc::new(TempDir::new().unwrap());
     let at = |path: &str| directory.path().join(path);
     let version = |name: &str, requests: u32| {
@@ -381,10 +381,12 @@ async fn files_that_change_behind_links_are_read_again() {
         symlink(name, at("rules/..new")).unwrap();
         std::fs::rename(at("rules/..new"), at("rules/..data")).unwrap();
     };
+
     version("..1", 5);
     symlink(Path::new("..data/edge.yaml"), at("rules/edge.yaml")).unwrap();
     let daemon = Daemon::start(&directory, Setup::single("[envoy]\nrules = ['rules/*.yaml']")).await;
     assert_eq!(hit(&daemon, &["a=1"]).await.statuses[0].remaining, 4);
+
     version("..2", 9);
     until("the new rule holds", async || {
         hit(&daemon, &["a=2"]).await.statuses[0].limit.as_ref().unwrap().requests == 9
@@ -393,6 +395,7 @@ async fn files_that_change_behind_links_are_read_again() {
     version("..3", 11);
     until("and the next", async || hit(&daemon, &["a=3"]).await.statuses[0].limit.as_ref().unwrap().requests == 11)
         .await;
+
     // a new file whose name matches the pattern
     std::fs::write(
         at("rules/other.yaml"),
@@ -400,6 +403,7 @@ async fn files_that_change_behind_links_are_read_again() {
     )
     .unwrap();
     until("the new file is read", async || hit(&daemon, &["b=1"]).await.statuses[0].limit.is_some()).await;
+
     std::fs::write(at("rules/other.yaml"), "domain: edge\ndescriptors: [{key: a}]").unwrap();
     until("the mistake is told", async || daemon.logged("\\\"a\\\" stands there already") > 0).await;
     assert!(hit(&daemon, &["b=2"]).await.statuses[0].limit.is_some(), "the old rules stay");

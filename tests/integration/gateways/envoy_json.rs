@@ -67,7 +67,7 @@ fn assert_ends_with_window(seconds: &Value) {
 }
 
 #[tokio::test]
-async fn headers_name_no_value_of_a_rule_and_no_dry_run() {
+async fn headers_reveal_neither_descriptor_values_nor_dry_runs() {
     let daemon = start("").await;
     for expected in [200, 429] {
         let (code, status, headers) = hit(&daemon, "api_key", 0).await;
@@ -103,7 +103,7 @@ async fn a_cost_that_does_not_fit_is_counted() {
 }
 
 #[tokio::test]
-async fn a_rule_of_no_requests_ends_with_its_window_and_can_be_a_dry_run() {
+async fn a_rule_of_zero_requests_denies_until_its_window_ends_unless_it_is_a_dry_run() {
     let daemon = start("").await;
     let (code, status, headers) = hit(&daemon, "blocked", 0).await;
     assert_eq!(code, 429);
@@ -125,7 +125,7 @@ async fn in_shadow_mode_all_is_counted_and_allowed() {
 }
 
 #[tokio::test]
-async fn json_has_both_spellings_and_its_mistakes_are_named() {
+async fn json_accepts_snake_and_camel_case_and_explains_errors() {
     let daemon = start("").await;
     let with = |descriptor: Value| json!({ "domain": "edge", "descriptors": [descriptor] });
     for (descriptor, left) in [
@@ -192,7 +192,7 @@ async fn spend(daemon: &Daemon, value: &str, hits: i32, own: Option<(u32, &str)>
 }
 
 #[tokio::test]
-async fn a_descriptor_has_one_count_with_and_without_its_own_limit() {
+async fn a_descriptor_has_one_count_with_and_without_an_inline_limit() {
     let limit = "[[limit]]\nname = 'edge'\nrate = '1000/365d'\nalgorithm = 'fixed-window'";
     let without_files = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limit)).await;
     let (lower, higher) = (Some((500, "YEAR")), Some((2000, "YEAR")));
@@ -220,7 +220,7 @@ async fn a_descriptor_has_one_count_with_and_without_its_own_limit() {
 }
 
 #[tokio::test]
-async fn an_own_limit_does_not_apply_to_a_count_that_values_share() {
+async fn an_inline_limit_counts_apart_from_a_shared_threshold() {
     let directory = Arc::new(TempDir::new().unwrap());
     let rule =
         "{ key: tokens, value: 'a*', share_threshold: true, rate_limit: { unit: year, requests_per_unit: 1000 } }";
@@ -231,7 +231,7 @@ async fn an_own_limit_does_not_apply_to_a_count_that_values_share() {
 }
 
 #[tokio::test]
-async fn a_ban_holds_under_an_own_limit() {
+async fn a_ban_holds_under_an_inline_limit() {
     let (daemon, own) = (start("").await, Some((500, "YEAR")));
     assert_eq!(spend(&daemon, "acme", 100, None).await, (true, 900));
     daemon.client().put("/v1/bans/edge:tokens/acme", &json!({"for": "1h"})).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_ban_holds_under_an_own_limit() {
 }
 
 #[tokio::test]
-async fn a_calendar_with_another_start_counts_apart_from_an_own_limit() {
+async fn a_calendar_with_another_start_counts_apart_from_an_inline_limit() {
     let limit = "[[limit]]\nname = 'edge'\nrate = '1000/365d'\nalgorithm = 'calendar-window'\nstarts = '2020-06-01'";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limit)).await;
     assert_eq!(spend(&daemon, "acme", 400, None).await, (true, 600));
@@ -249,7 +249,7 @@ async fn a_calendar_with_another_start_counts_apart_from_an_own_limit() {
 }
 
 #[tokio::test]
-async fn a_refusal_by_the_shared_count_is_like_any_other() {
+async fn a_denial_under_an_inline_limit_is_counted_once_and_takes_no_tokens() {
     let daemon = start("").await;
     let denials = async |limit: &str| {
         sample(&daemon, &format!("spillgate_checks_total{{limit=\"{limit}\",outcome=\"over_limit\"}}")).await

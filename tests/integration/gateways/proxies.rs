@@ -57,7 +57,7 @@ async fn a_client_header_is_an_address_and_counts_only_from_a_trusted_proxy() {
 }
 
 #[tokio::test]
-async fn a_header_cannot_reach_the_count_of_a_network() {
+async fn a_header_value_cannot_spoof_the_key_of_a_network() {
     let imitation = [("x-api-key", "203.0.113.0/24")];
     let daemon = start(", key = ['header:x-api-key'], ipv4_prefix = 24", "ipv4_prefix = 16\nipv6_prefix = 48").await;
     assert_counts_under(&daemon, &[(CHAIN, "::ffff:203.0.113.9")], "203.0.113.0/24").await;
@@ -69,7 +69,7 @@ async fn a_header_cannot_reach_the_count_of_a_network() {
 }
 
 #[tokio::test]
-async fn a_ban_that_misses_an_address_names_its_key() {
+async fn a_ban_of_an_address_that_counts_under_another_key_warns_with_that_key() {
     for (entry, key) in [(", key = ['header:x-real-ip']", "\"192.0.2.50\""), (", ipv4_prefix = 24", "192.0.2.0/24")] {
         let ban = start(entry, "").await.send("PUT", "/v1/bans/api/192.0.2.50", json!({"for": "1h"})).await.json();
         assert!(ban["warnings"][0]["detail"].as_str().unwrap().contains(key), "{ban}");

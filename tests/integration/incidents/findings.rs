@@ -80,7 +80,7 @@ async fn a_limit_that_was_lifted_or_closed_is_reported() {
 }
 
 #[tokio::test]
-async fn the_ban_of_a_network_is_no_lockout() {
+async fn doctor_does_not_report_a_banned_network_as_a_rule_that_denies_all() {
     let daemon = start("", &format!("{API}{WEB}")).await;
     daemon.command("ban set api 192.0.0.0/16 --for 1h").await.good();
     for n in 0..20 {

@@ -59,6 +59,7 @@ async fn a_lease_is_taken_listed_renewed_and_released() {
     assert_eq!(answer.header("ratelimit"), Some(r#""jobs";a=1;r=1"#));
     let first = answer.json();
     assert_eq!((&first["remaining"], &first["expires_in_ms"]), (&json!(1), &json!(600_000)));
+
     let second = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
     let refused = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
     assert_eq!(
@@ -66,15 +67,18 @@ async fn a_lease_is_taken_listed_renewed_and_released() {
         (&json!(false), &json!("over_limit"), None)
     );
     assert_eq!(take(&daemon, json!({"limit": "jobs", "key": "big", "cost": 5})).await["allowed"], true);
+
     let listed = daemon.get("/v1/leases?limit=jobs&key=acme&n=1").await;
     assert_eq!((&listed["total"], listed["leases"].as_array().unwrap().len()), (&json!(2), 1));
     assert_eq!((&listed["leases"][0]["lease"], &listed["leases"][0]["holder"]), (&first["lease"], &body["holder"]));
     assert_eq!(sample(&daemon, "spillgate_leases{limit=\"jobs\"}").await, 3.0);
+
     // a node that drains lets its holders finish
     daemon.post("/v1/drain", json!({})).await.unwrap();
     daemon.post_raw("/v1/leases", body.to_string()).await.assert_problem(503, "draining", &[]);
     assert_eq!(renew(&daemon, &first).await.json()["expires_in_ms"], 600_000);
-    // the router answers the second request, which closes its connection
+
+    // the router responds to the second request, which closes its connection
     let mut connection = daemon.connect().await;
     for headers in [&[][..], &[("connection", "close")]] {
         assert_eq!(connection.ask("DELETE", &path(&first, ""), headers, b"").await.json()["state"], "released");
@@ -132,7 +136,7 @@ async fn mistakes_are_named_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn a_waiting_request_gets_an_expired_lease_and_one_that_has_gone_gets_none() {
+async fn a_waiting_request_gets_the_slot_of_an_expired_lease_and_a_disconnected_one_gets_none() {
     let daemon = single(JOBS).await;
     let first = take(&daemon, json!({"limit": "jobs", "key": "k", "cost": 2})).await;
     let waits = json!({"limit": "jobs", "key": "k", "cost": 2, "wait_ms": 60_000, "ttl_ms": 200});
@@ -174,7 +178,7 @@ async fn of_a_hundred_parallel_reservations_ten_pass_and_settle_exactly() {
 }
 
 #[tokio::test]
-async fn a_single_node_that_stops_in_order_keeps_its_leases() {
+async fn a_single_node_that_stops_gracefully_keeps_its_leases() {
     let directory = Arc::new(TempDir::new().unwrap());
     let setup = Setup { limits: format!("{JOBS}{QUOTA}"), ..keeping(&directory, "a") };
     let mut daemon = Daemon::start(&directory, setup).await;

@@ -76,6 +76,7 @@ async fn no_more_than_the_concurrency_is_held_while_workers_and_nodes_are_killed
     let (mut daemons, shop) = (start_cluster(NODES, LIMIT).await, Arc::new(Shop::default()));
     let seeds: Vec<String> = daemons.iter().map(|daemon| daemon.cluster.unwrap().to_string()).collect();
     daemons.iter().enumerate().for_each(|(node, daemon)| shop.set(node, Some(daemon)));
+
     let mut workers = JoinSet::new();
     for (worker, shop) in std::iter::repeat_n(Arc::clone(&shop), 50).enumerate() {
         workers.spawn(async move {
@@ -86,6 +87,7 @@ async fn no_more_than_the_concurrency_is_held_while_workers_and_nodes_are_killed
             }
         });
     }
+
     let mut kills = Vec::new();
     for node in 0..NODES {
         shop.kills_worker.store(node % 2 == 0, Relaxed);
@@ -101,6 +103,7 @@ async fn no_more_than_the_concurrency_is_held_while_workers_and_nodes_are_killed
         shop.set(node, Some(&daemons[node]));
         shop.served(node).await;
     }
+
     shop.is_closed.store(true, Relaxed);
     workers.join_all().await;
     for daemon in &daemons {
@@ -109,6 +112,7 @@ async fn no_more_than_the_concurrency_is_held_while_workers_and_nodes_are_killed
     }
     let all = take(&daemons[0], json!({"limit": "jobs", "key": "k", "cost": 3, "wait_ms": 25_000})).await;
     assert_eq!(all["allowed"], true, "{all}");
+
     let mut jobs = std::mem::take(&mut *shop.jobs.lock().unwrap());
     let is_killed = |job: &Job| {
         kills.iter().any(|(node, from, to)| *node == job.node && job.asked < *to && *from < job.asked + TTL)

@@ -1,4 +1,4 @@
-//! Bans: after repeated refusals and by hand, at all nodes.
+//! Bans: after repeated denials and by hand, at all nodes.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -36,7 +36,8 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
     let daemons = start_cluster(3, LIMITS).await;
     daemons[0].check("k", 6).await;
     all_see(&daemons, "k", 0.0).await;
-    // no node refuses often enough by itself, unless the others' refusals are late
+
+    // no node denies often enough by itself, unless the others' denials are late
     let mut refusals = 0;
     for daemon in daemons.iter().cycle().take(7) {
         refusals += u32::from(reason(daemon, "k", 1).await == "over_limit");
@@ -45,6 +46,7 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
             .await;
     }
     assert!(refusals >= 3);
+
     for daemon in &daemons {
         until("it knows the ban", async || reason(daemon, "k", 0).await == "banned").await;
         let left = daemon.check("k", 0).await["retry_after_ms"].as_u64().unwrap();
@@ -52,6 +54,7 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
         assert!(until_a_token > 365 * 86_400_000, "{until_a_token}");
         assert!((3_000_000..=3_600_000).contains(&left) && reason(daemon, "other", 1).await.is_null());
     }
+
     let shorter = daemons[1].send("PUT", "/v1/bans/api/k", json!({"for": "2s"})).await.json();
     let ends = parse_instant(shorter["until"].as_str().unwrap()).unwrap();
     for daemon in &daemons {
@@ -60,6 +63,7 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
         assert!(millis_now() + 5 >= ends);
         assert_eq!((daemon.level("k").await, &daemon.get("/v1/bans").await["bans"]), (0.0, &json!([])));
     }
+
     daemons[2].send("PUT", "/v1/bans/api/k", json!({"for": "1d"})).await;
     until("it knows the ban", async || reason(&daemons[0], "k", 0).await == "banned").await;
     daemons[0].post("/v1/reset", json!({"limit": "api", "key": "k"})).await.unwrap();
@@ -69,7 +73,7 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
 }
 
 #[tokio::test]
-async fn only_refusals_for_over_limit_count_and_each_protocol_counts_them_once() {
+async fn only_denials_for_over_limit_count_and_each_protocol_counts_them_once() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(LIMITS)).await;
     daemon.check("k", 6).await;
     for cost in [0, 0, 0, 7, 7, 7] {
@@ -90,7 +94,7 @@ async fn only_refusals_for_over_limit_count_and_each_protocol_counts_them_once()
 }
 
 #[tokio::test]
-async fn bans_by_hand_are_listed_and_lifted_and_survive_a_restart() {
+async fn manual_bans_are_listed_and_lifted_and_survive_a_restart() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemon = Daemon::start(&directory, Setup { limits: LIMITS.to_owned(), ..keeping(&directory, "a") }).await;
     let login = json!({"name": "login", "rate": "1/h", "ban": {"after": 1, "for": "2h"}});
@@ -129,7 +133,8 @@ async fn banned_keys_are_among_the_most_denied_with_or_without_an_entry() {
         let row = |top: &Value| format!("{} {} {}", top["limit"], top["key"], top["denied"]).replace('"', "");
         top["keys"].as_array().unwrap().iter().map(row).collect::<Vec<_>>()
     };
-    // three refusals ban the key, and three more follow during the ban
+
+    // three denials ban the key, and three more follow during the ban
     daemon.check("k", 6).await;
     for _ in 0..5 {
         daemon.check("k", 1).await;
@@ -138,6 +143,7 @@ async fn banned_keys_are_among_the_most_denied_with_or_without_an_entry() {
     for _ in 0..5 {
         daemon.post("/v1/check", json!({"limit": {"name": "own", "rate": "1/d"}, "key": "busy"})).await.unwrap();
     }
+
     for path in ["/v1/bans/api/new", "/v1/bans/jobs/secret-key-123456"] {
         daemon.send("PUT", path, json!({"for": "1h"})).await;
     }
@@ -149,9 +155,11 @@ async fn banned_keys_are_among_the_most_denied_with_or_without_an_entry() {
             .await
             .unwrap();
     }
+
     assert_eq!(most_denied(9).await, ["api k 6", "own busy 4", "api new 3", "jobs …3456 2"]);
     assert_eq!(most_denied(1).await, ["api k 6"]);
     daemon.send("DELETE", "/v1/bans/api/new", Value::Null).await;
+
     // the ban outlives its limit, and nothing tells then that the key is secret
     daemon.client().put("/v1/limits/gone", &json!({"rate": "1/d", "secret": true})).await.unwrap();
     daemon.client().put("/v1/bans/gone/k", &json!({"for": "1h"})).await.unwrap();

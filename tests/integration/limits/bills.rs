@@ -83,7 +83,7 @@ async fn a_request_that_waits_at_two_nodes_gets_the_only_slot_at_both() {
 }
 
 #[tokio::test]
-async fn protection_outlasts_a_new_rate_and_is_reported_if_it_has_no_effect() {
+async fn protection_survives_a_new_rate_and_is_reported_if_it_has_no_effect() {
     let daemon = &start_cluster(1, &format!("{QUOTA}protect_usage = true")).await[0];
     let put = async |body: Value| {
         let headers = [("content-type", "application/json")];

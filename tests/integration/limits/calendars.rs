@@ -30,7 +30,7 @@ fn set_before(world: &World, seconds: i64) {
     world.set_clock((parse_instant(BOUNDARY).unwrap() / 1000).cast_signed() - seconds - seconds_now());
 }
 
-/// Requests tokens until the node refuses one in the month after the boundary. Returns its grants in both months.
+/// Requests tokens until the node denies one in the month after the boundary. Returns its grants in both months.
 async fn load(daemon: spillgate::cli::client::Client) -> [u64; 2] {
     let mut granted = [0, 0];
     loop {

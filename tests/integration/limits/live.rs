@@ -71,7 +71,7 @@ async fn a_limit_that_is_set_at_one_node_is_enforced_at_all_until_it_is_deleted(
 }
 
 #[tokio::test]
-async fn a_limit_that_no_file_has_comes_and_goes() {
+async fn a_limit_created_through_the_api_appears_and_is_deleted_at_all_nodes() {
     let daemons = start_cluster(2, "").await;
     put(&daemons[0], "new", json!({"rate": "1/h", "burst": 5})).await;
     all_have(&daemons, "new", 5, "api").await;
@@ -108,7 +108,7 @@ async fn all_nodes_killed_at_once_come_back_with_the_limits_that_were_set() {
     put(&daemons[0], "gone", json!({"rate": "5/s"})).await;
     all_have(&daemons, "gone", 5, "api").await;
     delete(&daemons[1], "gone").await;
-    // when a node has answered, the limit is on its disk
+    // when a node has responded, the limit is on its disk
     assert_eq!(put(&daemons[0], "api", json!({"rate": "1/h", "burst": 40})).await["persistent"], true);
     for daemon in &mut daemons {
         daemon.kill().await;
@@ -148,7 +148,7 @@ async fn nodes_that_were_down_or_join_later_learn_what_was_set() {
 }
 
 #[tokio::test]
-async fn of_changes_on_both_sides_of_a_split_the_later_holds_at_all() {
+async fn of_changes_on_both_sides_of_a_partition_the_later_holds_at_all() {
     let mut relay = Relay::new(1);
     let daemons = meet_behind(&mut relay, &["a", "b"], HUNDRED).await;
     relay.split(&["a"], &["b"]);
@@ -165,7 +165,7 @@ async fn of_changes_on_both_sides_of_a_split_the_later_holds_at_all() {
 }
 
 #[tokio::test]
-async fn a_reload_of_the_file_leaves_what_was_set() {
+async fn a_reload_keeps_limits_set_through_the_api() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(HUNDRED)).await;
     put(&daemon, "api", json!({"rate": "1/h", "burst": 40})).await;
     let changed = Setup { limits: HUNDRED.replace("100", "200"), ..daemon.setup.clone() };
@@ -176,7 +176,7 @@ async fn a_reload_of_the_file_leaves_what_was_set() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_limit_is_told_and_changes_nothing() {
+async fn an_invalid_or_unauthorised_limit_change_is_rejected_and_changes_nothing() {
     let directory = Arc::new(TempDir::new().unwrap());
     let token = directory.path().join("token");
     std::fs::write(&token, "s3cret").unwrap();
@@ -184,6 +184,7 @@ async fn what_is_wrong_with_a_limit_is_told_and_changes_nothing() {
     let daemon = Daemon::start(&directory, Setup { http, ..Setup::single(HUNDRED) }).await;
     let client = Client::new(format!("http://{}", daemon.http).parse().unwrap(), Some(&token)).unwrap();
     let before = client.get("/v1/limits").await.unwrap();
+
     for (path, limit, parts) in [
         ("api", json!({"rate": "fast"}), ["422", "rate \"fast\""]),
         ("api", json!({"rate": "5/s", "burst": "many"}), ["422", "burst \"many\" must be a whole number"]),
@@ -196,10 +197,12 @@ async fn what_is_wrong_with_a_limit_is_told_and_changes_nothing() {
         let error = client.put(&format!("/v1/limits/{path}"), &limit).await.unwrap_err().to_string();
         assert!(parts.iter().all(|part| error.contains(part)), "{path} {limit}: {error}");
     }
+
     for (name, part) in [("api", "delete it from the configuration file"), ("other", "unknown limit \"other\"")] {
         let error = client.delete(&format!("/v1/limits/{name}")).await.unwrap_err().to_string();
         assert!(error.contains("404") && error.contains(part), "{error}");
     }
+
     let stranger = daemon.client();
     for refused in
         [stranger.put("/v1/limits/api", &json!({"rate": "5/s"})).await, stranger.delete("/v1/limits/api").await]
@@ -207,6 +210,7 @@ async fn what_is_wrong_with_a_limit_is_told_and_changes_nothing() {
         let error = refused.unwrap_err().to_string();
         assert!(error.contains("401") && error.contains("--token-file"), "{error}");
     }
+
     let headers =
         [("content-type", "application/json"), ("authorization", "Bearer s3cret"), ("origin", "http://example.com")];
     let page = daemon.connect().await.ask("PUT", "/v1/limits/api", &headers, b"{\"rate\":\"5/s\"}").await;
@@ -245,7 +249,7 @@ async fn commands_set_delete_and_show_limits() {
 }
 
 #[tokio::test]
-async fn what_a_peer_says_and_nobody_can_use_is_counted_and_dropped() {
+async fn invalid_records_from_a_peer_are_reported_and_dropped() {
     let daemons = start_cluster(1, HUNDRED).await;
     let daemon = &daemons[0];
     let mut liar = Liar::join(&daemons).await;

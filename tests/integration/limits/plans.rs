@@ -130,7 +130,7 @@ async fn settings_are_set_read_and_removed() {
 }
 
 #[tokio::test]
-async fn a_list_with_a_mistake_names_it_and_changes_nothing() {
+async fn a_list_with_an_error_names_it_and_changes_nothing() {
     let daemon = single().await;
     for (limit, wrong, part) in [
         ("api", json!({"key": "b"}), "change nothing"),
@@ -166,11 +166,13 @@ async fn settings_survive_a_crash_a_join_and_a_crash_of_all() {
         let setup = Setup { seeds, node: keeping(&directory, name).node, ..member(&directory, name, LIMITS) };
         Daemon::start(&directory, setup).await
     };
+
     let mut daemons = Vec::new();
     for name in ["a", "b", "c"] {
         daemons.push(start(name, &daemons).await);
     }
     meet(&daemons).await;
+
     for (daemon, first) in daemons.iter().zip([0, 10_000, 20_000]) {
         let keys: Vec<_> =
             (first..first + 10_000).map(|n| json!({"key": format!("c{n:05}"), "plan": "gold"})).collect();
@@ -183,11 +185,13 @@ async fn settings_survive_a_crash_a_join_and_a_crash_of_all() {
         .await;
     }
     let all = all_settings(&daemons[0]).await;
+
     let mut crashed = daemons.remove(0);
     crashed.kill().await;
     daemons.push(start("d", &daemons).await);
     until("the new node is ready", async || daemons[2].ready().await).await;
     assert!(all.len() == 30_000 && all_settings(&daemons[2],).await == all);
+
     daemons[1].send("DELETE", "/v1/limits/api/keys/c00000", Value::Null).await;
     for daemon in &mut daemons {
         daemon.kill().await;

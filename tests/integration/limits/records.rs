@@ -105,6 +105,7 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
              [[rule]]\nname = 'web'\nlimits = [{{ limit = 'api{end}', key = ['header:x-api-key'], secret = true }}]\n"
         )
     };
+
     let directory = Arc::new(TempDir::new().unwrap());
     let _mount = Mount::new(directory.path());
     let daemon = Daemon::start(&directory, Setup { http: TOKENS.to_owned(), ..Setup::single(&limits("")) }).await;
@@ -112,6 +113,7 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
         let token = format!("Bearer {token}");
         daemon.connect().await.ask(method, path, &[("authorization", &token)], body.as_bytes()).await
     };
+
     // the configuration marks `late` only after a caller has set it
     let set = |name| ("PUT", format!("/v1/limits/{name}"), r#"{"rate":"6/h"}"#.to_owned());
     let mut changes = vec![set("live"), set("late")];
@@ -125,10 +127,12 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
         changes.push(("PUT", format!("/v1/limits/{limit}/keys/{KEY}"), json!({settings: 9}).to_string()));
         changes.push(("PUT", format!("/v1/bans/{limit}/{KEY}"), r#"{"for":"1h"}"#.to_owned()));
     }
+
     for (method, path, body) in changes {
         let answer = send("admin", method, &path, &body).await;
         assert!(answer.status < 300, "{path}: {}", answer.text());
     }
+
     for end in ["", "2"] {
         let late = format!("[[limit]]\nname = 'late{end}'\nrate = '5/h'\nsecret = true\n");
         let renamed = Setup { limits: limits(end) + &late, ..daemon.setup.clone() };
@@ -143,6 +147,7 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
             assert!(send("admin", "GET", &path, "").await.text().contains(KEY), "{path}");
         }
     }
+
     assert_eq!(send("read", "GET", "/v1/limits/never/keys", "").await.status, 404);
     send("admin", "DELETE", &format!("/v1/bans/api/{KEY}"), "").await;
     until("that is logged", async || daemon.logged("DELETE") > 0).await;

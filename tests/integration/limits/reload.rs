@@ -63,7 +63,7 @@ async fn a_file_that_is_replaced_by_renaming_is_noticed() {
 }
 
 #[tokio::test]
-async fn what_a_link_leads_to_is_watched_as_well() {
+async fn the_target_of_a_symlinked_configuration_is_watched() {
     let daemon = start().await;
     let elsewhere = TempDir::new().unwrap();
     for (target, burst) in [("one.toml", 200), ("other.toml", 300)] {
@@ -93,7 +93,7 @@ async fn sighup_reloads() {
 }
 
 #[tokio::test]
-async fn a_request_reloads_and_tells_what_changed() {
+async fn the_reload_route_applies_the_file_and_lists_the_changes() {
     let daemon = start().await;
     write(&daemon, &format!("{}[[limit]]\nname = \"new\"\nrate = \"5/s\"\n", limit(100)));
     let answer = daemon.post("/v1/reload", json!({})).await.unwrap();
@@ -152,7 +152,7 @@ async fn a_cluster_reloaded_node_by_node_keeps_one_count() {
 
 /// A file on a network that has failed behaves like this.
 #[tokio::test]
-async fn a_file_that_is_never_read_to_its_end_keeps_nobody_from_stopping() {
+async fn a_hanging_read_of_the_configuration_does_not_block_shutdown() {
     let mut daemon = start().await;
     let beside = daemon.directory.path().join("beside");
     assert!(std::process::Command::new("mkfifo").arg(&beside).status().unwrap().success());
@@ -166,7 +166,7 @@ async fn a_file_that_is_never_read_to_its_end_keeps_nobody_from_stopping() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_never_read_to_its_end_does_not_keep_out_the_next() {
+async fn a_hanging_read_of_the_configuration_does_not_block_the_next_reload() {
     let daemon = start().await;
     let beside = daemon.directory.path().join("beside");
     assert!(std::process::Command::new("mkfifo").arg(&beside).status().unwrap().success());

@@ -118,7 +118,7 @@ async fn ended_periods_become_final_and_are_selected_by_their_ends() {
 }
 
 #[tokio::test]
-async fn a_mistaken_request_about_usage_is_explained_and_changes_nothing() {
+async fn an_invalid_request_about_usage_is_explained_and_changes_nothing() {
     let daemon = single(&Arc::new(TempDir::new().unwrap()), "a").await;
     let two = |second: Value| json!({"usage": [{"key": "a", "used": 1}, second]});
     for (method, path, body, status, part) in [
@@ -141,7 +141,7 @@ async fn a_mistaken_request_about_usage_is_explained_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn usage_outlives_a_crash_a_new_name_and_the_step_into_a_running_cluster() {
+async fn usage_survives_a_crash_a_node_rename_and_joining_a_cluster() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemon = single(&directory, "a").await;
     daemon.send("PUT", "/v1/limits/api/keys/acme", json!({"plan": "gold"})).await;

@@ -1,3 +1,3 @@
-//! The program under test reads the data of all released versions.
+//! The binary under test reads the data of all released versions.
 
 mod samples;

@@ -1,4 +1,4 @@
-//! Clusters with certificates of their own authority. Nodes load renewed certificates while they run, refuse bad ones,
+//! Clusters with certificates of their own authority. Nodes load renewed certificates while they run, reject bad ones,
 //! and log why two nodes can't connect.
 
 use std::os::unix::fs::symlink;
@@ -115,7 +115,7 @@ impl Pair {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn the_doctor_tells_of_a_certificate_that_expires_soon() {
+async fn the_doctor_reports_a_certificate_that_expires_soon() {
     let pair = Pair::start().await;
     let outcome = run(&["doctor", "--addr", &pair.daemons[0].http.to_string()]).await;
     assert!(
@@ -126,7 +126,7 @@ async fn the_doctor_tells_of_a_certificate_that_expires_soon() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-async fn a_certificate_whose_files_were_replaced_is_taken_up_and_no_peer_is_lost() {
+async fn a_certificate_whose_files_were_replaced_is_loaded_and_no_peer_is_lost() {
     let pair = Pair::start().await;
     let expiry = "spillgate_certificate_expiry_timestamp_seconds";
     let before = sample(&pair.daemons[0], expiry).await;
@@ -141,7 +141,7 @@ async fn a_certificate_whose_files_were_replaced_is_taken_up_and_no_peer_is_lost
 
 /// The files are links into a directory that is itself a link, and only the link to the directory is replaced.
 #[tokio::test]
-async fn a_certificate_that_is_swapped_as_kubernetes_does_is_taken_up() {
+async fn a_certificate_that_is_swapped_as_kubernetes_does_is_loaded() {
     let (authority, directory) = (Authority::new(), Arc::new(TempDir::new().unwrap()));
     let mount = authority.path("mount");
     let swap = |version: &str, days: u32| {
@@ -184,7 +184,7 @@ async fn a_certificate_is_renewed_on_request_and_a_bad_one_keeps_the_old() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_expires_within_a_week_is_complained_of_at_the_start() {
+async fn a_certificate_that_expires_within_a_week_is_warned_about_at_the_start() {
     let (authority, directory) = (Authority::new(), Arc::new(TempDir::new().unwrap()));
     for (node, days, complaints) in [("a", 8, 0), ("b", 6, 1)] {
         authority.issue(node, days);
@@ -196,7 +196,7 @@ async fn a_certificate_that_expires_within_a_week_is_complained_of_at_the_start(
 }
 
 #[tokio::test]
-async fn a_certificate_that_no_peer_would_accept_is_refused_at_the_start() {
+async fn a_certificate_that_no_peer_would_accept_is_rejected_at_the_start() {
     let (authority, directory) = (Authority::new(), Arc::new(TempDir::new().unwrap()));
     authority.issue("a", 0);
     let refused = Daemon::try_start(&directory, authority.setup("a", &authority.path("a"), 0, &[])).await;
@@ -204,7 +204,7 @@ async fn a_certificate_that_no_peer_would_accept_is_refused_at_the_start() {
     assert!(log.contains("cert.pem: the certificate expired on"), "{log}");
 }
 
-/// The certificate expires while the node runs, so the check at the start does not find the mistake.
+/// The certificate expires while the node runs, so the check at the start does not find the error.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn an_expired_certificate_is_named_where_it_keeps_a_node_out() {

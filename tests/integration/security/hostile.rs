@@ -1,4 +1,4 @@
-//! Hostile and broken clients: each gets an error or is disconnected, and the other clients still get prompt answers.
+//! Hostile and broken clients: each gets an error or is disconnected, and the other clients still get prompt responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -27,7 +27,7 @@ async fn start() -> Daemon {
 }
 
 /// A well-behaved client. It sends requests all the time, each on a new connection, and records the longest time until
-/// an answer.
+/// a response.
 struct Polite {
     task: JoinHandle<()>,
     asked: Arc<AtomicU64>,
@@ -53,7 +53,7 @@ impl Polite {
         Self { task, asked, longest_ms }
     }
 
-    /// Ends the client. Checks that all its answers were prompt and that each was counted once.
+    /// Ends the client. Checks that all its responses were prompt and that each was counted once.
     async fn finish(self, daemon: &Daemon, at_least: u64) {
         until("the polite client was served", async || self.asked.load(Relaxed) >= at_least || self.task.is_finished())
             .await;
@@ -64,19 +64,20 @@ impl Polite {
         assert!(longest < PROMPT, "an answer took {longest:?}");
         let asked = self.asked.load(Relaxed);
         let used = 1_000_000 - daemon.check("polite", 0).await["remaining"].as_u64().unwrap();
-        // the last request may have been sent without an answer yet
+        // the last request may have been sent without a response yet
         assert!(used == asked || used == asked + 1, "{used} used, {asked} asked");
     }
 }
 
 #[tokio::test]
-async fn the_silent_and_the_slow_are_let_go() {
+async fn silent_and_slow_clients_are_disconnected_after_a_timeout() {
     let mut daemon = start().await;
     let polite = Polite::start(&daemon);
     let start = Instant::now();
     let mut clients = JoinSet::new();
     let body = br#"{"limit":"api","key":"slow"}"#;
     let head = String::from_utf8(request("POST", "/v1/check", &[("content-length", "28")], b"")).unwrap();
+
     for kind in ["silent", "slow head", "slow second head", "no body", "slow body"] {
         let (mut connection, head) = (daemon.connect().await, head.clone());
         clients.spawn(async move {
@@ -90,6 +91,7 @@ async fn the_silent_and_the_slow_are_let_go() {
                 "no body" => connection.send(&head).await,
                 _ => connection.send([head.as_bytes(), &body[..10]].concat()).await,
             }
+
             let trickles = kind.starts_with("slow");
             for i in 0.. {
                 let bytes: &[u8] = match kind {
@@ -107,6 +109,7 @@ async fn the_silent_and_the_slow_are_let_go() {
             unreachable!()
         });
     }
+
     while let Some(client) = timeout(3 * PATIENCE, clients.join_next()).await.expect("one is still connected") {
         let (kind, answer, after) = client.unwrap();
         assert!(after < 2 * PATIENCE && after > PATIENCE / 2, "{kind}: let go after {after:?}");
@@ -115,25 +118,28 @@ async fn the_silent_and_the_slow_are_let_go() {
             None => assert!(!kind.ends_with("body"), "{kind}: closed without a word"),
         }
     }
+
     polite.finish(&daemon, 50).await;
     assert_eq!(daemon.check("slow", 0).await["remaining"], 1_000_000);
     daemon.stop().await;
 }
 
-/// A client that closes its sending side may be gone, or may just have no more requests. It gets its answer at once: a
-/// waiting request ends and takes no tokens.
+/// A client that closes its sending side may be gone, or may just have no more requests. It gets its response at once:
+/// a waiting request ends and takes no tokens.
 #[tokio::test]
-async fn a_client_that_half_closes_has_its_whole_answer_at_once() {
+async fn a_client_that_half_closes_has_its_whole_response_at_once() {
     let daemon = start().await;
     let start = Instant::now();
     let all = r#"{"limit":"api","key":"full","cost":1000000}"#;
     assert_eq!(daemon.post_raw("/v1/check", all).await.json()["allowed"], true);
+
     let (json, close) = (("content-type", "application/json"), ("connection", "close"));
     let half = br#"{"limit":"api","key":"half"}"#;
     let waiting = br#"{"limit":"api","key":"full","wait_ms":60000}"#;
     let batch = br#"{"checks":[{"limit":"api","key":"full","wait_ms":60000}]}"#;
     let all_or_none = br#"{"checks":[{"limit":"api","key":"full","wait_ms":60000}],"mode":"all"}"#;
     let rounds = 10;
+
     for _ in 0..rounds {
         for (bytes, allowed) in [
             (request("GET", "/metrics", &[close], b""), None),
@@ -154,7 +160,8 @@ async fn a_client_that_half_closes_has_its_whole_answer_at_once() {
             connection.assert_end().await;
         }
     }
-    // half a request gets no answer, or an error
+
+    // half a request gets no response, or an error
     for bytes in
         [&b""[..], b"GET /he", &check_bytes("half")[..50], &check_bytes("half")[..check_bytes("half").len() - 5]]
     {
@@ -166,6 +173,7 @@ async fn a_client_that_half_closes_has_its_whole_answer_at_once() {
             connection.assert_end().await;
         }
     }
+
     assert!(start.elapsed() < 3 * PATIENCE, "{:?}", start.elapsed());
     assert_eq!(daemon.check("half", 0).await["remaining"], 1_000_000 - 2 * rounds);
     // the next client gets tokens that come back
@@ -177,7 +185,7 @@ async fn a_client_that_half_closes_has_its_whole_answer_at_once() {
 /// A client that disconnects while it waits can't use tokens, so it must not take any.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-async fn a_client_that_goes_while_it_waits_takes_nothing() {
+async fn a_client_that_disconnects_while_waiting_takes_no_tokens() {
     let daemon = start().await;
     assert_eq!(daemon.check("full", 1_000_000).await["allowed"], true);
     let waiting = br#"{"limit":"api","key":"full","wait_ms":60000}"#;
@@ -199,14 +207,14 @@ async fn a_client_that_goes_while_it_waits_takes_nothing() {
 }
 
 #[tokio::test]
-async fn resets_in_the_midst_of_requests_harm_nobody() {
+async fn tcp_resets_during_requests_affect_no_other_client() {
     let mut daemon = start().await;
     let polite = Polite::start(&daemon);
     let whole = check_bytes("reset");
     let mut most = 0;
     for round in 0..300 {
         let mut connection = daemon.connect().await;
-        // ends within the request or right after it, before the answer
+        // ends within the request or right after it, before the response
         let cut = (round * 7) % (whole.len() + 1);
         connection.send(&whole[..cut]).await;
         most += u64::from(cut == whole.len());
@@ -220,7 +228,7 @@ async fn resets_in_the_midst_of_requests_harm_nobody() {
 }
 
 #[tokio::test]
-async fn garbage_is_refused() {
+async fn invalid_http_is_rejected_and_disconnected() {
     let mut daemon = start().await;
     let polite = Polite::start(&daemon);
     let noise: Vec<u8> = (0..100_000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -240,21 +248,23 @@ async fn garbage_is_refused() {
         ("a header without a name", b"GET /healthz HTTP/1.1\r\n: y\r\n\r\n".to_vec()),
         ("a header that is folded", b"GET /healthz HTTP/1.1\r\nx: y\r\n z\r\n\r\n".to_vec()),
     ];
+
     for (what, bytes) in cases {
         let mut connection = daemon.connect().await;
         connection.send_or_fail(&bytes).await;
-        // HTTP/2 gets an answer in its own frames; all others get an error or no answer
+        // HTTP/2 gets a response in its own frames; all others get an error or no response
         let mut answer = Vec::new();
         let read = tokio::io::AsyncReadExt::read_to_end(&mut connection.stream, &mut answer);
         let _ = timeout(DEADLINE, read).await.unwrap_or_else(|_| panic!("{what}: still connected"));
         let answer = String::from_utf8_lossy(&answer);
         assert!(!answer.contains(" 200 ") && answer.len() < 1000, "{what}: {answer}");
     }
+
     polite.finish(&daemon, 20).await;
     daemon.stop().await;
 }
 
-/// Requests that two servers in a row may split differently. Each must be refused, or be read as the standard says
+/// Requests that two servers in a row may split differently. Each must be rejected, or be read as the standard says
 /// before the connection is closed (RFC 9112, 6.1 and 6.3).
 #[tokio::test]
 async fn no_second_request_is_smuggled_in() {
@@ -267,6 +277,7 @@ async fn no_second_request_is_smuggled_in() {
     };
     let length = format!("content-length: {}", chunked.len() + hidden.len());
     let encoding = "transfer-encoding: chunked";
+
     let shapes = [
         both(&length, encoding),
         both(encoding, &length),
@@ -287,6 +298,7 @@ async fn no_second_request_is_smuggled_in() {
         ),
         format!("POST /v1/check HTTP/1.0\r\n{encoding}\r\n\r\n{chunked}{hidden}"),
     ];
+
     for shape in &shapes {
         let mut connection = daemon.connect().await;
         connection.send_or_fail(shape).await;
@@ -299,6 +311,7 @@ async fn no_second_request_is_smuggled_in() {
         let used = 1_000_000 - daemon.check("smuggled", 0).await["remaining"].as_u64().unwrap();
         assert_eq!(used, 0, "{answers:?} to\n{shape}");
     }
+
     // in a body with a length, the marks of chunks are just a part of the body
     let body = request("POST", "/v1/check", &[("content-type", "application/json")], chunked.as_bytes());
     let mut connection = daemon.connect().await;
@@ -310,7 +323,7 @@ async fn no_second_request_is_smuggled_in() {
 
 /// Sends thirty thousand keys to a table for a thousand. Memory stays bounded, and a key in use keeps its count.
 #[tokio::test]
-async fn a_flood_of_keys_pushes_out_none_that_is_used() {
+async fn a_flood_of_keys_evicts_no_busy_key() {
     let limit = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";
     let setup = Setup { node: "max_keys = 1000".to_owned(), ..Setup::single(limit) };
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
@@ -335,13 +348,14 @@ async fn a_flood_of_keys_pushes_out_none_that_is_used() {
 /// Both ends of each connection are on this machine. Each process has its own limit of open files.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-async fn ten_thousand_idle_connections_hold_nobody_up() {
+async fn ten_thousand_idle_connections_delay_no_client() {
     // reserves files for the listeners, pipes and files of the other tests in this process
     const KEPT: u64 = 1000;
     let allowed = spillgate::api::raise_file_limit().unwrap();
     let wanted = 10_000.min(usize::try_from(allowed.saturating_sub(KEPT)).unwrap());
     let mut daemon = start().await;
     let before = daemon.resident_bytes();
+
     let mut idle = Vec::with_capacity(wanted);
     while idle.len() < wanted {
         // in groups, because the system's queue for new connections is limited
@@ -350,26 +364,29 @@ async fn ten_thousand_idle_connections_hold_nobody_up() {
             let address = daemon.http;
             group.spawn(async move {
                 let mut connection = Http1::tcp(address).await;
-                // each connection has had an answer, so it is idle and not just silent
+                // each connection has had a response, so it is idle and not just silent
                 assert_eq!(connection.ask("GET", "/healthz", &[], b"").await.status, 200);
                 connection
             });
         }
         idle.extend(group.join_all().await);
     }
+
     let polite = Polite::start(&daemon);
     polite.finish(&daemon, 100).await;
-    // each connection can still send a request and gets an answer at once
+    // each connection can still send a request and gets a response at once
     let start = Instant::now();
     for connection in idle.iter_mut().step_by(wanted / 100) {
         connection.send(check_bytes("idle")).await;
         assert_eq!(connection.answer().await.json()["allowed"], true);
     }
     assert!(start.elapsed() < 10 * PROMPT, "100 checks took {:?}", start.elapsed());
+
     let grown = daemon.resident_bytes().saturating_sub(before);
     println!("{wanted} idle connections ({allowed} files allowed): {} bytes each", grown / wanted as u64);
     // hyper reads into a buffer of 8 KiB per connection, and keeps another one for what it writes
     assert!(grown < wanted as u64 * 32_768 + (64 << 20), "{grown} bytes for {wanted} connections");
+
     drop(idle);
     until("it has let go of them", async || open_files(&daemon) < 200).await;
     assert_eq!(daemon.check("idle", 0).await["remaining"], 1_000_000 - wanted.div_ceil(wanted / 100));

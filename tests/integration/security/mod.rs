@@ -1,4 +1,4 @@
-//! Tokens, certificates and secrets, and callers that must be refused.
+//! Tokens, certificates and secrets, and callers that must be rejected.
 
 mod certificates;
 mod hostile;

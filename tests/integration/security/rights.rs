@@ -69,8 +69,8 @@ async fn routes(client: &Client) -> Vec<Route> {
 }
 
 impl Route {
-    /// The kinds of token that may use it besides the administrator's, as docs/operating/security.md lists them. `none` is
-    /// everybody.
+    /// The kinds of token that may use it besides the administrator's, as docs/operating/security.md lists them. `none`
+    /// is everybody.
     fn users(&self) -> &'static [&'static str] {
         match (self.method.as_str(), self.pattern.as_str()) {
             ("GET", "/" | "/dashboard/{file}" | "/healthz" | "/readyz" | "/healthcheck" | "/openapi.json") => {
@@ -140,7 +140,7 @@ async fn each_token_may_use_its_routes_and_no_others() {
 }
 
 #[tokio::test]
-async fn the_only_token_may_do_everything() {
+async fn a_sole_configured_token_has_admin_rights() {
     let (daemon, _) = start("token_file = 'mount/app.token'", "").await;
     for route in routes(&client(&daemon, "")).await {
         route.treats(&client(&daemon, "app"), "admin").await;
@@ -167,7 +167,7 @@ async fn a_client_certificate_stands_for_the_token_of_the_application() {
 }
 
 #[tokio::test]
-async fn a_web_page_changes_nothing_but_by_checks() {
+async fn a_web_page_gets_403_on_all_writing_routes_except_checks() {
     let (daemon, _) = start("", "").await;
     for route in routes(&client(&daemon, "")).await {
         if route.method != "GET" && !["/v1/check", "/v1/checks", "/v1/allow/{rule}"].contains(&route.pattern.as_str()) {
@@ -288,7 +288,7 @@ async fn changes_and_resets_are_logged_with_their_caller() {
 }
 
 #[tokio::test]
-async fn a_drain_can_be_ended() {
+async fn cancelling_a_drain_makes_the_node_ready_with_its_counts() {
     let (daemon, _) = start("", "").await;
     until("it is ready", async || daemon.ready().await).await;
     daemon.check("k", 30).await;

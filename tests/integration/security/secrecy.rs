@@ -1,4 +1,4 @@
-//! Secrets must not appear in any log or answer, or in a file that others may read, whatever is requested and however
+//! Secrets must not appear in any log or response, or in a file that others may read, whatever is requested and however
 //! much is logged.
 
 use std::fs::{self, Permissions};
@@ -26,7 +26,7 @@ fn files(directory: &Path) -> Vec<std::path::PathBuf> {
 }
 
 #[tokio::test]
-async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logged() {
+async fn secrets_appear_in_no_trace_log_response_or_data_file() {
     let directory = Arc::new(TempDir::new().unwrap());
     let token = directory.path().join("token");
     write(&token, TOKEN, 0o600);
@@ -37,6 +37,7 @@ async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logg
         variables: vec![("SPILLGATE_LOG".to_owned(), "trace".to_owned())],
         ..member(&directory, name, LIMIT)
     };
+
     let a = Daemon::start(&directory, setup("a", vec![])).await;
     let mut b = Daemon::start(&directory, setup("b", vec![a.cluster.unwrap().to_string()])).await;
     let right = format!("Bearer {TOKEN}");
@@ -44,6 +45,7 @@ async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logg
     let mut connection = b.connect().await;
     until("both have met", async || connection.ask("GET", "/v1/cluster", &headers, b"").await.text().contains("alive"))
         .await;
+
     let body = json!({"limit": "api", "key": "k"}).to_string();
     let mut said = String::new();
     for path in ["/v1/check", "/v1/refund", "/v1/reset", "/v1/reload", "/nowhere"] {
@@ -55,17 +57,20 @@ async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logg
     // a token that is nearly right must not appear either
     let wrong = format!("Bearer {TOKEN}x");
     said += connection.ask("GET", "/v1/cluster", &[("authorization", wrong.as_str())], b"").await.text();
+
     let snapshot = directory.path().join("data-b/spillgate.snapshot");
     until("b has written a snapshot", async || snapshot.exists()).await;
     b.stop().await;
     assert!(a.log().len() > 10_000, "everything was to be logged");
     said += &a.log();
     said += &b.log();
+
     let secret = fs::read_to_string(directory.path().join("secret")).unwrap();
     let (secret, bare) = (secret.trim(), secret.trim().trim_start_matches("spillgate-"));
     for hidden in [secret, bare, TOKEN] {
         assert!(!said.contains(hidden), "a secret was told: {:?}", said.lines().find(|line| line.contains(hidden)));
     }
+
     let mut snapshots = 0;
     for path in files(directory.path()).into_iter().filter(|path| path.to_string_lossy().contains("data-")) {
         let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
@@ -77,7 +82,7 @@ async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logg
 }
 
 #[tokio::test]
-async fn a_file_with_a_secret_that_everybody_may_read_is_complained_of() {
+async fn a_file_with_a_secret_that_everybody_may_read_is_warned_about() {
     let redis = "[redis]\nurl = \"redis://127.0.0.1:1\"\npassword_file = \"password\"\n";
     for (mode, complaints) in [(0o644, 3), (0o640, 0), (0o600, 0)] {
         let directory = Arc::new(TempDir::new().unwrap());
@@ -93,7 +98,7 @@ async fn a_file_with_a_secret_that_everybody_may_read_is_complained_of() {
 }
 
 #[tokio::test]
-async fn a_configuration_with_a_password_that_everybody_may_read_is_complained_of() {
+async fn a_configuration_with_a_password_that_everybody_may_read_is_warned_about() {
     for (password, complaints) in [(":hunter2@", 1), ("", 0)] {
         let limits = format!("{LIMIT}[redis]\nurl = \"redis://{password}127.0.0.1:1\"\n");
         let directory = Arc::new(TempDir::new().unwrap());

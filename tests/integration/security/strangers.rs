@@ -44,7 +44,7 @@ fn tries(recorded: &[Datagram], from: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_node_with_another_secret_gets_nothing_and_learns_nothing() {
+async fn a_node_with_another_secret_is_rejected_and_learns_no_members_or_counts() {
     let mut relay = Relay::new(1);
     let members = meet_behind(&mut relay, &["first-member", "second-member"], LIMIT).await;
     spend(&members[0], "k", 30).await;
@@ -100,7 +100,7 @@ async fn a_node_of_another_cluster_stays_apart_though_it_has_the_secret() {
 }
 
 #[tokio::test]
-async fn all_that_travels_is_quic_and_tells_nothing() {
+async fn all_peer_traffic_is_quic_and_has_no_names_in_cleartext() {
     let (node_1, node_2) = ("node-of-secrets-1", "node-of-secrets-2");
     let limits = LIMIT.replace("api", "limit-of-secrets") + LIMIT;
     let mut relay = Relay::new(1);
@@ -142,7 +142,7 @@ async fn all_that_travels_is_quic_and_tells_nothing() {
 }
 
 #[tokio::test]
-async fn junk_on_the_port_changes_nothing() {
+async fn random_datagrams_on_the_cluster_port_do_not_disturb_the_nodes() {
     let mut relay = Relay::new(1);
     let daemons = meet_behind(&mut relay, &["a", "b"], LIMIT).await;
     let port = daemons[0].cluster.unwrap();
@@ -168,7 +168,7 @@ async fn junk_on_the_port_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_secret_that_cannot_be_read_is_said_before_anything_starts() {
+async fn an_unreadable_secret_file_fails_the_start_with_its_path() {
     let directory = Arc::new(TempDir::new().unwrap());
     let missing = directory.path().join("nowhere").join("secret");
     let setup = Setup { secret: Some(missing.clone()), ..Setup::single(LIMIT) };

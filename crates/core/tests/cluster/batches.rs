@@ -16,7 +16,7 @@ fn check<'a>(limit: &'a str, key: &'a str, cost: u64) -> Check<'a> {
 }
 
 #[test]
-fn a_refused_batch_takes_no_tokens() {
+fn a_denied_batch_takes_no_tokens() {
     for algorithm in Algorithm::ALL {
         for accuracy in [Accuracy::Strict, Accuracy::default(), Accuracy::Gossip] {
             let mut cluster = Cluster::formed(3, two_limits(algorithm, accuracy));
@@ -47,7 +47,7 @@ fn a_refused_batch_takes_no_tokens() {
     }
 }
 
-/// The grants that a refused attempt undoes must not count at other nodes.
+/// The grants that a denied attempt undoes must not count at other nodes.
 #[test]
 fn a_batch_gets_missing_tokens_from_peers() {
     let mut cluster = Cluster::formed(3, two_limits(Algorithm::TokenBucket, Accuracy::Strict));

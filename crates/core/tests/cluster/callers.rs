@@ -25,7 +25,7 @@ impl Cluster {
         self.answer(ticket)[0]
     }
 
-    /// Lets a refused request wait at the node. Returns its ticket, or `None` if waiting is useless.
+    /// Lets a denied request wait at the node. Returns its ticket, or `None` if waiting is useless.
     pub fn wait(&mut self, i: usize, checks: &[Check<'_>], refused: &[Decision], wait: u64) -> Option<u64> {
         refused.iter().find(|decision| decision.reason.is_some())?;
         let ticket = self.ticket();

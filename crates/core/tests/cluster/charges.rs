@@ -16,7 +16,7 @@ fn charge(cluster: &mut Cluster, i: usize, cost: u64) -> i64 {
 }
 
 #[test]
-fn a_charge_counts_in_full_and_all_nodes_refuse_an_overdrawn_key() {
+fn a_charge_counts_in_full_and_all_nodes_deny_an_overdrawn_key() {
     for algorithm in Algorithm::ALL {
         for accuracy in [Accuracy::Strict, Accuracy::default(), Accuracy::Gossip] {
             let mut cluster = Cluster::formed(3, limits(limit(algorithm, "100/d", accuracy)));

@@ -29,7 +29,7 @@ fn each_case(test: impl Fn(Algorithm, i64)) {
 }
 
 #[test]
-fn one_clock_that_jumps_changes_nothing_also_in_a_rolling_restart() {
+fn a_clock_jump_at_one_node_changes_no_count_even_in_a_rolling_restart() {
     each_case(|algorithm, jump| {
         for nodes in [2, 3, 4] {
             let mut cluster = used(algorithm, nodes);
@@ -71,7 +71,7 @@ fn a_wrong_clock_costs_nothing_when_all_nodes_restart() {
 }
 
 #[test]
-fn the_period_that_all_clocks_return_to_has_its_count_and_what_was_used_in_between() {
+fn corrected_clocks_restore_the_count_of_the_period_and_add_the_usage_since_the_jump() {
     each_case(|algorithm, jump| {
         for nodes in [1, 3] {
             let mut cluster = used(algorithm, nodes);
@@ -98,7 +98,7 @@ fn a_key_that_was_only_used_under_the_wrong_time_begins_its_next_period_on_time(
 }
 
 #[test]
-fn a_reset_under_the_wrong_time_stays() {
+fn a_reset_under_a_wrong_clock_survives_the_correction_of_the_clock() {
     let mut cluster = used(Algorithm::CalendarWindow, 1);
     set_clocks(&mut cluster, DAY);
     cluster.call(0, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).unwrap();

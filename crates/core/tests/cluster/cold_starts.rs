@@ -43,7 +43,7 @@ fn begin_alone(cluster: &mut Cluster, i: usize, saved: &Snapshot) {
 }
 
 #[test]
-fn a_cluster_that_begins_on_a_new_disk_undoes_no_refund() {
+fn a_cold_start_from_an_empty_disk_undoes_no_refund() {
     for (order, pause) in [[0, 1, 2], [2, 1, 0], [1, 0, 2]].into_iter().flat_map(|order| [(order, 0), (order, SECOND)])
     {
         let cluster = &mut three_of_four(limits(monthly(10)));
@@ -65,7 +65,7 @@ fn a_cluster_that_begins_on_a_new_disk_undoes_no_refund() {
 }
 
 #[test]
-fn a_cluster_that_begins_on_an_old_disk_gets_what_later_disks_have_in_no_cell() {
+fn a_cold_start_from_an_old_disk_recovers_the_usage_on_newer_disks() {
     let cluster = &mut three_of_four(limits(monthly(33)));
     charge(cluster, 0, 1);
     let first = stop(cluster, 0);
@@ -85,7 +85,7 @@ fn a_cluster_that_begins_on_an_old_disk_gets_what_later_disks_have_in_no_cell() 
 }
 
 #[test]
-fn two_clusters_that_begin_on_disks_of_one_count_its_tokens_once() {
+fn two_nodes_that_restart_apart_count_their_common_usage_once_when_they_merge() {
     for order in [[0, 1], [1, 0]] {
         let cluster = &mut Cluster::formed(2, limits(monthly(10)));
         charge(cluster, 0, 100);
@@ -101,7 +101,7 @@ fn two_clusters_that_begin_on_disks_of_one_count_its_tokens_once() {
 }
 
 #[test]
-fn a_node_that_begins_a_cluster_beside_its_last_one_calls_no_row_final_and_brings_its_rows() {
+fn a_node_that_starts_isolated_marks_no_usage_final_and_merges_it_later() {
     let cluster = &mut Cluster::formed(3, limits(monthly(30)));
     let saved = stop(cluster, 0);
     begin_alone(cluster, 0, &saved);
@@ -129,7 +129,7 @@ fn stopped_in_turn() -> (Cluster, Vec<Snapshot>) {
 }
 
 #[test]
-fn a_node_that_begins_alone_and_restarts_keeps_its_usage_and_gets_that_of_the_last_disk() {
+fn a_node_that_starts_alone_twice_keeps_its_usage_and_merges_the_newest_disk() {
     for first in [0, 3] {
         let (mut cluster, saved) = stopped_in_turn();
         let cluster = &mut cluster;
@@ -146,7 +146,7 @@ fn a_node_that_begins_alone_and_restarts_keeps_its_usage_and_gets_that_of_the_la
 }
 
 #[test]
-fn an_import_before_the_last_disk_is_back_is_neither_undone_nor_added_to_it() {
+fn an_import_during_a_cold_start_merges_with_the_newest_disk_by_maximum() {
     for (first, used, expected) in [(0, 5000, 5000), (3, 5000, 5000), (3, 100, 3740)] {
         let (mut cluster, saved) = stopped_in_turn();
         let cluster = &mut cluster;
@@ -189,6 +189,7 @@ fn random_cold_starts_neither_lose_a_charge_nor_undo_a_refund() {
         let cluster = &mut three_of_four(limits(RuleSpec { history: Some(2), ..monthly(22 + seed % 38) }));
         (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
         let (mut expected, mut saved) = (0, vec![Snapshot::default(); 4]);
+
         while let up @ [_, ..] = &cluster.up()[..] {
             let i = up[cluster.random.below(up.len() as u64) as usize];
             expected += use_tokens(cluster, i);
@@ -206,6 +207,7 @@ fn random_cold_starts_neither_lose_a_charge_nor_undo_a_refund() {
                 cluster.run(SECOND);
             }
         }
+
         cluster.run(SECOND);
         while let down @ [_, ..] = &Vec::from_iter((0..4).filter(|i| !cluster.up().contains(i)))[..] {
             let i = down[cluster.random.below(down.len() as u64) as usize];
@@ -216,6 +218,7 @@ fn random_cold_starts_neither_lose_a_charge_nor_undo_a_refund() {
                 expected += use_tokens(cluster, i);
             }
         }
+
         cluster.run(3 * SECOND);
         assert_eq!(billed(cluster, "k"), expected);
     });

@@ -21,7 +21,7 @@ fn cluster(nodes: usize, concurrency: u64) -> Cluster {
     Cluster::formed(nodes, limits(spec(concurrency, Accuracy::Strict)))
 }
 
-/// Takes single tokens at a node until it refuses.
+/// Takes single tokens at a node until it denies one.
 fn take_all(cluster: &mut Cluster, i: usize) -> Vec<LeaseId> {
     (0..100).map_while(|_| cluster.take(i, 1).ok()).collect()
 }
@@ -134,7 +134,7 @@ fn the_leases_of_a_crashed_node_count_until_they_expire() {
 }
 
 #[test]
-fn leases_outlive_all_nodes_that_stop_in_order() {
+fn leases_outlive_all_nodes_that_stop_gracefully() {
     for nodes in [1, 3] {
         let mut cluster =
             Cluster::formed(nodes, limits(RuleSpec { lease_ttl: Nanos(60 * SECOND), ..spec(3, Accuracy::Strict) }));

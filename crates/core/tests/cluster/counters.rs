@@ -110,7 +110,7 @@ fn random_refunds_can_be_granted_again() {
 }
 
 #[test]
-fn a_refund_returns_no_more_than_is_missing() {
+fn a_refund_returns_no_more_than_was_used() {
     for algorithm in Algorithm::ALL {
         let mut cluster = Cluster::formed(3, limits(limit(algorithm, "100/d", Accuracy::Strict)));
         assert_eq!(refund(&mut cluster, 0, 50), 0, "{algorithm:?}: nothing was used");

@@ -29,7 +29,7 @@ fn estimate(cluster: &mut Cluster) -> LeaseId {
 }
 
 #[test]
-fn one_key_holds_half_of_the_leases_at_most() {
+fn one_key_holds_at_most_half_of_the_lease_table() {
     let mut cluster = Cluster::formed(1, lock_and_quota());
     let ids: Vec<_> = (0..LEASES_MAX / 2).map(|_| cluster.lease(0, wanted("jobs", "greedy", 0, 0)).unwrap()).collect();
     let more = cluster.call(0, |node, now, output| node.acquire(&wanted("jobs", "greedy", 0, 0), None, now, output));
@@ -81,7 +81,7 @@ fn a_lease_that_expires_during_a_long_stop_is_refunded_once() {
     }
 }
 
-/// A node whose limit `api` bans a key for 10 s at its first refusal.
+/// A node whose limit `api` bans a key for 10 s at its first denial.
 fn banning(rate: &str) -> Cluster {
     let ban = Some(Ban { after: 1, time: Nanos::from_secs(10) });
     Cluster::formed(1, limits(RuleSpec { ban, ..limit(Algorithm::TokenBucket, rate, Accuracy::Strict) }))

@@ -37,7 +37,7 @@ fn refunded(meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
 }
 
 #[test]
-fn a_refund_gets_the_tokens_that_the_store_has_lost_but_none_that_a_peer_has_given_back_or_granted_since() {
+fn a_refund_covers_tokens_that_the_store_lost_unless_a_peer_has_refunded_or_reset_them() {
     assert_eq!(refunded(|_| {}), 500);
     for (cost, left) in [(500, 0), (200, 300)] {
         assert_eq!(refunded(|cluster| _ = cluster.call(1, |node, now, _| node.refund(API, "k", cost, now))), left);

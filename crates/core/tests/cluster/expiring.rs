@@ -55,7 +55,7 @@ fn a_window_begins_with_the_first_request_and_ends_one_period_later_at_all_nodes
 }
 
 #[test]
-fn of_two_windows_the_earlier_counts() {
+fn overlapping_windows_of_two_nodes_merge_into_the_earlier_one() {
     let mut cluster = three_nodes("30/2s");
     isolate(&mut cluster, 0);
     let ends = cluster.now + 2 * SECOND;
@@ -89,7 +89,7 @@ fn late_counts_of_an_ended_window_take_nothing_from_the_next() {
 /// Node 1 begins a window just before node 0 ends one of which it has not heard. If its end counted, node 0 would have
 /// its tokens twice in a short time.
 #[test]
-fn a_window_does_not_move_into_one_that_has_ended() {
+fn a_merged_window_does_not_overlap_one_that_has_ended() {
     for has_begun_the_next in [false, true] {
         let mut cluster = three_nodes("30/2s");
         isolate(&mut cluster, 0);

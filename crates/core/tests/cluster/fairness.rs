@@ -19,7 +19,7 @@ const fn check(cost: u64) -> Check<'static> {
 }
 
 impl Cluster {
-    /// Sends a batch that is to be refused at first, and lets it wait.
+    /// Sends a batch that is to be denied at first, and lets it wait.
     fn enqueue(&mut self, i: usize, checks: &[Check<'_>], wait: u64) -> u64 {
         let first = self.call(i, |node, now, _| node.check_all(checks, now, &[])).unwrap();
         self.wait(i, checks, &first, wait).expect("it waits")
@@ -149,7 +149,7 @@ fn a_new_request_does_not_pass_one_that_waits() {
 }
 
 #[test]
-fn a_request_that_refill_cannot_serve_in_time_holds_nobody_up() {
+fn a_request_that_refill_cannot_serve_in_time_blocks_no_other() {
     for nodes in [1, 3] {
         let mut cluster = bucket(nodes, "10/s", 100);
         assert!(cluster.request(0, "k", 100, SECOND).allowed);
@@ -163,7 +163,7 @@ fn a_request_that_refill_cannot_serve_in_time_holds_nobody_up() {
 }
 
 #[test]
-fn a_request_never_holds_up_a_higher_priority() {
+fn a_request_never_blocks_a_higher_priority() {
     for nodes in [1, 3] {
         let reserve = vec![Reserve { priority: "batch".into(), fraction: 0.2 }];
         let spec = RuleSpec { reserve, ..limit(Algorithm::TokenBucket, "100/s", Accuracy::Strict) };
@@ -179,7 +179,7 @@ fn a_request_never_holds_up_a_higher_priority() {
 }
 
 #[test]
-fn a_batch_holds_up_only_the_keys_that_it_lacks() {
+fn a_batch_blocks_only_the_keys_that_it_lacks() {
     let spec = |rate| limit(Algorithm::TokenBucket, rate, Accuracy::Strict);
     let both = [("api", "1/s"), ("all", "10/s")].map(|(name, rate)| Limit::new(name, spec(rate), &[]).unwrap());
     let (mut cluster, shared) = (Cluster::formed(1, Limits::new(both).unwrap()), LimitRef::Named("all"));
@@ -203,7 +203,7 @@ fn the_workers_of_other_nodes_go_on_when_a_node_crashes() {
 }
 
 #[test]
-fn a_debt_holds_at_every_node() {
+fn an_overdrawn_key_is_denied_at_other_nodes_until_its_debt_is_refilled() {
     for (rate, accuracy) in [
         ("600/m", Accuracy::Strict),
         ("600/m", Accuracy::default()),

@@ -26,7 +26,7 @@ fn holders(cluster: &Cluster, limit: LimitRef<'_>, key: &str) -> usize {
 }
 
 #[test]
-fn a_node_at_rest_sends_no_more_in_a_larger_cluster() {
+fn an_idle_node_sends_no_more_in_a_larger_cluster() {
     for nodes in [6, 12, 24] {
         let mut cluster = strict(nodes, Algorithm::FixedWindow, "1000/d");
         assert!(cluster.check(0, "k", 1).allowed);
@@ -45,7 +45,7 @@ fn a_node_at_rest_sends_no_more_in_a_larger_cluster() {
 }
 
 #[test]
-fn an_idle_node_sleeps_and_takes_that_for_no_pause() {
+fn an_idle_node_ticks_rarely_and_does_not_treat_its_sleep_as_a_pause() {
     let mut cluster = strict(20, Algorithm::TokenBucket, "1000/s");
     cluster.run(2 * SECOND);
     let before = cluster.ticks;
@@ -79,7 +79,7 @@ fn a_sleeping_node_confirms_a_report_and_reports_its_own_grant_in_time() {
 }
 
 #[test]
-fn a_node_with_a_grant_to_report_may_not_rest() {
+fn a_node_with_an_unreported_grant_does_not_go_idle() {
     let mut cluster = strict(3, Algorithm::FixedWindow, "1000/d");
     assert!(cluster.node(0).may_rest().is_some());
     assert!(cluster.check(0, "k", 1).allowed);
@@ -176,7 +176,7 @@ fn borrowed_shares_of_a_small_limit_return_to_its_holders() {
 }
 
 #[test]
-fn a_limit_that_comes_with_requests_has_holders_until_one_brings_a_large_rule() {
+fn a_small_inline_limit_is_held_by_three_nodes_until_a_request_makes_it_large() {
     let mut cluster = strict(8, Algorithm::FixedWindow, "9000/d");
     for (rate, expected) in [("5/d", 3), ("900/d", 8), ("5/d", 8)] {
         let spec = limit(Algorithm::FixedWindow, rate, Accuracy::Strict);

@@ -34,7 +34,7 @@ fn a_busy_node_sends_its_leases_with_the_next_tick() {
 }
 
 #[test]
-fn the_leases_of_a_quiet_node_outlive_a_crash_at_once() {
+fn a_quiet_node_replicates_leases_at_once_so_they_survive_its_crash() {
     let mut cluster = Cluster::formed(3, limits(concurrency(900)));
     keep_busy(&mut cluster);
     cluster.run(20 * MS);
@@ -45,7 +45,7 @@ fn the_leases_of_a_quiet_node_outlive_a_crash_at_once() {
 }
 
 #[test]
-fn a_release_that_a_peer_may_need_does_not_wait() {
+fn a_release_that_a_peer_may_need_is_sent_without_batching() {
     // a large lease, and one of many small ones that take half of the key
     for (cost, others) in [(5, 0), (1, 49)] {
         let mut cluster = Cluster::formed(3, limits(concurrency(100)));

@@ -46,7 +46,7 @@ impl Trial {
         self.moment();
     }
 
-    /// The tokens that are missing of the used key and of an unused one, once the nodes are at rest.
+    /// The tokens that are missing of the used key and of an unused one, once the nodes are idle.
     fn lost(mut self) -> [i64; 2] {
         self.cluster.run(4 * SECOND);
         let cluster = &self.cluster;

@@ -21,7 +21,7 @@ fn used(second: u64) -> Cluster {
 }
 
 #[test]
-fn a_reset_beside_a_new_billing_day_clears_the_same_usage_at_all_nodes() {
+fn a_reset_during_a_change_of_the_billing_day_clears_the_same_usage_at_all_nodes() {
     for resetting in 0..2 {
         let cluster = &mut used(10);
         cluster.call(0, |node, now, _| node.set_limits(limits(monthly(15)), now));

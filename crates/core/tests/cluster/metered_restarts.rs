@@ -42,7 +42,7 @@ fn a_node_that_stopped_before_a_settlement_does_not_undo_it() {
 }
 
 #[test]
-fn a_node_that_has_missed_a_new_billing_day_brings_no_second_period() {
+fn a_node_that_missed_a_new_billing_day_adds_no_duplicate_period() {
     let cluster = &mut Cluster::formed(2, limits(monthly(23)));
     assert!(cluster.check(0, "k", 300).allowed);
     cluster.run(100 * MS);
@@ -57,7 +57,7 @@ fn a_node_that_has_missed_a_new_billing_day_brings_no_second_period() {
 }
 
 #[test]
-fn a_period_to_which_a_key_returns_counts_its_own_leases_and_resets() {
+fn a_lease_is_billed_to_the_current_period_after_the_billing_day_is_changed_back() {
     let cluster = &mut Cluster::formed(1, limits(monthly(10)));
     assert!(cluster.check(0, "k", 100).allowed);
     change_billing_day(cluster, 23);
@@ -135,7 +135,7 @@ fn restart_all(cluster: &mut Cluster, days: i64) {
 }
 
 #[test]
-fn a_snapshot_beside_the_log_changes_no_row_whatever_the_clock_shows() {
+fn restoring_both_snapshot_and_log_under_a_wrong_clock_keeps_the_usage() {
     for (days, nodes) in [-70, -10, 35, 70].into_iter().flat_map(|days| [(days, 1), (days, 3)]) {
         let cluster = &mut Cluster::formed(nodes, limits(monthly(10)));
         assert!(cluster.check(0, "k", 100).allowed);
@@ -158,12 +158,14 @@ fn random_stops_and_starts_of_all_nodes_neither_lose_a_charge_nor_undo_a_refund(
         let cluster = &mut Cluster::formed(3, limits(monthly(40)));
         (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
         let mut expected = 0;
+
         for round in 0..3 {
             let mut saved = vec![Snapshot::default(); 3];
             if cluster.random.below(3) == 0 {
                 let i = cluster.random.below(3) as usize;
                 cluster.isolate(i);
             }
+
             while let up @ [_, ..] = &cluster.up()[..] {
                 let (i, cost) = (up[cluster.random.below(up.len() as u64) as usize], cluster.random.below(50));
                 cluster.call(i, |node, now, _| node.charge(LimitRef::Named("api"), "k", cost, now)).unwrap();
@@ -180,6 +182,7 @@ fn random_stops_and_starts_of_all_nodes_neither_lose_a_charge_nor_undo_a_refund(
                     cluster.crash(i);
                 }
             }
+
             cluster.heal();
             let first = cluster.random.below(3) as usize;
             for i in (first..first + 3).map(|i| i % 3) {
@@ -187,6 +190,7 @@ fn random_stops_and_starts_of_all_nodes_neither_lose_a_charge_nor_undo_a_refund(
                 let pause = [0, 3 * SECOND][cluster.random.below(2) as usize];
                 cluster.run(pause);
             }
+
             cluster.run(3 * SECOND);
             assert_eq!(billed(cluster, "k"), expected, "in round {round}");
         }

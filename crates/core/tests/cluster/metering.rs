@@ -207,7 +207,7 @@ fn only_the_periods_of_the_history_are_kept_and_then_the_key_is_dropped() {
 }
 
 #[test]
-fn old_periods_are_dropped_although_half_of_the_members_are_gone_for_good() {
+fn old_periods_are_dropped_although_half_of_the_members_are_gone_permanently() {
     let spec = RuleSpec { history: Some(1), ..limit(Algorithm::FixedWindow, "100/s", Accuracy::Strict) };
     let cluster = &mut Cluster::formed(2, limits(spec));
     cluster.crash(1);
@@ -241,7 +241,7 @@ fn a_changed_limit_reaches_keys_that_are_only_in_a_snapshot() {
 }
 
 #[test]
-fn a_peek_or_a_refusal_under_another_plan_does_not_change_how_a_bucket_refills() {
+fn a_peek_or_a_denial_under_another_plan_does_not_change_how_a_bucket_refills() {
     let mut api = Limit::new("api", limit(Algorithm::TokenBucket, "10/100s", Accuracy::Strict), &[]).unwrap();
     api.add_plan(&PlanSpec { name: "gold".into(), rate: "100/10s".parse().ok(), burst: None }).unwrap();
     let cluster = &mut Cluster::formed(1, Limits::new([api]).unwrap());
@@ -253,7 +253,7 @@ fn a_peek_or_a_refusal_under_another_plan_does_not_change_how_a_bucket_refills()
 }
 
 #[test]
-fn a_metered_dry_run_counts_what_it_allows_and_nothing_of_a_refused_batch() {
+fn a_metered_dry_run_counts_what_it_allows_and_nothing_of_a_denied_batch() {
     let trial = Limit::new("api", RuleSpec { enforce: false, ..monthly(10) }, &[]).unwrap();
     let other = Limit::new("other", limit(Algorithm::FixedWindow, "1/d", Accuracy::Strict), &[]).unwrap();
     let cluster = &mut Cluster::formed(3, Limits::new([trial, other]).unwrap());
@@ -356,7 +356,7 @@ fn a_lease_that_a_reset_has_cancelled_stays_cancelled_after_a_reset_of_the_next_
 }
 
 #[test]
-fn the_smaller_side_of_a_split_calls_no_row_final() {
+fn the_minority_of_a_partition_marks_no_usage_final() {
     let cluster = &mut Cluster::formed(3, limits(monthly(23)));
     assert!(cluster.check(0, "k", 100).allowed);
     cluster.run(100 * MS);
@@ -387,7 +387,7 @@ fn a_lease_under_an_unlimited_rate_is_billed_once_if_a_link_to_its_node_is_broke
 }
 
 #[test]
-fn no_row_is_final_while_a_node_that_stays_out_has_counted_in_it() {
+fn usage_is_not_final_while_an_excluded_node_has_counts_for_the_period() {
     // the month ends 100 seconds after the start
     let anchor = Anchor { starts: "2023-11-14T22:15:00".parse().unwrap(), ..Anchor::default() };
     let cluster = &mut Cluster::formed(3, limits(RuleSpec { anchor, ..monthly(10) }));
@@ -433,7 +433,7 @@ fn usage_counts_once_if_the_clock_returns_while_the_limit_is_not_metered() {
 }
 
 #[test]
-fn the_first_look_at_a_key_after_its_period_shows_no_top_up() {
+fn a_top_up_is_gone_at_the_first_read_after_its_period() {
     let cluster = &mut Cluster::formed(1, limits(monthly(10)));
     let top_up = cluster.call(0, |node, now, _| node.metering().prepare_top_up("api", "k", None, 500, now));
     cluster.publish(vec![top_up.unwrap()]);

@@ -123,7 +123,7 @@ fn a_batch_of_single_checks_is_decided_like_separate_requests() {
 
 /// The rest of the batch, including its peek, counts neither as allowed nor as denied.
 #[test]
-fn a_refused_batch_counts_only_the_check_that_was_denied() {
+fn a_denied_batch_counts_only_the_check_that_was_denied() {
     let node = full_node();
     let batch = [check("known1", 5, "normal"), check("new", 0, "normal"), check("known2", 100, "normal")];
     let decisions = node.check_all(&batch, now(2), &[]).expect("a rule");
@@ -137,7 +137,7 @@ fn a_refused_batch_counts_only_the_check_that_was_denied() {
 }
 
 #[test]
-fn granted_tokens_are_counted_per_limit_without_those_of_refused_batches() {
+fn granted_tokens_are_counted_per_limit_without_those_of_denied_batches() {
     let node = full_node();
     let counted = || {
         let (_, tally) = node.table().counts().into_iter().find(|(name, _)| name == "api").expect("configured");
@@ -158,7 +158,7 @@ fn granted_tokens_are_counted_per_limit_without_those_of_refused_batches() {
 
 /// The key keeps the new rule, and the tokens used under the old one stay used.
 #[test]
-fn a_refused_batch_with_another_rule_keeps_the_used_tokens() {
+fn a_denied_batch_with_another_rule_keeps_the_used_tokens() {
     let node = full_node();
     let rule = |rate: &str| {
         let spec =
@@ -177,7 +177,7 @@ fn a_refused_batch_with_another_rule_keeps_the_used_tokens() {
     }
 }
 
-/// The reason still says why the request would have been refused, even for a key without an entry.
+/// The reason still says why the request would have been denied, even for a key without an entry.
 #[test]
 fn a_dry_run_allows_a_cost_above_the_capacity() {
     let node = full_node();

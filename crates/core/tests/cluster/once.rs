@@ -36,7 +36,7 @@ fn send(cluster: &mut Cluster, i: usize, request: Once<'_>) -> Result<Option<u64
 }
 
 #[test]
-fn a_repeated_request_is_known_at_every_node_and_another_with_its_key_is_refused() {
+fn every_node_detects_a_retry_and_rejects_another_request_with_its_idempotency_key() {
     let cluster = &mut Cluster::formed(3, limits(monthly(10)));
     assert_eq!(send(cluster, 0, charge("job", 100)), Ok(None));
     assert_eq!(send(cluster, 0, refund("back", 500)), Ok(None));
@@ -50,7 +50,7 @@ fn a_repeated_request_is_known_at_every_node_and_another_with_its_key_is_refused
 }
 
 #[test]
-fn no_peer_refunds_more_than_the_record_says() {
+fn an_idempotent_refund_returns_only_its_recorded_amount_at_all_nodes() {
     let cluster = &mut Cluster::formed(3, limits(monthly(10)));
     assert_eq!(send(cluster, 0, charge("job", 50)), Ok(None));
     cluster.run(100 * MS);
@@ -72,7 +72,7 @@ fn a_request_is_remembered_for_ten_minutes_also_by_a_node_that_restarts() {
 }
 
 #[test]
-fn beyond_the_bound_the_oldest_requests_are_forgotten() {
+fn the_oldest_idempotency_keys_are_evicted_when_their_table_is_full() {
     let cluster = &mut Cluster::formed(1, limits(monthly(10)));
     let settled = lease(cluster, 0, "job", 5);
     change(cluster, 0, settled, Change::Settle(1));
@@ -175,23 +175,27 @@ fn random_duplicates_of_a_lease_are_billed_once() {
             state = (state + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_right(29);
             choices[(state % choices.len() as u64) as usize]
         };
+
         let spec =
             RuleSpec { history: Some(36), ..RuleSpec::new(Algorithm::CalendarWindow, "3000/5s".parse().unwrap()) };
         let cluster = &mut Cluster::formed(3, Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
         if pick(&[0, 1]) == 1 {
             cluster.isolate(pick(&[0, 1, 2]) as usize);
         }
+
         let pauses = [0, 0, MS, 5 * MS, 2 * SECOND];
         let ids = [0, 1, 2].map(|i| {
             cluster.run(pick(&pauses));
             lease(cluster, i, "job", 100)
         });
+
         let cost = pick(&[0, 30, 100, 130]);
         for _ in 0..pick(&[1, 1, 2]) {
             cluster.run(pick(&pauses));
             let i = pick(&[0, 1, 2]) as usize;
             cluster.call(i, |node, now, output| node.change_lease(ids[i], Change::Settle(cost), now, output)).unwrap();
         }
+
         cluster.heal();
         cluster.run(10 * SECOND);
         for i in 0..3 {
@@ -214,14 +218,14 @@ fn a_refund_whose_grant_is_at_a_silent_peer_counts_when_it_is_sent_again() {
 }
 
 #[test]
-fn a_node_without_the_cluster_s_records_carries_out_nothing() {
+fn a_joining_node_is_unavailable_for_idempotent_requests() {
     let cluster = &mut Cluster::new(2, limits(monthly(10)));
     cluster.boot(0, &Default::default());
     assert_eq!(send(cluster, 0, charge("job", 100)), Err(OnceError::Unavailable));
 }
 
 #[test]
-fn a_request_that_both_sides_of_a_split_have_counted_is_taken_back_once_under_every_algorithm() {
+fn a_request_that_both_sides_of_a_partition_have_counted_is_taken_back_once_under_every_algorithm() {
     for algorithm in Algorithm::ALL {
         let cluster = &mut Cluster::formed(3, limits(limit(algorithm, "1000/100d", Accuracy::Strict)));
         assert_eq!(send(cluster, 0, charge("first", 300)), Ok(None));
@@ -243,6 +247,7 @@ fn random_repetitions_in_faults_count_once() {
         let cluster = &mut Cluster::formed(3, limits(monthly(40)));
         (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
         let mut expected = 0;
+
         for round in 0..8 {
             // a refund finds its tokens in whichever period it arrives
             let (cost, id) = (1 + cluster.random.below(50), round.to_string());
@@ -251,6 +256,7 @@ fn random_repetitions_in_faults_count_once() {
             if (1..=2).contains(&fault) {
                 cluster.isolate(victim);
             }
+
             for _ in 0..=cluster.random.below(4) {
                 let i = cluster.random.below(3) as usize;
                 cluster.call(i, |node, now, _| node.charge(request.limit, "k", 50, now)).unwrap();
@@ -260,6 +266,7 @@ fn random_repetitions_in_faults_count_once() {
                 cluster.run(pause);
             }
             expected = if request.is_refund { expected - cost } else { expected + cost };
+
             match fault {
                 2 => cluster.run(FORGET + SECOND),
                 3 => cluster.restart(victim),

@@ -56,7 +56,7 @@ fn a_low_priority_leaves_the_reserved_tokens_whichever_node_has_granted_the_othe
 }
 
 #[test]
-fn a_dry_run_counts_and_reports_what_it_would_have_refused() {
+fn a_dry_run_counts_and_reports_what_it_would_have_denied() {
     let mut cluster = Cluster::formed(3, limits(RuleSpec { enforce: false, ..daily() }));
     let decisions: Vec<_> = (0..120).map(|_| request(&mut cluster, 0, 1, "normal")).collect();
     assert!(decisions.iter().all(|d| d.allowed && d.retry_after == Nanos::ZERO));
@@ -94,7 +94,7 @@ fn on_partition_share_lets_each_side_use_the_tokens_that_it_holds() {
 }
 
 #[test]
-fn on_partition_deny_refuses_all_requests() {
+fn on_partition_deny_denies_all_requests() {
     let mut cluster = partitioned(OnPartition::Deny);
     for i in 0..3 {
         let refused = request(&mut cluster, i, 1, "normal");

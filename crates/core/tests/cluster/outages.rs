@@ -26,7 +26,7 @@ fn slots(concurrency: u64, accuracy: Accuracy) -> Limits {
 }
 
 #[test]
-fn a_rolling_restart_beside_a_dead_node_ends_it_early_and_keeps_the_counts() {
+fn a_rolling_restart_removes_a_dead_node_early_and_keeps_the_counts() {
     for (nodes, gap) in [(3, 0), (3, 4 * SECOND), (5, 0), (5, SECOND), (9, 500 * MS)] {
         let mut cluster = quota(nodes);
         assert!(cluster.request(nodes - 1, "k", 300, SECOND).allowed);
@@ -42,7 +42,7 @@ fn a_rolling_restart_beside_a_dead_node_ends_it_early_and_keeps_the_counts() {
 }
 
 #[test]
-fn a_lock_that_a_dead_node_has_granted_outlasts_a_rolling_restart() {
+fn a_lock_that_a_dead_node_has_granted_survives_a_rolling_restart() {
     let mut cluster = patient(3, slots(1, Accuracy::Strict));
     let lease = cluster.take(2, 1).unwrap();
     cluster.run(SECOND);
@@ -56,7 +56,7 @@ fn a_lock_that_a_dead_node_has_granted_outlasts_a_rolling_restart() {
 }
 
 #[test]
-fn a_node_that_restarted_on_the_side_that_was_ended_gets_all_counts_when_the_sides_meet() {
+fn a_node_that_restarted_in_a_removed_minority_gets_all_counts_after_the_partition() {
     let mut cluster = quota(5);
     [0, 1].into_iter().for_each(|i| (2..5).for_each(|other| cluster.cut_link(i, other)));
     for i in [0, 2, 3] {
@@ -115,7 +115,7 @@ fn a_node_that_was_paused_while_another_was_replaced_rejoins_at_once() {
 }
 
 #[test]
-fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
+fn a_silent_member_keeps_its_share_while_half_of_the_shares_respond() {
     let mut cluster = quota(6);
     cluster.isolate(5);
     cluster.restart(0);
@@ -125,7 +125,7 @@ fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
 }
 
 #[test]
-fn a_minority_ends_nobody_early_and_its_guests_without_a_lender_are_not_ready() {
+fn a_minority_removes_no_member_early_and_its_nodes_that_cannot_borrow_are_not_ready() {
     let mut cluster = quota(5);
     [0, 1].into_iter().for_each(|i| (2..5).for_each(|other| cluster.cut_link(i, other)));
     cluster.restart(0);
@@ -153,7 +153,7 @@ fn no_share_is_out_of_reach_for_much_longer_than_forget_after_while_machines_van
 }
 
 #[test]
-fn one_end_of_a_broken_link_stays_out_until_the_link_works() {
+fn one_end_of_a_broken_link_is_excluded_until_the_link_works() {
     for nodes in [3, 4, 8] {
         let mut cluster = quota(nodes);
         assert!(cluster.request(2, "k", 300, SECOND).allowed);
@@ -177,7 +177,7 @@ fn one_end_of_a_broken_link_stays_out_until_the_link_works() {
 }
 
 #[test]
-fn the_end_with_more_broken_links_stays_out_although_it_is_the_oldest() {
+fn the_node_with_more_broken_links_is_excluded_even_if_it_is_the_oldest() {
     let mut cluster = quota(7);
     (2..7).for_each(|other| cluster.cut_link(0, other));
     cluster.run(3 * MINUTE);
@@ -185,7 +185,7 @@ fn the_end_with_more_broken_links_stays_out_although_it_is_the_oldest() {
 }
 
 #[test]
-fn a_node_that_reaches_the_majority_only_through_another_puts_none_of_it_out() {
+fn a_partial_partition_leaves_a_stable_set_of_ready_nodes_with_the_whole_limit() {
     let tail = vec![(4, 0), (4, 1), (4, 2), (3, 0)];
     let bridge = vec![(0, 3), (0, 4), (1, 3), (1, 4), (2, 4)];
     let ring = vec![(0, 2), (0, 3), (1, 3), (1, 4), (2, 4)];
@@ -212,7 +212,7 @@ fn a_node_that_reaches_the_majority_only_through_another_puts_none_of_it_out() {
 }
 
 #[test]
-fn a_reset_at_a_node_that_stays_out_holds_when_the_node_is_back() {
+fn a_reset_at_an_excluded_node_applies_when_the_node_rejoins() {
     let mut cluster = quota(3);
     assert!(cluster.request(0, "k", 300, SECOND).allowed);
     cluster.cut_link(0, 2);
@@ -224,7 +224,7 @@ fn a_reset_at_a_node_that_stays_out_holds_when_the_node_is_back() {
 }
 
 #[test]
-fn a_node_that_stays_out_comes_back_with_its_counts_when_the_others_die() {
+fn an_excluded_node_comes_back_with_its_counts_when_the_others_die() {
     let mut cluster = quota(3);
     assert!(cluster.request(0, "k", 300, SECOND).allowed);
     cluster.run(SECOND);

@@ -26,7 +26,7 @@ fn without_store() -> Cluster {
 
 /// A sweep comes once a second, so one of the runs has a sweep between the failed query and the grant.
 #[test]
-fn the_first_grant_of_a_key_is_owed_even_if_a_sweep_comes_just_before_it() {
+fn a_grant_during_a_store_outage_is_reported_later_even_if_a_sweep_precedes_it() {
     for tenths in 0..12 {
         let cluster = &mut without_store();
         cluster.run(tenths * 100 * MS);

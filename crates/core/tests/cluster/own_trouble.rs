@@ -50,7 +50,7 @@ fn a_starting_node_allows_no_peek() {
 }
 
 #[test]
-fn a_node_that_stays_out_is_unavailable_for_checks_leases_and_renewals() {
+fn an_excluded_node_is_unavailable_for_checks_leases_and_renewals() {
     for rate in ["90/365d", "90 at once"] {
         let mut cluster = three(limit(Algorithm::FixedWindow, rate, Accuracy::Strict), MS);
         cluster.cut_link(0, 2);
@@ -159,7 +159,7 @@ fn have_met_enough(nodes: usize, stop: fn(&mut Cluster, usize) -> Snapshot, back
 }
 
 #[test]
-fn starting_nodes_have_met_enough_if_they_are_a_majority_of_the_members_in_their_newest_snapshot() {
+fn a_cold_start_needs_a_majority_of_the_members_in_the_newest_snapshot() {
     let crash: fn(&mut Cluster, usize) -> Snapshot = |cluster, i| {
         cluster.run(MS);
         let snapshot = cluster.saved(i);
@@ -176,7 +176,7 @@ fn starting_nodes_have_met_enough_if_they_are_a_majority_of_the_members_in_their
 }
 
 #[test]
-fn a_search_does_not_wait_for_a_peer_that_stands_still_while_another_has_the_tokens() {
+fn a_search_does_not_wait_for_a_peer_that_is_paused_while_another_has_the_tokens() {
     for algorithm in Algorithm::ALL {
         for key in ["a", "b", "c", "d", "e", "f"] {
             let mut cluster = three(limit(algorithm, "90/m", Accuracy::Strict), MS / 4);

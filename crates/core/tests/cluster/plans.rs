@@ -97,7 +97,7 @@ fn a_new_start_of_the_period_keeps_the_usage_at_nodes_that_never_saw_the_key() {
 }
 
 #[test]
-fn settings_end_on_time_also_for_a_key_that_is_in_use() {
+fn key_settings_expire_on_time_while_the_key_is_in_use() {
     let cluster = &mut cluster();
     let ends = (EPOCH + cluster.now + SECOND) / MS;
     set(cluster, "k", KeySettings { plan: Some("gold".into()), ..KeySettings::default() }, Some(ends));
@@ -108,7 +108,7 @@ fn settings_end_on_time_also_for_a_key_that_is_in_use() {
 }
 
 #[test]
-fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
+fn a_flood_of_bans_from_an_application_leaves_room_for_manual_bans() {
     let spec = limit(Algorithm::FixedWindow, "5/m", Accuracy::Strict);
     let login = Arc::new(Rule::new("login", Origin::Inline, spec).unwrap());
     cluster().call(0, |node, now, _| {

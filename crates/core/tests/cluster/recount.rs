@@ -87,7 +87,7 @@ fn random_pieces_never_enter_a_closed_slice() {
 
 /// Node 1 divides, and does not hear that node 0 has.
 #[test]
-fn the_cells_of_an_ended_run_stay_until_all_members_have_divided() {
+fn the_counters_of_a_departed_node_stay_until_all_members_finish_the_recount() {
     let mut cluster = three_nodes(Algorithm::FixedWindow, "900/365d");
     assert!(cluster.check(2, "k", 100).allowed);
     cluster.run(100 * MS);
@@ -104,7 +104,7 @@ fn the_cells_of_an_ended_run_stay_until_all_members_have_divided() {
 
 /// Node 2 does not hear node 3, so it can't tell which counts that node lacks.
 #[test]
-fn no_node_closes_before_all_members_have_sent_the_missing_counts() {
+fn a_recount_closes_no_slice_before_all_members_have_sent_the_missing_counts() {
     let mut cluster = three_nodes(Algorithm::FixedWindow, "900/365d");
     cluster.hold(3, 2);
     cluster.start(3);
@@ -115,7 +115,7 @@ fn no_node_closes_before_all_members_have_sent_the_missing_counts() {
 
 /// Node 0 has closed and widened its slices by the time that node 1 could close.
 #[test]
-fn a_node_that_is_late_to_close_begins_another_round() {
+fn a_node_that_closes_its_slices_late_starts_another_recount_round() {
     let mut rounds = Vec::new();
     for moment in 0..20 {
         let mut cluster = three_nodes(Algorithm::TokenBucket, "900/s");

@@ -19,7 +19,7 @@ fn is_reported(cluster: &mut Cluster) -> bool {
 }
 
 #[test]
-fn no_peer_hears_of_a_token_that_is_refilled_at_once() {
+fn a_grant_that_is_refilled_at_once_is_not_gossiped() {
     for (algorithm, nodes) in BUCKETS.into_iter().zip([3, 20]) {
         let mut cluster = cluster(nodes, algorithm);
         for n in 0..200 {
@@ -33,7 +33,7 @@ fn no_peer_hears_of_a_token_that_is_refilled_at_once() {
 }
 
 #[test]
-fn no_peer_hears_of_a_window_that_has_ended() {
+fn grants_of_an_ended_window_are_not_gossiped() {
     let mut cluster = Cluster::formed(3, limits(limit(Algorithm::FixedWindow, "100/10ms", Accuracy::Strict)));
     for n in 0..100 {
         assert!(cluster.check(0, &format!("user {n}"), 1).allowed);
@@ -43,7 +43,7 @@ fn no_peer_hears_of_a_window_that_has_ended() {
 }
 
 #[test]
-fn a_key_in_real_use_is_reported_within_half_a_second() {
+fn a_grant_that_refills_slowly_is_gossiped_within_half_a_second() {
     for phase in 0..10 {
         let mut cluster = Cluster::formed(20, limits(limit(Algorithm::TokenBucket, "400/4s", Accuracy::Strict)));
         cluster.run(phase * 50 * MS);
@@ -79,7 +79,7 @@ fn under_gossip_every_grant_is_reported() {
     assert!(is_reported(&mut cluster));
 }
 
-/// Light use, surges and restarts in a random order, beside one central bucket.
+/// Light use, surges and restarts in a random order, compared with one central bucket.
 #[test]
 fn random_recounts_never_hand_out_the_tokens_of_counts_that_were_dropped() {
     spillgate_seeds::run(0..40, |seed| {

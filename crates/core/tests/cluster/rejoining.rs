@@ -50,7 +50,7 @@ fn random_restarts_with_a_clock_that_was_set_back_give_the_node_its_share() {
 }
 
 #[test]
-fn a_peer_may_hear_of_such_a_node_from_others_first() {
+fn a_node_restarted_with_an_earlier_clock_rejoins_even_if_peers_learn_of_it_indirectly() {
     for seed in 0..20 {
         let mut cluster = three_nodes(seed);
         for other in [1, 3] {
@@ -83,7 +83,7 @@ fn a_process_can_rejoin_any_number_of_times() {
 }
 
 #[test]
-fn lists_for_a_forgotten_node_do_not_pile_up() {
+fn member_lists_for_a_forgotten_node_do_not_pile_up() {
     let resent_after = |restarts| {
         let mut cluster = three_nodes(1);
         let gone = cluster.node(2).replica().clone();

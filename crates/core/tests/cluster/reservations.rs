@@ -186,7 +186,7 @@ fn of_a_hundred_requests_at_once_for_a_tenth_of_a_quota_ten_pass() {
 
 /// Node 1 does not hear the granting node, so both book the settlement. Node 2 passes their bookings on.
 #[test]
-fn two_keepers_with_a_broken_link_do_not_correct_each_other_without_end() {
+fn two_nodes_that_book_one_settlement_across_a_broken_link_cause_no_message_loop() {
     let mut cluster = cluster(3, Algorithm::TokenBucket, "1000/365d");
     let id = cluster.lease(0, wanted("api", "k", 300, SECOND)).unwrap();
     cluster.run(200 * MS);

@@ -37,7 +37,7 @@ fn plans(cluster: &Cluster) -> Vec<(String, u64, u64)> {
 }
 
 #[test]
-fn a_month_ends_at_its_own_time_after_a_fall_to_a_shorter_plan() {
+fn a_monthly_period_ends_on_schedule_after_a_downgrade_to_a_shorter_plan() {
     let cluster = &mut Cluster::formed(3, with_plans());
     set_plan(cluster, Some("gold"), None);
     charge(cluster, 1, 700);
@@ -52,7 +52,7 @@ fn a_month_ends_at_its_own_time_after_a_fall_to_a_shorter_plan() {
 }
 
 #[test]
-fn a_key_that_returns_has_its_usage_again_and_its_top_up_once() {
+fn a_key_that_returns_to_its_plan_regains_its_usage_and_its_top_up_once() {
     let cluster = &mut Cluster::formed(3, with_plans());
     set_plan(cluster, Some("gold"), None);
     charge(cluster, 1, 700);
@@ -67,7 +67,7 @@ fn a_key_that_returns_has_its_usage_again_and_its_top_up_once() {
 }
 
 #[test]
-fn requests_that_name_a_resting_plan_get_exactly_its_rest_at_any_node() {
+fn requests_that_name_the_previous_plan_get_exactly_its_remaining_tokens_at_any_node() {
     let cluster = &mut Cluster::formed(3, with_plans());
     set_plan(cluster, Some("gold"), None);
     charge(cluster, 1, 700);
@@ -116,7 +116,7 @@ fn settings_that_expire_in_the_last_minute_of_a_period_expire_with_it() {
 }
 
 #[test]
-fn a_charge_counts_under_a_rate_of_0_and_checks_stay_refused() {
+fn a_charge_counts_under_a_rate_of_0_and_checks_stay_denied() {
     for used in [0, 500] {
         let cluster = &mut Cluster::formed(2, with_plans());
         set_plan(cluster, Some("gold"), None);
@@ -134,7 +134,7 @@ fn a_charge_counts_under_a_rate_of_0_and_checks_stay_refused() {
 }
 
 #[test]
-fn a_charge_follows_the_last_peek_also_if_that_names_no_plan() {
+fn a_charge_uses_the_plan_of_the_last_peek_or_the_default_if_it_named_none() {
     let cluster = &mut Cluster::formed(1, with_plans());
     for (plan, capacity) in [(Some("gold"), 1000), (None, 100), (Some("gold"), 1000), (None, 100)] {
         // the second time, the first of these peeks finds an entry with its rule
@@ -149,7 +149,7 @@ fn a_charge_follows_the_last_peek_also_if_that_names_no_plan() {
 }
 
 #[test]
-fn an_import_does_not_keep_the_plan_of_the_settings_beyond_them() {
+fn an_import_does_not_pin_a_plan_after_it_is_removed_from_the_key_settings() {
     let cluster = &mut Cluster::formed(1, with_plans());
     set_plan(cluster, Some("gold"), None);
     let import = [Import { key: "k", plan: Some("gold"), used: 500 }];

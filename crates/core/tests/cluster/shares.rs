@@ -174,6 +174,7 @@ impl History {
             }
             Event::Start(_) | Event::Crash(_) | Event::Leave(_) => {}
         }
+
         // if no node with a share is left, the limit is full again, like a central meter after a restart
         if self.cluster.up().iter().all(|i| !self.cluster.node(*i).summary().has_share) {
             self.grants.0.clear();

@@ -46,7 +46,7 @@ impl Cluster {
 }
 
 #[test]
-fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
+fn a_throttled_key_gets_its_rate_and_more_load_adds_few_messages() {
     let sliding = |rate| limit(Algorithm::SlidingWindow, rate, Accuracy::Strict);
     let buckets = [("600/m", 10), ("100/s", 100), ("20/s", 20), ("10/s", 10), ("2/s", 2), ("60/m", 1)];
     for (spec, rate) in buckets.map(|(rate, tokens)| (bucket(rate), tokens)).into_iter().chain([(sliding("10/s"), 10)])
@@ -131,7 +131,7 @@ fn a_client_that_obeys_retry_after_gets_the_rate_and_waits_a_second_at_most() {
 }
 
 #[test]
-fn a_key_whose_requests_come_to_one_node_has_no_pause() {
+fn a_key_throttled_at_only_one_node_gets_a_short_retry_after() {
     let mut cluster = Cluster::formed(NODES, limits(bucket("600/m")));
     for _ in 0..1500 {
         let retry_after = cluster.request(0, "k", 1, 0).retry_after;
@@ -150,7 +150,7 @@ fn a_request_that_may_wait_gets_the_next_token_of_a_flooded_key() {
 }
 
 #[test]
-fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
+fn a_refund_a_reset_and_a_higher_limit_end_the_denials_at_once() {
     let changes: [fn(&mut Cluster); 3] = [
         |cluster| _ = cluster.call(3, |node, now, _| node.refund(CHECK.limit, "k", 1, now)).unwrap(),
         |cluster| _ = cluster.call(3, |node, now, _| node.reset(CHECK.limit, "k", now)).unwrap(),
@@ -168,7 +168,7 @@ fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
 
 /// The estimate outranks the level of such a limit, so it must follow these changes by itself.
 #[test]
-fn a_refund_and_a_reset_end_the_refusals_under_a_fast_limit() {
+fn a_refund_and_a_reset_end_the_denials_under_a_fast_limit() {
     let changes: [fn(&mut Cluster); 2] = [
         |cluster| _ = cluster.call(3, |node, now, _| node.refund(CHECK.limit, "k", 100, now)).unwrap(),
         |cluster| _ = cluster.call(3, |node, now, _| node.reset(CHECK.limit, "k", now)).unwrap(),
@@ -184,7 +184,7 @@ fn a_refund_and_a_reset_end_the_refusals_under_a_fast_limit() {
 }
 
 #[test]
-fn a_refused_request_reports_no_remaining_token() {
+fn a_denied_request_reports_no_remaining_token() {
     let mut cluster = emptied(bucket("600/m"));
     cluster.flood(100, 5);
     let decisions: Vec<_> = (0..5 * NODES).map(|n| cluster.ask(n % NODES, &CHECK)).collect();
@@ -206,7 +206,7 @@ fn a_limit_that_is_raised_node_by_node_locks_no_node_out() {
 }
 
 #[test]
-fn a_leaky_bucket_with_a_short_queue_has_no_pause() {
+fn a_flooded_leaky_bucket_with_a_short_queue_keeps_its_rate_and_a_short_retry_after() {
     let leaky = limit(Algorithm::LeakyBucket, "10/s", Accuracy::Strict);
     let mut cluster = emptied(RuleSpec { burst: Some(40), max_delay: Some(Nanos::from_millis(100)), ..leaky });
     let granted = cluster.flood(100, 10).0.iter().sum::<u64>();

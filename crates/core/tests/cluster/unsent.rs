@@ -66,7 +66,7 @@ fn a_node_that_restarts_while_it_is_cut_off_brings_its_grants_once() {
 }
 
 #[test]
-fn its_grants_outlast_runs_that_began_alone() {
+fn unsent_grants_survive_repeated_restarts_of_an_isolated_node() {
     for algorithm in Algorithm::ALL {
         let mut cluster = cut_off(algorithm);
         for _ in 0..3 {
@@ -80,7 +80,7 @@ fn its_grants_outlast_runs_that_began_alone() {
 }
 
 #[test]
-fn they_do_not_count_twice_in_a_cluster_that_began_from_its_snapshot() {
+fn unsent_grants_count_once_after_a_cold_start_from_snapshots() {
     let mut cluster = cut_off(Algorithm::FixedWindow);
     take(&mut cluster, 2, 200);
     let saved: Vec<_> = (0..3).map(|i| cluster.stop(i)).collect();
@@ -92,7 +92,7 @@ fn they_do_not_count_twice_in_a_cluster_that_began_from_its_snapshot() {
 }
 
 #[test]
-fn it_brings_the_leases_that_it_has_granted_while_it_was_cut_off() {
+fn leases_granted_in_a_partition_reach_the_peers_after_a_restart() {
     let mut cluster = Cluster::formed(3, limits(limit(Algorithm::FixedWindow, "30 at once", Accuracy::Strict)));
     cluster.isolate(2);
     cluster.run(SECOND);
@@ -117,7 +117,7 @@ fn a_snapshot_of_a_healthy_cluster_has_no_unsent_counts() {
 }
 
 #[test]
-fn a_reset_on_either_side_outlasts_a_long_partition_and_a_restart() {
+fn a_reset_on_either_side_survives_a_long_partition_and_a_restart() {
     for algorithm in Algorithm::ALL {
         for (side, restarts) in [(0, false), (2, false), (0, true), (2, true)] {
             let mut cluster = cut_off(algorithm);
@@ -184,6 +184,7 @@ fn a_node_with_an_old_snapshot_brings_what_it_has_granted_alone_before_a_restart
                 let mut saved = cluster.stop(2);
                 cluster.run(2 * FORGET);
                 take(&mut cluster, 0, 250);
+
                 match meanwhile {
                     Meanwhile::Nothing => {}
                     Meanwhile::RestartInTurn => (0..2).for_each(|i| {
@@ -195,6 +196,7 @@ fn a_node_with_an_old_snapshot_brings_what_it_has_granted_alone_before_a_restart
                         cluster.start_all(&disks);
                     }
                 }
+
                 cluster.isolate(2);
                 for _ in 0..runs_alone {
                     cluster.start_from(2, &saved);
@@ -202,11 +204,13 @@ fn a_node_with_an_old_snapshot_brings_what_it_has_granted_alone_before_a_restart
                     take(&mut cluster, 2, 100 / runs_alone);
                     saved = cluster.stop(2);
                 }
+
                 cluster.heal();
                 cluster.start_from(2, &saved);
                 wrong.extend(Some((algorithm, meanwhile, runs_alone, left(&mut cluster))).filter(|case| case.3 != 350));
             }
         }
     }
+
     assert!(wrong.is_empty(), "{wrong:?}");
 }

@@ -15,7 +15,7 @@ fn check(cost: u64) -> Check<'static> {
     Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" }
 }
 
-/// Sends a request, which waits if it is refused.
+/// Sends a request, which waits if it is denied.
 fn queue(cluster: &mut Cluster, i: usize, cost: u64, wait: u64) -> Option<u64> {
     let first = cluster.ask(i, &check(cost));
     cluster.wait(i, &[check(cost)], &[first], wait)
@@ -35,7 +35,7 @@ fn waiting_requests_are_granted_in_order_as_tokens_refill() {
 }
 
 #[test]
-fn a_request_whose_time_is_up_is_refused_once() {
+fn a_request_whose_time_is_up_is_denied_once() {
     for (nodes, wait) in [(1, 250 * MS), (3, 250 * MS), (3, 0)] {
         let mut cluster = cluster(nodes, "1/h", 3);
         assert_eq!((0..9).filter(|_| cluster.request(0, "k", 1, SECOND).allowed).count(), 3);
@@ -85,7 +85,7 @@ fn refunded_tokens_go_to_waiting_requests_at_once() {
 
 /// A request whose priority must leave a part of the limit does not hold up one that may take all of it.
 #[test]
-fn a_refused_priority_does_not_refuse_another_one() {
+fn a_waiting_low_priority_request_does_not_block_a_normal_one() {
     let reserve = vec![Reserve { priority: "batch".into(), fraction: 0.5 }];
     let spec = RuleSpec { burst: Some(10), reserve, ..limit(Algorithm::TokenBucket, "1/h", Accuracy::Strict) };
     let mut cluster = Cluster::formed(1, limits(spec));
@@ -106,7 +106,7 @@ fn a_refused_priority_does_not_refuse_another_one() {
 }
 
 #[test]
-fn a_node_that_stops_answers_all_waiting_requests() {
+fn a_node_that_stops_responds_to_all_waiting_requests() {
     let mut cluster = cluster(1, "1/h", 1);
     assert!(cluster.check(0, "k", 1).allowed);
     let tickets: Vec<u64> = (0..3).map(|_| queue(&mut cluster, 0, 1, 10 * SECOND).expect("it waits")).collect();
@@ -129,7 +129,7 @@ fn all_waiting_requests_get_tokens_from_peers_within_two_round_trips() {
     assert_eq!(order, tickets);
 }
 
-/// The silent peers may have tokens, so the request waits for `confirm_wait` and is then refused.
+/// The silent peers may have tokens, so the request waits for `confirm_wait` and is then denied.
 #[test]
 fn a_request_waits_for_silent_peers_no_longer_than_confirm_wait() {
     let spec = limit(Algorithm::TokenBucket, "30/d", Accuracy::Strict);
@@ -145,7 +145,7 @@ fn a_request_waits_for_silent_peers_no_longer_than_confirm_wait() {
     assert_eq!((answer.allowed, answer.reason, cluster.now - start), (false, Some(Reason::Unconfirmed), 40 * MS));
 }
 
-/// Each node receives requests until one is finally refused.
+/// Each node receives requests until one is finally denied.
 #[test]
 fn nodes_that_compete_for_few_tokens_get_all_of_them() {
     for tokens in 1..=7 {
@@ -154,6 +154,7 @@ fn nodes_that_compete_for_few_tokens_get_all_of_them() {
             let mut tickets: Vec<(usize, u64)> = Vec::new();
             let mut granted = 0;
             let mut ask: Vec<usize> = (0..3).collect();
+
             for _ in 0..4000 {
                 for i in std::mem::take(&mut ask) {
                     let first = cluster.ask(i, &check(1));
@@ -167,6 +168,7 @@ fn nodes_that_compete_for_few_tokens_get_all_of_them() {
                     }
                     cluster.run(offset * 50_000);
                 }
+
                 cluster.run(MS);
                 for (_, i, ticket, decisions) in std::mem::take(&mut cluster.answers) {
                     tickets.retain(|(_, waiting)| *waiting != ticket);
@@ -179,6 +181,7 @@ fn nodes_that_compete_for_few_tokens_get_all_of_them() {
                     break;
                 }
             }
+
             assert_eq!(granted, tokens, "offset {offset}");
         }
     }
@@ -195,7 +198,7 @@ fn each_request_that_waited_is_counted_once_by_its_last_decision() {
 }
 
 #[test]
-fn only_a_final_refusal_is_a_keys_last_denial() {
+fn only_a_final_denial_is_a_keys_last_denial() {
     let mut cluster = cluster(3, "1/h", 30);
     let last = |cluster: &Cluster| cluster.explain(0, "k").expect("used").denied;
     assert!(cluster.request(0, "k", 20, 0).allowed && !cluster.request(0, "k", 20, 0).allowed);

@@ -1,5 +1,5 @@
 //! Tests of users with small limits, on near and far nodes: those who keep the limit are served, and only the others are
-//! refused and banned.
+//! denied and banned.
 
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, Ban, RuleSpec};
@@ -111,7 +111,7 @@ fn random_pages_get_all_tokens_of_the_nodes_that_are_left() {
 }
 
 #[test]
-fn a_flood_waits_for_far_peers_only_as_far_as_the_level_covers_it() {
+fn requests_beyond_the_limit_are_denied_without_waiting_for_distant_peers() {
     for algorithm in Algorithm::ALL {
         let mut cluster = apart(3, 220, limit(algorithm, "30/d", Accuracy::Strict));
         let responses = cluster.send_to(&[0; 200], 0);
@@ -163,14 +163,14 @@ fn no_request_waits_for_longer_than_900_ms() {
 }
 
 #[test]
-fn few_punctual_retries_are_refused_again_at_any_distance() {
+fn few_punctual_retries_are_denied_again_at_any_distance() {
     for (nodes, trip_ms) in [(3, 4), (3, 40), (3, 220), (5, 40)] {
         for rate in ["600/m", "10/s", "2/s", "30/m"] {
             for accuracy in [Accuracy::Strict, Accuracy::default()] {
                 let mut cluster = apart(nodes, trip_ms, limit(Algorithm::TokenBucket, rate, accuracy));
                 let mut retries = Vec::new();
                 let mut is_retry = false;
-                // a client that has to wait for each token is hardly ever refused
+                // a client that has to wait for each token is hardly ever denied
                 while retries.len() < 100 && cluster.now < 300 * SECOND {
                     let node = cluster.random_nodes(1)[0];
                     let decision = cluster.request(node, "k", 1, 0);
@@ -188,9 +188,9 @@ fn few_punctual_retries_are_refused_again_at_any_distance() {
     }
 }
 
-/// Pieces in transit are not refilled, so this user is refused now and then.
+/// Pieces in transit are not refilled, so this user is denied now and then.
 #[test]
-fn a_user_who_keeps_the_limit_is_not_banned_for_refusals() {
+fn a_user_who_keeps_the_limit_is_not_banned_for_denials() {
     let mut cluster = apart(5, 220, banning(bucket("10/s"), 1));
     let nodes = cluster.random_nodes(900);
     let responses = cluster.send_to(&nodes, SECOND / 9);
@@ -219,7 +219,7 @@ fn random_bursts_within_the_limit_lead_to_no_ban() {
 }
 
 #[test]
-fn the_first_attempt_beyond_a_slow_limit_and_pushing_at_a_window_are_banned_at_a_distance() {
+fn keys_over_their_limit_are_banned_despite_high_latency_between_nodes() {
     for algorithm in [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow] {
         let mut cluster = apart(3, 220, banning(limit(algorithm, "5/d", Accuracy::Strict), 1));
         assert!(cluster.send_to(&[0, 1, 2, 0, 1, 2], 2 * SECOND)[5].is_ban, "{algorithm:?}");
@@ -230,7 +230,7 @@ fn the_first_attempt_beyond_a_slow_limit_and_pushing_at_a_window_are_banned_at_a
 }
 
 #[test]
-fn a_flood_passes_through_timeouts_only_in_its_first_window() {
+fn a_flood_causes_client_timeouts_only_in_its_first_window() {
     let mut cluster = apart(3, 220, limit(Algorithm::FixedWindow, "10/s", Accuracy::Strict));
     let mut timeouts = Vec::new();
     for _ in 0..15 {
@@ -260,7 +260,7 @@ fn only_the_tokens_of_a_dead_node_count_as_wrongly_denied_to_a_flood() {
 
 /// The first phase lets the key's level drift above what the slices hold.
 #[test]
-fn whoever_keeps_pushing_is_banned() {
+fn a_key_at_twice_its_rate_is_banned_and_one_at_its_rate_is_not() {
     for (nodes, trip_ms) in [(3, 1), (3, 40), (3, 220), (10, 1)] {
         for rate in ["10/s", "600/m"] {
             let mut cluster = apart(nodes, trip_ms, banning(RuleSpec { burst: Some(30), ..bucket(rate) }, 5));

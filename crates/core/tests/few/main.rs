@@ -14,7 +14,7 @@ use spillgate_core::time::Nanos;
 use nodes::{Cluster, FORGET, MACHINES, limits, node, replica};
 
 #[test]
-fn a_request_that_is_refused_while_the_node_starts_costs_no_token() {
+fn a_request_that_is_denied_while_the_node_starts_costs_no_token() {
     let mut cluster = Cluster::begin(1, &limits(Algorithm::TokenBucket, 100));
     assert!(!cluster.take(0, 1).allowed);
     cluster.meet();
@@ -215,6 +215,7 @@ fn random_joins_and_leaves_neither_lose_nor_add_tokens() {
         let mut cluster = Cluster::new(1 + seed as usize % 3, &limits);
         cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let (mut left, mut story) = (1000, format!("seed {seed}"));
+
         for _ in 0..8 {
             let up: Vec<usize> = (0..cluster.nodes.len()).filter(|i| cluster.nodes[*i].is_some()).collect();
             let one = up[cluster.chance(up.len())];
@@ -236,6 +237,7 @@ fn random_joins_and_leaves_neither_lose_nor_add_tokens() {
                 }
             }
         }
+
         cluster.pass(Nanos::SECOND);
         let up: Vec<usize> = (0..cluster.nodes.len()).filter(|i| cluster.nodes[*i].is_some()).collect();
         let rest = cluster.drain(&up, 2000);

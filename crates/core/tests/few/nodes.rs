@@ -178,7 +178,7 @@ impl Cluster {
         self.output.answer.unwrap_or(decision)
     }
 
-    /// Takes single tokens from each node until it refuses, one node after the other, and at most `most` in total.
+    /// Takes single tokens from each node until it denies one, one node after the other, and at most `most` in total.
     /// Returns how many were granted.
     pub fn drain(&mut self, nodes: &[usize], most: u64) -> u64 {
         let mut granted = 0;

@@ -25,7 +25,7 @@ fn used_now(query: &StoreQuery, tokens: u32) -> StoreUsage {
     }
 }
 
-/// The response of a store that has granted `taken` tokens of an unused key. It refuses if that is 0.
+/// The response of a store that has granted `taken` tokens of an unused key. It denies if that is 0.
 fn reply(query: &StoreQuery, taken: u32, now: Now) -> StoreReply {
     let used = match query.known {
         StoreUsage::Window { .. } => used_now(query, taken),
@@ -72,7 +72,7 @@ fn an_idle_key_stays_until_the_store_has_a_withdrawn_grant_back() {
 }
 
 #[test]
-fn a_grant_that_the_node_does_not_make_goes_back_only_to_its_own_window() {
+fn an_unused_grant_of_the_store_is_returned_only_within_its_window() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
     let spec = RuleSpec::new(Algorithm::FixedWindow, "100/s".parse().unwrap());
     for (pause, owed) in [(Nanos::ZERO, -40), (Nanos::SECOND, 0)] {
@@ -107,7 +107,7 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
 }
 
 #[test]
-fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
+fn a_denied_batch_takes_nothing_from_what_the_store_has_reported() {
     let mut cluster = Cluster::new(2, &limits(Algorithm::FixedWindow, 100));
     let check = |key, cost| Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" };
     let first = check("k", 10);
@@ -125,7 +125,7 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
 }
 
 #[test]
-fn the_last_level_of_a_store_that_has_failed_refuses_no_tokens_that_a_search_has_found() {
+fn a_stale_level_from_a_failed_store_does_not_deny_tokens_that_peers_hold() {
     for (grants, cost) in [([450, 300], 250), ([300, 10], 621)] {
         let (mut cluster, mut used) = (Cluster::new(2, &limits(Algorithm::FixedWindow, 1000)), 0);
         for (i, granted) in grants.into_iter().enumerate() {
@@ -185,7 +185,7 @@ fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
 }
 
 #[test]
-fn a_refusal_leaves_the_tallies_when_its_retry_is_spared_in_a_refused_batch() {
+fn a_denial_is_uncounted_when_its_retry_fits_but_the_batch_is_denied() {
     let mut cluster = Cluster::new(1, &limits(Algorithm::FixedWindow, 100));
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
     cluster.call(0, |node, now, _| {
@@ -273,7 +273,7 @@ fn tell_usage(node: &Node, query: &StoreQuery, (used, wall): (f64, u64), is_alon
 
 /// A node that hears no peer has a level that lacks their grants. That level must not pass for the store's.
 #[test]
-fn an_overtaken_response_is_not_replaced_by_the_level_of_the_node() {
+fn a_reordered_store_response_lets_a_drained_node_grant_nothing_more() {
     cut_off_and_drained().call(0, |node, now, _| {
         let (older, newer) = (query(node, &ONE_TOKEN, 1, now), query(node, &ONE_TOKEN, 1, now));
         // between the two responses, the node learns that its peer asks the store too

@@ -15,7 +15,7 @@ use crate::redis::agreement::SLOW_LIMITS;
 
 /// c stays cut off. So the other nodes can't agree on what all have counted between the two times when they use Redis.
 #[tokio::test]
-async fn who_is_cut_off_again_tells_redis_nothing_that_it_has_counted_before() {
+async fn a_second_partition_reports_no_grant_to_redis_twice() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(10);
     let daemons = meet_behind(&mut relay, &["a", "b", "c"], &limits(&redis)).await;
@@ -44,6 +44,7 @@ async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
         let route = format!("/v1/keys/{limit}/{key}");
         until(&format!("{route} has used {used}"), async || daemons[node].get(&route).await["used"] == used).await;
     };
+
     let mut cases = SLOW_LIMITS.map(|limit| [(limit, "ab", [0, 1]), (limit, "ba", [1, 0])]).concat();
     cases.extend([("calendar-window", "bc", [1, 2]), ("calendar-window", "cb", [2, 1])]);
     let mut routes = Vec::new();
@@ -56,6 +57,7 @@ async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
         }
         routes.push(route);
     }
+
     relay.split(&["a"], &["b", "c"]);
     relay.split(&["b"], &["c"]);
     all_ask(&daemons).await;
@@ -66,6 +68,7 @@ async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
         }
     });
     futures_util::future::join_all(settled).await;
+
     relay.heal();
     meet(&daemons).await;
     all_decide(&daemons, "local").await;
@@ -77,7 +80,7 @@ async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
 }
 
 #[tokio::test]
-async fn charges_of_a_window_stay_in_it() {
+async fn grants_during_a_fallback_do_not_carry_into_the_next_window() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(6);
     let window = "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/8s\"\n[[limit]]\nname = \"long\"\nalgorithm = \"sliding-window\"\nrate = \"100/300d\"\n";
@@ -105,7 +108,7 @@ async fn charges_of_a_window_stay_in_it() {
 /// While Redis decides, one node uses the full rate for some time. The other, idle node must not have to pay for that
 /// afterwards.
 #[tokio::test]
-async fn what_was_refilled_meanwhile_is_no_debt_when_they_are_back() {
+async fn tokens_refilled_during_a_fallback_leave_no_debt_after_the_partition() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(7);
     let quick = "[[limit]]\nname = \"api\"\nrate = \"500/s\"\nburst = 500\n";

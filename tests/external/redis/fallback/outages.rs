@@ -13,7 +13,7 @@ use super::{HUNDRED, SLACK, all_ask, all_decide, asks_beside_others, limits, red
 
 /// While Redis is paused, no node can report there that it still runs. The nodes go on all the same.
 #[tokio::test]
-async fn a_redis_that_stood_still_gives_nobody_the_share_of_others() {
+async fn an_isolated_node_keeps_to_its_share_while_redis_is_paused() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(11);
     let daemons = meet_behind(&mut relay, &["a", "b", "c"], &limits(&redis)).await;
@@ -50,7 +50,7 @@ async fn a_peer_that_returns_to_an_empty_redis_a_little_later_is_not_taken_for_c
 }
 
 #[tokio::test]
-async fn redis_gone_while_cut_off_leaves_each_its_share_of_what_redis_said_was_left() {
+async fn partitioned_nodes_that_lose_redis_share_its_last_remaining_tokens() {
     let mut redis = Redis::start().await;
     let mut relay = Relay::new(5);
     let short = redis.section("timeout = \"200ms\"");
@@ -79,7 +79,7 @@ async fn redis_gone_while_cut_off_leaves_each_its_share_of_what_redis_said_was_l
 /// The mode `always` in a cluster: Redis decides, but the nodes still exchange their counts. If Redis fails, they
 /// continue with what they know.
 #[tokio::test]
-async fn a_cluster_that_always_asks_redis_counts_by_gossip_too_and_goes_on_without() {
+async fn a_cluster_in_mode_always_keeps_its_counts_by_gossip_when_redis_fails() {
     let mut redis = Redis::start().await;
     let mut relay = Relay::new(8);
     let always = redis.section("mode = \"always\"\ntimeout = \"200ms\"");
@@ -106,7 +106,7 @@ async fn a_cluster_that_always_asks_redis_counts_by_gossip_too_and_goes_on_witho
 /// A paused Redis does not know what a node grants meanwhile. That must count even if the next request goes to another
 /// node. A bug granted 140 tokens of 100.
 #[tokio::test]
-async fn what_was_granted_while_redis_stood_still_counts_though_another_node_is_asked() {
+async fn grants_made_while_redis_was_paused_count_at_other_nodes() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(9);
     let always = redis.section("mode = \"always\"\ntimeout = \"200ms\"");

@@ -15,7 +15,7 @@ use crate::redis::agreement::SLOW_LIMITS;
 use crate::redis::deleted::{Loss, assert_counts_survive};
 
 #[tokio::test]
-async fn a_node_that_is_cut_off_from_others_who_go_on_keeps_to_its_share() {
+async fn a_node_cut_off_from_the_majority_keeps_to_its_share() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(3);
     let daemons = meet_behind(&mut relay, &["a", "b", "c"], &limits(&redis)).await;
@@ -121,9 +121,9 @@ async fn nodes_that_keep_to_their_shares_restore_the_sum_of_their_grants_in_an_e
     }
 }
 
-/// Redis answers b, but does not let it decide anything.
+/// Redis replies to b, but does not let it decide anything.
 #[tokio::test]
-async fn who_is_cut_off_and_can_not_ask_redis_says_so_and_the_others_leave_it_its_share() {
+async fn an_isolated_node_without_redis_is_degraded_and_its_peer_leaves_it_its_share() {
     let redis = Redis::start().await;
     redis.ask::<()>(&["ACL", "SETUSER", "b", "on", ">word", "+@all", "~spillgate:*:nodes"]).await;
     let mut relay = Relay::new(9);

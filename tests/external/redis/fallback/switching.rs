@@ -22,7 +22,7 @@ async fn counted(daemon: &Daemon, key: &str) -> Vec<(String, u64)> {
 }
 
 #[tokio::test]
-async fn two_halves_that_ask_redis_keep_one_limit_and_count_it_once_when_they_are_back() {
+async fn both_sides_of_a_partition_share_one_limit_in_redis_and_count_it_once_after_healing() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(1);
     let daemons = meet_behind(&mut relay, &["a", "b"], &limits(&redis)).await;
@@ -30,6 +30,7 @@ async fn two_halves_that_ask_redis_keep_one_limit_and_count_it_once_when_they_ar
     spend(&daemons[0], "k", 20).await;
     all_see(&daemons, "k", 80.0).await;
     assert_eq!(redis.used("k", "api").await, 0.0, "nobody asks Redis while they hear of each other");
+
     relay.split(&["a"], &["b"]);
     all_ask(&daemons).await;
     for daemon in &daemons {
@@ -41,26 +42,31 @@ async fn two_halves_that_ask_redis_keep_one_limit_and_count_it_once_when_they_ar
     assert_eq!(check(&daemons[1], "api", "k", 10).await["remaining"], 40);
     assert_eq!(check(&daemons[0], "api", "k", 5).await["remaining"], 35);
     assert_eq!(check(&daemons[0], "api", "other", 60).await["remaining"], 40);
+
     relay.heal();
     meet(&daemons).await;
     all_decide(&daemons, "local").await;
     all_see(&daemons, "k", 35.0).await;
     all_see(&daemons, "other", 40.0).await;
+
     // the second time, Redis hears only of the grants that it did not make itself
     spend(&daemons[1], "other", 10).await;
     all_see(&daemons, "other", 30.0).await;
     relay.split(&["a"], &["b"]);
     all_ask(&daemons).await;
     assert_eq!(check(&daemons[0], "api", "other", 5).await["remaining"], 25);
+
     relay.heal();
     meet(&daemons).await;
     all_decide(&daemons, "local").await;
     all_see(&daemons, "other", 25.0).await;
     let counts = counted(&daemons[0], "k").await;
     assert_eq!(counts, counted(&daemons[1], "k").await);
+
     // the nodes grant no more than is left
     let rest = exhaust(&daemons, "k").await;
     assert!((30..=35 + SLACK).contains(&rest), "{rest}");
+
     for daemon in &daemons {
         let redis = redis_of(daemon).await;
         assert_eq!((&redis["switched_over"], &redis["switched_back"]), (&json!(2), &json!(2)));
@@ -100,13 +106,13 @@ async fn cut_off_nodes_that_spend_at_once_never_spend_more_than_the_limit() {
             })
             .await;
         }
-        // if a peer answers late, a node may use its part of the allowed overshoot
+        // if a peer responds late, a node may use its part of the allowed overshoot
         assert!(exhaust(&daemons, key).await <= SLACK);
     }
 }
 
 #[tokio::test]
-async fn the_one_that_is_left_has_the_whole_limit_by_redis() {
+async fn the_last_surviving_node_gets_the_whole_limit_through_redis() {
     let redis = Redis::start().await;
     let mut relay = Relay::new(4);
     let mut daemons = meet_behind(&mut relay, &["a", "b", "c"], &limits(&redis)).await;
@@ -119,7 +125,7 @@ async fn the_one_that_is_left_has_the_whole_limit_by_redis() {
 }
 
 #[tokio::test]
-async fn a_node_whose_seeds_are_nowhere_asks_redis_and_one_without_seeds_does_not() {
+async fn a_node_with_unreachable_seeds_falls_back_to_redis_and_one_without_seeds_does_not() {
     let redis = Redis::start().await;
     let directory = Arc::new(TempDir::new().unwrap());
     let nowhere = Setup {

@@ -90,8 +90,8 @@ impl Trial {
         self.await_all_counts().await;
     }
 
-    /// Redis refuses all scripts for a while, or crashes and comes back empty. `phase` is that of the time between. At its end,
-    /// the node `restarting` restarts.
+    /// Redis rejects all scripts for a while, or crashes and comes back empty. `phase` is that of the time between. At
+    /// its end, the node `restarting` restarts.
     async fn lose_redis(&mut self, phase: Phase, restarting: Option<usize>) {
         if phase == Phase::Apart {
             // a node without peers knows only what Redis has told it

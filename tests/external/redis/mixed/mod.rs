@@ -1,5 +1,5 @@
-//! Sends random requests of all kinds to real daemons with a real Redis, beside one central limiter. Every response must
-//! be that of the central limiter.
+//! Sends random requests of all kinds to real daemons with a real Redis, compared with one central limiter. Every
+//! response must be that of the central limiter.
 //!
 //! Each key gets only some kinds of requests, so that a failure has a short history.
 
@@ -55,7 +55,7 @@ enum Phase {
     Redis,
     /// The nodes decide together. Any node responds exactly once the counts have reached it.
     Peers,
-    /// Some nodes have neither Redis nor all their peers. Each key stays with one node, which may refuse a check for
+    /// Some nodes have neither Redis nor all their peers. Each key stays with one node, which may deny a check for
     /// lack of a share.
     Apart,
 }

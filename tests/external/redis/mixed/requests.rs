@@ -21,7 +21,7 @@ const METERED: &str = "calendar-window";
 /// The error says which response was wrong.
 type Outcome<T = ()> = Result<T, String>;
 
-/// Compares the members that `expected` has.
+/// Compares the fields that `expected` has.
 fn compare(response: &Value, expected: &Value) -> Outcome {
     let is_right = expected.as_object().unwrap().iter().all(|(name, value)| response[name] == *value);
     if is_right { Ok(()) } else { Err(format!("expected {expected}, got {response}")) }
@@ -50,6 +50,7 @@ impl Trial {
         if self.phase == Phase::Peers {
             self.await_counts(account).await?;
         }
+
         let cost = match kind {
             Kind::Peek | Kind::Touch | Kind::Reset | Kind::State => 0,
             Kind::Drain => account.remaining().max(1),
@@ -59,11 +60,13 @@ impl Trial {
         let is_passed_on = kind == Kind::Refund && self.phase != Phase::Redis && self.layout != Layout::OnlyRedis;
         let may_repeat_refund = kind == Kind::Refund && self.may_refund_twice(account);
         let cost = if is_passed_on || may_repeat_refund { cost.min(account.used) } else { cost };
+
         let (daemon, mut body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
         if matches!(kind, Kind::Check | Kind::Drain) {
             self.allow_for_search(&mut body, cost <= account.left());
         }
         account.history.push(format!("{kind:?} {cost} at {}", daemon.name));
+
         match kind {
             Kind::Check | Kind::Peek | Kind::Drain => {
                 self.compare_check(account, cost, &post(daemon, "check", body).await?)
@@ -108,8 +111,8 @@ impl Trial {
         }
     }
 
-    /// Lets a request wait for tokens from peers, which may be slow on a busy machine. A refusal comes only when its whole
-    /// wait is over, and `confirm_wait` still gives its search time.
+    /// Lets a request wait for tokens from peers, which may be slow on a busy machine. A denial comes only when its
+    /// whole wait is over, and `confirm_wait` still gives its search time.
     fn allow_for_search(&self, body: &mut Value, is_due: bool) {
         if self.phase == Phase::Peers {
             body["wait_ms"] = json!(if is_due { 5000 } else { 50 });
@@ -188,7 +191,7 @@ impl Trial {
         if cost == 0 && account.left() == -1 && account.limit.to_string().contains("-bucket") {
             expected["allowed"] = response["allowed"].clone();
         }
-        // a refusal by the nodes reports only the tokens that their search has found
+        // a denial by the nodes reports only the tokens that their search has found
         if self.phase == Phase::Peers && expected["allowed"] == false {
             expected.as_object_mut().unwrap().remove("remaining");
         }

@@ -1,4 +1,4 @@
-//! One key that is refused again and again, beside what a central limiter would say of its ban.
+//! One key that is denied again and again, compared with what a central limiter would say of its ban.
 
 use spillgate_core::bans;
 use spillgate_core::decision::{Check, LimitRef, Reason};
@@ -26,7 +26,7 @@ pub(super) struct Abuser {
 }
 
 impl Trial {
-    /// Sends a request for the key to any node, or resets it. The cluster must be at rest.
+    /// Sends a request for the key to any node, or resets it. The cluster must be idle.
     pub(super) fn abuse(&mut self) {
         let i = self.pick(&self.cluster.up());
         // near the end of a ban, the request may wait beyond it
@@ -67,7 +67,7 @@ impl Trial {
 }
 
 impl Abuser {
-    /// Returns why a request is refused, and whether it causes a ban.
+    /// Returns why a request is denied, and whether it causes a ban.
     fn request(&mut self, wall: u64) -> (Option<Reason>, bool) {
         if wall < self.banned_until {
             return (Some(Reason::Banned), false);

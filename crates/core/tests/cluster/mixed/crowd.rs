@@ -1,4 +1,4 @@
-//! A crowd that waits at all nodes for the next windows, beside the central limiter.
+//! A crowd that waits at all nodes for the next windows, compared with the central limiter.
 
 use spillgate_core::decision::{Check, LimitRef};
 
@@ -8,7 +8,7 @@ use crate::network::{EPOCH, MS};
 
 impl Trial {
     /// Asks for more than a window has. All requests must be granted, and none in a later window than a younger one.
-    /// The cluster must be at rest.
+    /// The cluster must be idle.
     pub(super) fn crowd(&mut self) {
         let (account, up) = (("window", self.pick(&KEYS)), self.cluster.up());
         // the ticket and the cost of each request that waits, and the window in which it is granted

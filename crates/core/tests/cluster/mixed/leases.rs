@@ -112,10 +112,12 @@ impl Trial {
                 _ => {}
             }
         }
+
         // tokens that a node has refunded for a silent one reach the slices with the next recount
         self.cluster.run(2500 * MS);
         let held: Vec<LeaseId> = holders.all.iter().filter(|holder| holder.end.is_none()).map(|h| h.id).collect();
         up.iter().for_each(|i| assert_eq!(self.cluster.held(*i), held, "at node {i}"));
+
         for (limit, capacity) in LEASED {
             let left = capacity.saturating_sub(holders.used(limit, self.cluster.now, |_| true));
             for i in &up {
@@ -127,6 +129,7 @@ impl Trial {
             assert!(self.cluster.lease(j, wanted(limit, "k", 1, 0)).is_err(), "{limit} has more than {left}");
             all.inspect(|id| _ = self.cluster.change(i, *id, Change::Release).unwrap());
         }
+
         self.cluster.run(200 * MS);
         self.holders = Some(Holders { all: holders.all, ..Holders::default() });
     }

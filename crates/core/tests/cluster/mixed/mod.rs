@@ -1,4 +1,4 @@
-//! Drives a cluster with random mixes of all features and faults, beside one central limiter.
+//! Drives a cluster with random mixes of all features and faults, compared with one central limiter.
 //!
 //! Each round has a fault or none, and requests while it lasts. Every grant must be within the central limit. Once the
 //! cluster has come to rest, every node must have the central limiter's tokens, and must be able to grant them.
@@ -209,7 +209,7 @@ impl Trial {
         self.reference.take(account, self.wall(), -cost.cast_signed());
     }
 
-    /// Changes the capacity of all quotas. A refused batch brings the new plan first.
+    /// Changes the capacity of all quotas. A denied batch brings the new plan first.
     fn change_limits(&mut self) {
         let (capacity, up) = (self.pick(&CAPACITIES).0, self.cluster.up());
         (self.plan, self.cluster.limits) = (plan(capacity), limits(capacity));

@@ -10,6 +10,7 @@ impl Trial {
         let (up, i) = (self.cluster.up(), self.any_node());
         let others: Vec<usize> = up.iter().copied().filter(|other| *other != i).collect();
         self.traffic(&up);
+
         match self.cluster.random.below(10) {
             0 => self.cut_off(i, &up, SECOND),
             1 => self.cut_off(i, &up, FORGET + SECOND),
@@ -35,6 +36,7 @@ impl Trial {
             6 => self.flood(i),
             _ => {}
         }
+
         self.cluster.run(500 * MS);
         self.traffic(&self.cluster.up());
     }
@@ -48,7 +50,7 @@ impl Trial {
         self.cluster.heal();
     }
 
-    /// All nodes crash at rest, and start again after some time.
+    /// All nodes crash while idle, and start again after some time.
     fn crash_all(&mut self, up: &[usize]) {
         self.cluster.run(600 * MS);
         let saved: Vec<_> = up.iter().map(|i| self.cluster.saved(*i)).collect();

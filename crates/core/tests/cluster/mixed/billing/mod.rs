@@ -47,7 +47,7 @@ fn check<'a>(key: &'a str, plan: Option<&'a str>, cost: u64) -> Check<'a> {
 struct Trial {
     cluster: Cluster,
     ledger: Ledger,
-    /// The plan that each key's requests name, unless they name `long`. It only changes while the cluster is at rest.
+    /// The plan that each key's requests name, unless they name `long`. It only changes while the cluster is idle.
     named: [Option<&'static str>; 3],
 }
 
@@ -229,12 +229,14 @@ impl Trial {
         while is_ending(self) && self.cluster.now < deadline {
             self.cluster.run(100 * MS);
         }
+
         let (wall, since) = (self.wall(), self.wall() - COMPARED);
         let settled = |mut line: Line| {
             line.6 &= line.1.1 + 2500 * MS <= wall;
             line
         };
         let expected: Vec<Line> = self.ledger.rows(since, wall).into_iter().map(settled).collect();
+
         for i in self.cluster.up() {
             let mut found = Vec::new();
             self.cluster.node(i).metering().list("bill", None, self.cluster.present(i), |_, key, rows| {
@@ -253,6 +255,7 @@ impl Trial {
                 true
             });
             found.sort();
+
             let only = |one: &[Line], other: &[Line]| {
                 one.iter().filter(|line| !other.contains(line)).cloned().collect::<Vec<_>>()
             };
