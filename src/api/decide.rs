@@ -31,7 +31,7 @@ pub(super) enum FirstResult {
 
 impl Api {
     /// Returns an error if the node is draining.
-    pub(super) fn refuse_if_draining(&self) -> Result<(), Problem> {
+    pub(super) fn reject_if_draining(&self) -> Result<(), Problem> {
         match self.control.readiness() {
             Readiness::Ready | Readiness::Joining => Ok(()),
             Readiness::Draining => Err(draining()),
@@ -217,7 +217,7 @@ impl Api {
 
     /// Decides at once, unless Redis decides.
     pub(super) fn begin(&self, wanted: &CheckRequest<'_>) -> Result<FirstResult, Problem> {
-        self.refuse_if_draining()?;
+        self.reject_if_draining()?;
         let decided = if self.driver.decides_alone() { Some(self.decide(wanted)?) } else { None };
         let conclude =
             |decision| require_decision(self.driver.conclude(&wanted.check(), decision)).map(FirstResult::Decided);
@@ -253,7 +253,7 @@ impl Api {
     }
 
     /// Returns an error if the caller asked for more than the limit can ever grant.
-    pub(super) fn refuse_too_large(&self, limit: LimitRef<'_>, decision: &Decision) -> Result<(), Problem> {
+    pub(super) fn reject_too_large(&self, limit: LimitRef<'_>, decision: &Decision) -> Result<(), Problem> {
         if decision.allowed || decision.reason != Some(Reason::TooLarge) {
             return Ok(());
         }
@@ -284,7 +284,7 @@ impl Api {
     }
 
     /// Returns an error if a caller with these `rights` must not lower the usage under `limit`.
-    pub(super) fn refuse_if_protected(&self, limit: LimitRef<'_>, rights: Rights) -> Result<(), Problem> {
+    pub(super) fn reject_if_protected(&self, limit: LimitRef<'_>, rights: Rights) -> Result<(), Problem> {
         if rights.allow(Need::Admin) || !self.configured(limit, Limit::protects_usage) {
             return Ok(());
         }
@@ -296,7 +296,7 @@ impl Api {
     }
 
     /// Returns an error unless there is a limit of that name.
-    pub(super) fn refuse_unknown(&self, limit: &str) -> Result<(), Problem> {
+    pub(super) fn reject_unknown(&self, limit: &str) -> Result<(), Problem> {
         let limits = self.driver.limits();
         limits.find(limit).map(|_| ()).ok_or_else(|| Problem::unknown_limit(limit, &limits))
     }

@@ -71,7 +71,7 @@ impl Api {
     }
 
     /// Returns an error if any check of a batch would wait for peers. Takes no tokens.
-    pub(super) fn refuse_if_waiting(&self, checks: &[Check<'_>]) -> Result<(), Problem> {
+    pub(super) fn reject_if_waiting(&self, checks: &[Check<'_>]) -> Result<(), Problem> {
         let node = self.driver.node();
         let summary = node.summary();
         let may_ask_peers = self.driver.decides_alone() && summary.members > 1 && summary.is_ready();

@@ -90,7 +90,7 @@ impl Reader<'_, '_> {
         let error = match part {
             _ if text.is_empty() => Some("for requests that lack a part, write \"*\" under unless"),
             Part::Path => PathPattern::mistake(text),
-            Part::Method => RuleLimit::method_mistake(text),
+            Part::Method => RuleLimit::method_error(text),
             Part::Host if text.contains('/') || has_port() => Some("write the host without a scheme, a port or a path"),
             _ if is_expression() => Some("it is not a regular expression; write * for any text"),
             _ => None,

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
-use spillgate_toml::values::{self, Refusal};
+use spillgate_toml::values::{self, Rejection};
 use spillgate_toml::{Document, Place, Table, shorten};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -64,10 +64,10 @@ impl<'a> Section<'a> {
     fn read<T>(
         &self,
         name: &str,
-        convert: impl FnOnce(Kind, &'a DeValue<'a>) -> Result<T, Refusal>,
+        convert: impl FnOnce(Kind, &'a DeValue<'a>) -> Result<T, Rejection>,
     ) -> Option<Placed<T>> {
         let key = self.key(name)?;
-        let value = self.table.read_or_refuse(key.name, &key.kind.expected(), |value| convert(key.kind, value))?;
+        let value = self.table.read_or_reject(key.name, &key.kind.expected(), |value| convert(key.kind, value))?;
         Some(Placed { value, place: self.table.place(name) })
     }
 

@@ -31,7 +31,7 @@ use crate::driver::Driver;
 use crate::journal::Journal;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::recent::RecentMistakes;
+use crate::telemetry::recent::RecentErrors;
 
 /// The daemon's state, and the parts of the daemon that the API needs.
 pub(super) struct DaemonControl {
@@ -60,13 +60,13 @@ pub(super) struct DaemonControl {
     files: FileReader,
     config: LiveConfig,
     /// The rules that have needed a client's address, and did not get it.
-    unknown_addresses: RecentMistakes,
+    unknown_addresses: RecentErrors,
     proxies: ProxyWatch,
     /// The routes that have got an `Idempotency-Key`, and ignore it.
-    ignored_idempotency_keys: RecentMistakes,
+    ignored_idempotency_keys: RecentErrors,
     /// The limits and rules that requests have named, and that the node did not have.
-    unknown_limits: RecentMistakes,
-    unknown_rules: RecentMistakes,
+    unknown_limits: RecentErrors,
+    unknown_rules: RecentErrors,
     pub(super) listed: ListedCounts,
     pub(super) journal: Arc<Journal>,
     pub(super) records: Arc<LiveRecords>,
@@ -101,10 +101,10 @@ impl DaemonControl {
             lost_after: Nanos(config.cluster.as_ref().map_or(0, |c| c.forget_after.0 / 4)),
             is_drained: AtomicBool::new(false),
             proxies: ProxyWatch::new(),
-            unknown_addresses: RecentMistakes::default(),
-            ignored_idempotency_keys: RecentMistakes::default(),
-            unknown_limits: RecentMistakes::default(),
-            unknown_rules: RecentMistakes::default(),
+            unknown_addresses: RecentErrors::default(),
+            ignored_idempotency_keys: RecentErrors::default(),
+            unknown_limits: RecentErrors::default(),
+            unknown_rules: RecentErrors::default(),
             listed: ListedCounts::default(),
             journal: Arc::default(),
             history: Arc::default(),

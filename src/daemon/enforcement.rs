@@ -7,7 +7,7 @@ use spillgate_core::limit::{Limit, Origin};
 use spillgate_gateways::{GatewayRule, Gateways, Listed};
 
 use super::control::DaemonControl;
-use crate::api::Control as _;
+use crate::api::{Configuration as _, Inspection as _};
 use crate::responses::Enforcement;
 
 impl DaemonControl {

@@ -46,7 +46,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::api::{self, Api, Control as _, Http, Resp};
+use crate::api::{self, Api, Http, Inspection as _, Lifecycle as _, Resp};
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
@@ -203,7 +203,7 @@ impl Daemon {
         }
 
         self.control.begin_draining();
-        self.driver.answer_waiting();
+        self.driver.respond_to_waiting();
         if let Some(cluster) = &self.cluster {
             // first, because the process may be killed while it waits for its peers
             let _ = tokio::time::timeout(SAVE_FIRST_MAX, self.save_all()).await;

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::certificate::ExpiryWarnings;
 use super::control::DaemonControl;
 use super::file_watcher::watch_files;
-use crate::api::Control as _;
+use crate::api::Configuration as _;
 use crate::shutdown::wait_for_shutdown;
 
 /// Editors write a file in several steps. The file is read when it has not changed for this long.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::control::DaemonControl;
-use crate::api::Control as _;
+use crate::api::{Configuration as _, Inspection as _};
 use crate::driver::Driver;
 use crate::journal::name_of_rule;
 use crate::shutdown::wait_for_shutdown;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::control::DaemonControl;
-use crate::api::{Control as _, Readiness};
+use crate::api::{Lifecycle as _, Readiness};
 use crate::shutdown::wait_for_shutdown;
 
 /// How often to check whether the node is ready.

@@ -74,7 +74,7 @@ impl Driver {
             return self.0.node.count_refused(check, denied, self.now());
         };
         let finish = |stored| self.0.node.finish_refused(check, denied, stored, self.now());
-        self.change(check, StoreOp::ChargeRefused(reason), finish).await
+        self.change(check, StoreOp::ChargeDenied(reason), finish).await
     }
 
     /// Gives tokens back.

@@ -5,10 +5,10 @@ mod banned;
 mod clock;
 mod counts;
 mod durations;
+mod idempotency;
+mod idle;
 mod leases;
-mod once;
 mod records;
-mod rest;
 mod room;
 mod store;
 #[cfg(test)]
@@ -33,7 +33,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use clock::Clock;
 
 pub use durations::Durations;
-pub use once::Turn;
+pub use idempotency::Turn;
 pub use room::{Crowd, WAITING_MAX};
 pub use store::{CentralStore, StoreDecisions, StoreFuture};
 pub use wait::{Held, TIMEOUT_MIN, shorten_wait, worth_holding};
@@ -79,7 +79,7 @@ struct Shared {
     /// When [`Driver::run_urgent`] wakes up by itself, in nanoseconds since the start.
     alarm: AtomicU64,
     room: room::Room,
-    rest: rest::State,
+    rest: idle::State,
     /// Whether the node is stopping. It then holds no more responses.
     closing: AtomicBool,
     /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
@@ -91,7 +91,7 @@ struct Shared {
     transport: OnceLock<Box<dyn Transport>>,
     unsaved: records::Unsaved,
     banned: banned::BannedKeys,
-    under_way: once::UnderWay,
+    under_way: idempotency::UnderWay,
     tickets: AtomicU64,
     /// The key from which the ids of leases are derived.
     lease_key: RandomState,
@@ -137,8 +137,8 @@ impl Driver {
             urgent: Notify::new(),
             alarm: AtomicU64::new(u64::MAX),
             room: room::Room::default(),
-            under_way: once::UnderWay::default(),
-            rest: rest::State::default(),
+            under_way: idempotency::UnderWay::default(),
+            rest: idle::State::default(),
             closing: AtomicBool::new(false),
             changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
@@ -350,7 +350,7 @@ impl Driver {
     }
 
     /// Sends all held responses as they are, and holds none from now on.
-    pub fn answer_waiting(&self) {
+    pub fn respond_to_waiting(&self) {
         self.0.closing.store(true, Relaxed);
         self.0.node.answer_all(&mut &*self.0);
     }

@@ -113,7 +113,7 @@ impl<'b> Batch<'b> {
             for (index, (request, result)) in indices.into_iter().zip(&reply.results) {
                 let mut decision = result.decision;
                 if self.is_denied {
-                    decision = limiter.refuse_shared(request, &reply.before, decision.reason, now);
+                    decision = limiter.deny_shared(request, &reply.before, decision.reason, now);
                 }
                 limiter.note_shared(request, &decision, self.attempts[index], now);
                 self.decisions[index] = Some(decision);

@@ -138,7 +138,7 @@ impl Memcached {
         let reply = self.send(vec![request], false).await;
         let Some((request, result)) = reply.and_then(|reply| reply.keep().pop()) else { return Ok(None) };
         match op {
-            StoreOp::Charge | StoreOp::ChargeRefused(_) => {
+            StoreOp::Charge | StoreOp::ChargeDenied(_) => {
                 node.limiter().note_shared(&request, &result.decision, Attempt::First, driver.now());
             }
             StoreOp::Reset => _ = node.reset(check.limit, check.key, driver.now())?,

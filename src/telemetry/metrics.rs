@@ -72,7 +72,7 @@ pub struct Sample<'a> {
     /// The Memcached servers, if any are configured.
     pub memcached: Vec<MemcachedServer>,
     /// Frames dropped because they could not be decoded or did not come from a peer.
-    pub frames_refused: u64,
+    pub frames_rejected: u64,
     /// The state of `data_dir`; `None` if it is not set.
     pub disk: Option<DiskSample>,
     /// For the Redis protocol: open connections, commands by name, and errors.
@@ -88,7 +88,7 @@ pub struct Sample<'a> {
     /// Whether the node denies all checks.
     pub is_draining: bool,
     /// Whether a changed file has an error, so that an earlier one stays in force.
-    pub is_configuration_refused: bool,
+    pub is_configuration_rejected: bool,
     /// How many peers vanished without leaving, and have neither returned nor been replaced.
     pub members_away: usize,
     /// At how many addresses of seeds a node responds that is not of this cluster.
@@ -353,7 +353,7 @@ fn gossip(sample: &Sample<'_>) {
 
     counter!("spillgate_gossip_bytes_total", "direction" => "sent").absolute(sample.bytes.0);
     counter!("spillgate_gossip_bytes_total", "direction" => "received").absolute(sample.bytes.1);
-    counter!("spillgate_gossip_refused_frames_total").absolute(sample.frames_refused);
+    counter!("spillgate_gossip_refused_frames_total").absolute(sample.frames_rejected);
     for state in PeerState::ALL {
         let count = sample.peers.iter().filter(|p| p.state == state).count();
         gauge!("spillgate_members", "state" => state.as_str()).set(count as f64);
@@ -451,7 +451,7 @@ fn troubles(sample: &Sample<'_>) {
     describe_gauge!("spillgate_members_away", "Peers that vanished in the last day, and are neither back nor replaced");
     describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster answers");
     gauge!("spillgate_draining").set(f64::from(sample.is_draining));
-    gauge!("spillgate_configuration_refused").set(f64::from(sample.is_configuration_refused));
+    gauge!("spillgate_configuration_refused").set(f64::from(sample.is_configuration_rejected));
     gauge!("spillgate_members_away").set(sample.members_away as f64);
     gauge!("spillgate_seeds_refusing").set(sample.seeds_refusing as f64);
 }

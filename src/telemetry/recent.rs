@@ -12,9 +12,9 @@ const NAMES_MAX: usize = 32;
 
 /// For each name, when it was last logged and when it last occurred.
 #[derive(Debug, Default)]
-pub struct RecentMistakes(Mutex<BTreeMap<String, (Instant, Instant)>>);
+pub struct RecentErrors(Mutex<BTreeMap<String, (Instant, Instant)>>);
 
-impl RecentMistakes {
+impl RecentErrors {
     /// Records an error. Returns whether it is time to log it. While too many names are recent, a new one is ignored.
     pub fn note(&self, name: &str, now: Instant) -> bool {
         let mut names = self.0.lock();
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn an_error_is_logged_once_per_period_and_reported_for_one_period() {
-        let (recent, start) = (RecentMistakes::default(), Instant::now());
+        let (recent, start) = (RecentErrors::default(), Instant::now());
         let logged = [0, 1, 2, 3].map(|halves| recent.note("web", start + PERIOD / 2 * halves));
         assert_eq!(logged, [true, false, true, false]);
         assert_eq!(recent.names(start + PERIOD * 2), ["web"]);
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn names_beyond_the_bound_are_ignored_until_there_is_room() {
-        let (recent, start) = (RecentMistakes::default(), Instant::now());
+        let (recent, start) = (RecentErrors::default(), Instant::now());
         assert_eq!((0..1000).filter(|n| recent.note(&n.to_string(), start)).count(), NAMES_MAX);
         assert!(recent.note("web", start + PERIOD));
         assert_eq!(recent.names(start + PERIOD), ["web"]);

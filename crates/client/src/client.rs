@@ -218,7 +218,7 @@ impl Client {
     /// the client's own decision, which allows or denies.
     pub(crate) fn or_decide<T>(&self, response: Result<T, Error>, own: impl FnOnce(bool) -> T) -> Result<T, Error> {
         let Err(cause @ Error::Unavailable(_)) = &response else {
-            self.outages.answered();
+            self.outages.responded();
             return response;
         };
 
@@ -242,7 +242,7 @@ impl Client {
     }
 
     /// The timing of a request for which the daemon may be silent for `more` than the timeout.
-    pub(crate) fn patient(&self, lane: Lane, more: Duration) -> Timing {
+    pub(crate) fn extended_timing(&self, lane: Lane, more: Duration) -> Timing {
         Timing { lane, timeout: self.timeout.saturating_add(more), wait: Duration::ZERO }
     }
 

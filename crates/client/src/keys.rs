@@ -146,7 +146,7 @@ impl Client {
         path: &str,
         body: Option<Value>,
     ) -> Result<T, Error> {
-        Ok(self.send(method, path, body.as_ref(), self.patient(Lane::Alone, EXTRA_TIMEOUT)).await?.0)
+        Ok(self.send(method, path, body.as_ref(), self.extended_timing(Lane::Alone, EXTRA_TIMEOUT)).await?.0)
     }
 }
 

@@ -43,7 +43,7 @@ impl Outages {
     }
 
     /// Records a request that the daemon has decided.
-    pub fn answered(&self) {
+    pub fn responded(&self) {
         self.has_responded.store(true, Relaxed);
     }
 
@@ -69,10 +69,10 @@ mod tests {
         let missed = |ms| outages.missed(start + Duration::from_millis(ms));
         assert_eq!([0, 1, 59_999, 60_000, 60_001].map(missed), [true, false, false, true, false]);
         for flapping in [60_500, 61_000, 61_500] {
-            outages.answered();
+            outages.responded();
             assert!(!missed(flapping));
         }
-        outages.answered();
+        outages.responded();
         assert_eq!([63_000, 65_000].map(missed), [true, false]);
         assert_eq!(outages.count(), 10);
     }

@@ -84,12 +84,12 @@ pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -
 }
 
 /// The id under which the denials of `key` are counted.
-pub(crate) const fn refusals_of(key: KeyHash) -> KeyId {
+pub(crate) const fn denials_of(key: KeyHash) -> KeyId {
     KeyId(!key.main_count().0)
 }
 
 /// Counts the denials of one key.
-pub(crate) struct RefusalCounter {
+pub(crate) struct DenialCounter {
     id: KeyId,
     ban: Ban,
     /// The rule of the hidden key. Its origin is `Inline`, so eviction treats the counters as a separate limit. A flood
@@ -97,7 +97,7 @@ pub(crate) struct RefusalCounter {
     rule: Arc<Rule>,
 }
 
-impl RefusalCounter {
+impl DenialCounter {
     /// The counter of `key`, whose rule is `rule`. `None` if the rule bans no keys, or if the key is banned.
     pub fn new(key: KeyHash, rule: &Rule) -> Option<Self> {
         let ban = rule.spec().ban?;
@@ -107,12 +107,12 @@ impl RefusalCounter {
         let period = if rule.is_concurrency() { rule.spec().lease_ttl } else { rule.rate().period() };
         let rate = Rate::new(ban.after, period).ok()?;
         let spec = RuleSpec { accuracy: Accuracy::Gossip, ..RuleSpec::new(Algorithm::ExpiringCounter, rate) };
-        Some(Self { id: refusals_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
+        Some(Self { id: denials_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
     }
 
     /// Counts a denial, and returns whether the key has now been denied often enough for a ban.
     ///
-    /// `shard` must be the shard of the id that [`refusals_of`] returns for the key.
+    /// `shard` must be the shard of the id that [`denials_of`] returns for the key.
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
         let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
         if let Some(index) = shard.index_of(self.id) {
@@ -138,7 +138,7 @@ impl RefusalCounter {
 ///
 /// A node with peers passes `reset_stage` (see `reset.rs`), and reports the reset to them. A node without peers passes
 /// `None`.
-pub(crate) fn forget_refusals(shard: &mut Shard, id: KeyId, reset_stage: Option<Nanos>, now: Now) {
+pub(crate) fn forget_denials(shard: &mut Shard, id: KeyId, reset_stage: Option<Nanos>, now: Now) {
     let Some(entry) = shard.find(id, now) else { return };
     match reset_stage {
         Some(_) => entry.make_reset(reset_stage, now),

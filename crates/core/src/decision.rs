@@ -176,7 +176,7 @@ pub enum CheckError {
 impl Rule {
     /// Returns an error if this is a concurrency limit and `cost` is not 0. Only leases take and return the tokens of
     /// such a limit.
-    pub(crate) fn refuse_without_lease(&self, cost: u64) -> Result<(), CheckError> {
+    pub(crate) fn reject_without_lease(&self, cost: u64) -> Result<(), CheckError> {
         if self.is_concurrency() && cost > 0 { Err(CheckError::NeedsLease(self.limit().to_owned())) } else { Ok(()) }
     }
 }

@@ -1,4 +1,6 @@
 //! Intervals and timeouts of the traffic between nodes.
+//!
+//! The gossip itself is in `replication/reports.rs`, which sends the changes of the PN-counters to the peers.
 
 use crate::time::Nanos;
 

@@ -166,7 +166,7 @@ impl RuleLimit {
 
     /// Why no request has the method `text`, and what to write instead.
     #[must_use]
-    pub fn method_mistake(text: &str) -> Option<&'static str> {
+    pub fn method_error(text: &str) -> Option<&'static str> {
         if ["*", "any", "all"].iter().any(|all| all.eq_ignore_ascii_case(text)) {
             Some("leave method out to count all")
         } else if !text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {

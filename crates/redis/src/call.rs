@@ -148,7 +148,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     let op = match query.op {
         StoreOp::Check => "check",
         StoreOp::Try => "try",
-        StoreOp::Charge | StoreOp::ChargeRefused(_) | StoreOp::ChargeLease | StoreOp::Read => "charge",
+        StoreOp::Charge | StoreOp::ChargeDenied(_) | StoreOp::ChargeLease | StoreOp::Read => "charge",
         StoreOp::Refund | StoreOp::RefundLease { .. } => "refund",
         StoreOp::Reset => "reset",
     };

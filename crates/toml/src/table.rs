@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::document::Document;
 use crate::problem::Place;
-use crate::values::{self, Refusal};
+use crate::values::{self, Rejection};
 use crate::wording::{one_of, shorten, suggestion};
 
 /// A table of a document. A missing table has no values. Keys that have been read are known, and [`Table::close`]
@@ -138,15 +138,15 @@ impl<'a> Table<'a> {
         expected: &str,
         convert: impl FnOnce(&'a DeValue<'a>) -> Option<T>,
     ) -> Option<T> {
-        self.read_or_refuse(key, expected, |value| convert(value).ok_or(None))
+        self.read_or_reject(key, expected, |value| convert(value).ok_or(None))
     }
 
     /// Like [`Table::read`], but `convert` can return a message of its own.
-    pub fn read_or_refuse<T>(
+    pub fn read_or_reject<T>(
         &self,
         key: &'static str,
         expected: &str,
-        convert: impl FnOnce(&'a DeValue<'a>) -> Result<T, Refusal>,
+        convert: impl FnOnce(&'a DeValue<'a>) -> Result<T, Rejection>,
     ) -> Option<T> {
         let mut known = self.known.borrow_mut();
         if !known.contains(&key) {
@@ -165,7 +165,7 @@ impl<'a> Table<'a> {
     #[must_use]
     pub fn table(&self, key: &'static str) -> Self {
         let header = format!("{}{key}", self.path);
-        let values = self.read_or_refuse(key, "a table", |value| match value {
+        let values = self.read_or_reject(key, "a table", |value| match value {
             DeValue::Table(values) => Ok(values),
             DeValue::Array(_) => Err(Some(format!("[[{header}]] can stand only once; its header must be [{header}]"))),
             _ => Err(None),
@@ -179,7 +179,7 @@ impl<'a> Table<'a> {
     #[must_use]
     pub fn tables(&self, key: &'static str, named_by: &str) -> Vec<Self> {
         let header = format!("{}{key}", self.path);
-        let items = self.read_or_refuse(key, "", |value| {
+        let items = self.read_or_reject(key, "", |value| {
             let first = value.as_array().and_then(|items| items.first()).and_then(|item| item.get_ref().as_str());
             let expected = match first {
                 Some(text) => format!("{key} takes tables: write {key} = [{{ {named_by} = {:?} }}]", shorten(text)),
@@ -249,7 +249,7 @@ impl<'a> Table<'a> {
 
     /// A rate.
     pub fn rate(&self, key: &'static str) -> Option<Rate> {
-        self.read_or_refuse(key, values::RATE, values::rate)
+        self.read_or_reject(key, values::RATE, values::rate)
     }
 
     /// A whole number.
@@ -305,7 +305,7 @@ impl<'a> Table<'a> {
 
     /// One of `words`, as its index.
     pub fn choice(&self, key: &'static str, words: &[&str]) -> Option<usize> {
-        self.read_or_refuse(key, &one_of(words), |v| values::choice(key, v, words))
+        self.read_or_reject(key, &one_of(words), |v| values::choice(key, v, words))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads single values in the forms that people write. The functions return `None` or a [`Refusal`] for an invalid
+//! Reads single values in the forms that people write. The functions return `None` or a [`Rejection`] for an invalid
 //! value.
 
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use toml::de::DeValue;
 use crate::wording::{nearest, one_of, shorten};
 
 /// Why a value is rejected: a message that names the value, or `None` if it only has the wrong form for its key.
-pub type Refusal = Option<String>;
+pub type Rejection = Option<String>;
 
 /// What [`rate`] accepts, to follow "must be" in messages.
 pub const RATE: &str = "a rate like \"100/s\", \"5000/m\", \"1M/d\" or \"10/10s\"";
@@ -27,7 +27,7 @@ pub fn duration(value: &DeValue<'_>) -> Option<Nanos> {
 ///
 /// # Errors
 /// The message of `spillgate-core`, or `None` if the value is no text.
-pub fn rate(value: &DeValue<'_>) -> Result<Rate, Refusal> {
+pub fn rate(value: &DeValue<'_>) -> Result<Rate, Rejection> {
     value.as_str().ok_or(None)?.parse::<Rate>().map_err(|error| Some(error.to_string()))
 }
 
@@ -72,7 +72,7 @@ pub fn fraction(value: &DeValue<'_>) -> Option<f64> {
 ///
 /// # Errors
 /// A message with the word that was probably meant, or `None` if no word is similar.
-pub fn choice(key: &str, value: &DeValue<'_>, words: &[&str]) -> Result<usize, Refusal> {
+pub fn choice(key: &str, value: &DeValue<'_>, words: &[&str]) -> Result<usize, Rejection> {
     let text = value.as_str().ok_or(None)?;
     words.iter().position(|word| *word == text).ok_or_else(|| {
         let near = nearest(text, words.iter().copied())?;

@@ -41,7 +41,7 @@ pub async fn should_rate_limit(
     }
 
     // Envoy has its own setting for requests that get no decision
-    api.refuse_if_draining().map_err(of_problem)?;
+    api.reject_if_draining().map_err(of_problem)?;
     let gateways = api.control.gateways();
     let admitted = api.admit(Operation::Check);
     let asked = find(api, &gateways.domains, &request)?;
@@ -61,7 +61,7 @@ pub async fn should_rate_limit(
         for limit in
             check(one, 0).map(|check| check.limit).into_iter().chain(one.rule_count.as_ref().map(RuleCount::limit))
         {
-            api.refuse_if_protected(limit, rights).map_err(of_problem)?;
+            api.reject_if_protected(limit, rights).map_err(of_problem)?;
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, duplex};
 use tokio::sync::watch;
 
 use self::stages::STAGES;
-use crate::api::resp::tests::{PATIENCE, api, api_of, command_names};
+use crate::api::resp::tests::{TIMEOUTS, api, api_of, command_names};
 use crate::api::{Api, HELD_MAX, Http, Protocol, Readiness, Remote, Resp};
 
 const KEY: &str = r#"{"limit":"{limit}","key":"k"}"#;
@@ -111,7 +111,7 @@ fn variants(request: &str) -> BTreeSet<String> {
 async fn send(protocol: impl Protocol, request: &str) -> String {
     let (mut client, server) = duplex(1 << 20);
     let (_shutdown, stopped) = watch::channel(false);
-    tokio::spawn(protocol.serve(server, Remote::default(), stopped, PATIENCE));
+    tokio::spawn(protocol.serve(server, Remote::default(), stopped, TIMEOUTS));
     client.write_all(request.as_bytes()).await.unwrap();
     BufReader::new(client).lines().next_line().await.unwrap().unwrap()
 }

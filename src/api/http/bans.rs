@@ -66,7 +66,7 @@ pub async fn save(api: &Api) -> Result<bool, Problem> {
 
 /// Builds the record that bans exactly this key.
 fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author) -> Result<Record, Problem> {
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let node = api.driver.node();
     bans::prepare(&node.limits(), node.records(), limit, key, time, author, api.driver.now()).map_err(|error| {
         match error {
@@ -125,7 +125,7 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let (limit, key) = parameters::limit_and_key(path)?;
     let body: BanBody = request::read(&body, r#"{"for":"1h"}"#)?;
     let time = request::ban_time(&body.r#for)?;
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
 
     let found = api.resolve(&limit, &key, Freshness::Now).await?;
     let exact = prepare(&api, found.as_ref(), &key, time, Author::Administrator)?;
@@ -175,7 +175,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
     responses((status = 204), (status = 404), (status = 503)))]
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
     let was_network = lift_network(&api, &limit, &key)?;

@@ -77,7 +77,7 @@ pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, re
 async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> Answered {
     let limit = target.limit.as_ref();
     let key = &target.key;
-    api.refuse_if_protected(limit, rights)?;
+    api.reject_if_protected(limit, rights)?;
     let _admitted = api.admit_change()?;
 
     let turn = take_turn(api, idempotency_key, target, true).await?;
@@ -135,7 +135,7 @@ async fn fill(
     key: &str,
     is_by_name: bool,
 ) -> Result<decision::Refunded, Problem> {
-    api.refuse_if_protected(limit, rights)?;
+    api.reject_if_protected(limit, rights)?;
     let _admitted = api.admit_change()?;
 
     let mut was_banned = bans::is_banned(api, limit, key);

@@ -72,7 +72,7 @@ pub(super) async fn decide<'b>(
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
     let mut wanted = request::check(body)?;
     if needs_resolving(api, &wanted) {
-        api.refuse_if_draining()?;
+        api.reject_if_draining()?;
         api.admit(Operation::Check)?;
         // boxed, because a connection's task is as large as the largest future in it
         wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
@@ -80,7 +80,7 @@ pub(super) async fn decide<'b>(
 
     let decision = api.finish(&wanted, first.map_or_else(|| api.begin_with(&wanted, hold), Ok)?, eof).await?;
     api.record(&wanted.check(), &decision);
-    api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
+    api.reject_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))
 }
 
@@ -95,11 +95,11 @@ pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
 /// Handles the batch of checks in `body`; `eof` works as in [`one`].
 pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let wait = |i: usize| batch.checks[i].wait;
     let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
     if hold == Hold::Never && batch.checks.iter().all(|wanted| wanted.wait == Nanos::ZERO) {
-        api.refuse_if_waiting(&asked)?;
+        api.reject_if_waiting(&asked)?;
     }
 
     let mut decisions =

@@ -325,7 +325,7 @@ fn prepare(
 
 /// Applies records at all nodes. Returns whether they are saved on this node's disk.
 pub(super) fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let merged = api.driver.merge(records, Source::Own);
     let is_persistent = api.control.save_records();
     merged.map(|()| is_persistent).map_err(|error| invalid(error.to_string()))
@@ -345,7 +345,7 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
     if let Some(value) = find(&api, &limit, &key) {
         return Ok(answer::json(&responses::KeySettings::new(&key, &value)));
     }
-    api.refuse_unknown(&limit)?;
+    api.reject_unknown(&limit)?;
     let subject = Subject { kind: RecordKind::Settings, limit: &limit, key: &key };
     let expired = api.driver.node().records().expired_at(subject, api.driver.now());
     let expired = expired.map(|at| format!(": they expired at {}", format_instant(at))).unwrap_or_default();
@@ -359,7 +359,7 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     if find(&api, &limit, &key).is_none() {
-        api.refuse_unknown(&limit)?;
+        api.reject_unknown(&limit)?;
     }
     // also without settings here, because a peer that is cut off may have some
     let record = settings::removal(api.driver.node().records(), &limit, &key, api.driver.now());
@@ -386,7 +386,7 @@ pub async fn list(
         let records: Vec<_> =
             api.driver.node().records().list(after, within, api.driver.now()).take(page.n + 1).collect();
         if records.is_empty() {
-            api.refuse_unknown(&limit)?;
+            api.reject_unknown(&limit)?;
         }
         rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
         let keys: Vec<_> = records.iter().take(page.n).filter_map(responses::KeySettings::of).collect();

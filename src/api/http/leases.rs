@@ -73,7 +73,7 @@ const fn millis(time: Nanos) -> u64 {
 /// Handles the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
 pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Option<&Eof>) -> Answered {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
 
     let mut request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
     let _guard;
@@ -118,7 +118,7 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
     }
     let decision = require_decision(decision)?;
     api.record(&request.check, &decision);
-    api.refuse_too_large(request.check.limit, &decision)?;
+    api.reject_too_large(request.check.limit, &decision)?;
 
     let lease = api.driver.node().lease(request.terms.id, api.driver.now());
     let lease = if decision.allowed { lease } else { None };

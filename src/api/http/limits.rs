@@ -77,7 +77,7 @@ pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri
 /// # Errors
 /// A [`Problem`] that names the field and the value.
 fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit, Problem> {
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let mut limit = read(name, body)?;
 
     // the limit may outlive the part of the configuration that marks its keys
@@ -140,7 +140,7 @@ fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
 /// # Errors
 /// A [`Problem`] if no such limit was set.
 fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let deleted = api.control.delete_limit(name, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None));

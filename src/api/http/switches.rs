@@ -79,7 +79,7 @@ pub async fn on(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answe
 
 /// Applies switches at all nodes. Returns whether they are saved on this node's disk.
 async fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))?;
 
     let control = Arc::clone(&api.control);

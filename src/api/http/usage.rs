@@ -124,7 +124,7 @@ impl Api {
 
     /// Refuses to read usage while the node's table is incomplete, because rows would be missing. The table of a node that
     /// shares only Redis is never complete.
-    pub(super) fn refuse_without_table(&self) -> Result<u64, Problem> {
+    pub(super) fn reject_without_table(&self) -> Result<u64, Problem> {
         if self.driver.shares_only_store() {
             return Err(Problem::new(Kind::NeedsCluster, NEEDS_CLUSTER));
         }
@@ -133,8 +133,8 @@ impl Api {
     }
 
     /// Rejects a limit that is unknown or not metered. Usage outlives its limit, so call this only if there is none.
-    pub(super) fn refuse_unmetered(&self, limit: &str) -> Result<(), Problem> {
-        self.refuse_unknown(limit)?;
+    pub(super) fn reject_unmetered(&self, limit: &str) -> Result<(), Problem> {
+        self.reject_unknown(limit)?;
         let is_metered = self.driver.limits().find(limit).is_some_and(|limit| limit.rule().is_metered());
         if is_metered { Ok(()) } else { Err(self.usage_problem(&UsageError::NotMetered(limit.to_owned()))) }
     }
@@ -176,10 +176,10 @@ impl Api {
 pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     run_blocking(move || {
-        api.refuse_without_table()?;
+        api.reject_without_table()?;
         let rows = api.driver.node().metering().rows(&limit, &key, api.driver.now());
         if rows.is_empty() {
-            api.refuse_unmetered(&limit)?;
+            api.reject_unmetered(&limit)?;
         }
         Ok(answer::json(&UsagePeriods { usage: rows.iter().map(|row| UsageRow::new(key.clone(), row)).collect() }))
     })
@@ -201,7 +201,7 @@ pub async fn raise(State(api): Shared, mut path: PathResult<(String, String)>, r
     }
     let UsedBody { used, plan } = request::read(&body, r#"{"used":420}"#)?;
     let used = used.whole("used", USAGE_MAX)?;
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     run_blocking(move || {
         let import = Import { key: &key, plan: plan.as_deref(), used };
         api.import(&limit, &[import]).map_err(|(_, error)| api.usage_problem(&error))?;
@@ -227,8 +227,8 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
     if usage.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", usage.len())));
     }
-    api.refuse_unmetered(limit)?;
-    api.refuse_if_draining()?;
+    api.reject_unmetered(limit)?;
+    api.reject_if_draining()?;
     let checked = |Object(KeyUsedBody { key, used, plan })| -> Result<_, Problem> {
         Ok((checked_key(key.into())?, used.whole("used", USAGE_MAX)?, plan))
     };
@@ -252,7 +252,7 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
 fn set_extra(api: &Api, limit: &str, key: String, body: &[u8]) -> Answered {
     let ExtraBody { tokens, plan } = request::read(body, r#"{"tokens":10000}"#)?;
     let tokens = tokens.whole("tokens", CAPACITY_MAX)?;
-    api.refuse_without_table()?;
+    api.reject_without_table()?;
     let record = api.driver.node().metering().prepare_top_up(limit, &key, plan.as_deref(), tokens, api.driver.now());
     apply(api, vec![record.map_err(|error| api.usage_problem(&error))?])?;
     api.running_row(limit, key, plan.as_deref())

@@ -177,13 +177,13 @@ pub async fn list(
     let limit = parameters::limit(limit)?;
     let selection = Selection::read(&api, &uri)?;
     run_blocking(move || {
-        let run = api.refuse_without_table()?;
+        let run = api.reject_without_table()?;
         let (page, has_keys) = page(&api, &limit, &selection);
-        if api.refuse_without_table()? != run {
+        if api.reject_without_table()? != run {
             return Err(Problem::new(Kind::Joining, "the node has joined its cluster again meanwhile; try again"));
         }
         if !has_keys && selection.after.is_none() {
-            api.refuse_unmetered(&limit)?;
+            api.reject_unmetered(&limit)?;
         }
         rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
         Ok(answer::json(&page))

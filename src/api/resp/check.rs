@@ -265,7 +265,7 @@ pub fn answer(
         (Form::Cell, Ok(decision)) => cell(decision, reply),
         (Form::Crab, Ok(decision)) => crab(decision, reply),
         (Form::Increx, Ok(decision)) => increx::answer(decision, reply),
-        (Form::Check, Ok(decision)) => match api.refuse_too_large(wanted.limit.as_ref(), decision) {
+        (Form::Check, Ok(decision)) => match api.reject_too_large(wanted.limit.as_ref(), decision) {
             Ok(()) => {
                 let left = i64::try_from(decision.remaining).unwrap_or(i64::MAX);
                 own(wanted.limit.as_ref().name(), &wanted.key, decision, left, reply);

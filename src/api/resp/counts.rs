@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use crate::telemetry::recent::RecentMistakes;
+use crate::telemetry::recent::RecentErrors;
 
 /// The labels of the counted commands. A command without its own label counts as the last one.
 pub const COMMANDS: [&str; 5] = ["cl.throttle", "throttle", "spillgate.check", "increx", "other"];
@@ -15,7 +15,7 @@ pub struct RespCounts {
     pub(super) accepted: AtomicU64,
     commands: [AtomicU64; COMMANDS.len()],
     errors: AtomicU64,
-    data_commands: RecentMistakes,
+    data_commands: RecentErrors,
 }
 
 impl RespCounts {

@@ -231,7 +231,7 @@ async fn refund(resp: Arc<Resp>, tokens: u64, waiting: Waiting, phase: watch::Re
 
 async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<(), Problem> {
     // a client that is sent to another node must not have given the tokens back here already
-    api.refuse_if_draining()?;
+    api.reject_if_draining()?;
     let _admitted = api.admit_change()?;
     api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await.map(drop).map_err(|e| api.problem(&e))
 }

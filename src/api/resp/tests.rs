@@ -33,7 +33,7 @@ use crate::driver::Driver;
 use crate::telemetry::history::History;
 
 const DEADLINE: Duration = Duration::from_secs(100);
-pub(in crate::api) const PATIENCE: Timeouts = Timeouts {
+pub(in crate::api) const TIMEOUTS: Timeouts = Timeouts {
     head: Duration::from_secs(10),
     idle: Duration::from_secs(600),
     stalled: Duration::from_secs(75),
@@ -201,7 +201,7 @@ impl Client {
         let (shutdown, seen) = watch::channel(false);
         let writes = Arc::default();
         let counted = Counted { stream: other, writes: Arc::clone(&writes) };
-        let served = tokio::spawn(resp.clone().serve(counted, Remote::default(), seen, PATIENCE));
+        let served = tokio::spawn(resp.clone().serve(counted, Remote::default(), seen, TIMEOUTS));
         Self { stream, shutdown, served, writes }
     }
 

@@ -13,7 +13,7 @@ use super::rights::{Need, Rights};
 use super::tls::{Tls, TlsError, TlsFiles};
 use super::token::{Digest, TokenError, Tokens, bearer};
 use crate::api::problem::Problem;
-use crate::telemetry::recent::RecentMistakes;
+use crate::telemetry::recent::RecentErrors;
 
 /// The settings that say who may use the API.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ pub struct Access {
     tls: Option<Arc<Tls>>,
     /// How many checks were rejected for their token, and why the recent ones were.
     rejected: AtomicU64,
-    rejections: RecentMistakes,
+    rejections: RecentErrors,
     hosts: Vec<String>,
 }
 
@@ -74,7 +74,7 @@ impl Access {
         Ok(Self {
             has_administrators,
             rejected: AtomicU64::new(0),
-            rejections: RecentMistakes::default(),
+            rejections: RecentErrors::default(),
             tokens: is_guarded.then(|| Tokens::read(files)).transpose()?,
             of_certificates: Rights::CERTIFICATE | more,
             tls: tls.map(Tls::read).transpose()?.map(Arc::new),

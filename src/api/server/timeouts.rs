@@ -228,7 +228,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
 mod tests {
     use super::*;
 
-    const PATIENCE: Timeouts = Timeouts {
+    const TIMEOUTS: Timeouts = Timeouts {
         head: Duration::from_secs(10),
         idle: Duration::from_secs(300),
         stalled: Duration::from_secs(75),
@@ -238,7 +238,7 @@ mod tests {
     /// Runs `life` while the connection is watched. Returns after how many seconds the connection was closed, and why.
     async fn lived(activity: Arc<Activity>, life: impl Future<Output = ()>) -> (u64, &'static str) {
         let start = Instant::now();
-        let watch = activity.watch(PATIENCE);
+        let watch = activity.watch(TIMEOUTS);
         let (why, ()) = tokio::join!(async { (watch.await, start.elapsed().as_secs()) }, life);
         (why.1, why.0)
     }

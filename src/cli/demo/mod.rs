@@ -129,7 +129,7 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
             load.collect(Instant::now(), &mut measure).await?;
         }
 
-        let age = nodes.slowest_news().await?;
+        let age = nodes.longest_update_age().await?;
         writeln!(out, "{}", table::row(plan, second, &measure, &before, age))?;
         if let Some(event) = event {
             writeln!(out, "  -- {event}")?;

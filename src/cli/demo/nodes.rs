@@ -114,7 +114,7 @@ impl Nodes {
     }
 
     /// The longest time since any node last heard from a peer; `None` for a single node.
-    pub(super) async fn slowest_news(&self) -> anyhow::Result<Option<Duration>> {
+    pub(super) async fn longest_update_age(&self) -> anyhow::Result<Option<Duration>> {
         let mut slowest: Option<f64> = None;
         for node in &self.nodes {
             slowest = self.heard(node).await.into_iter().chain(slowest).reduce(f64::max);

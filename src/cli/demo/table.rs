@@ -45,7 +45,7 @@ pub(super) fn legend(plan: &Plan) -> String {
         ("total", "requests that all nodes allowed in that second"),
         ("limit", "what the limit allows in that second: the rate, and in the first second also the burst"),
         ("overshoot", "tokens beyond the limit, at the worst moment so far"),
-        ("news age", "the longest time since a node last heard from another"),
+        ("update age", "the longest time since a node last heard from another"),
     ];
     lines.map(|(column, meaning)| format!("  {column:<10} {meaning}\n")).concat()
 }
@@ -58,7 +58,7 @@ pub(super) fn header(plan: &Plan) -> String {
     if plan.nodes > COLUMNS_MAX {
         text += &format!("{:>8} ", "others");
     }
-    text + &format!("{:>8} {:>8} {:>10} {:>10}", "total", "limit", "overshoot", "news age")
+    text + &format!("{:>8} {:>8} {:>10} {:>10}", "total", "limit", "overshoot", "update age")
 }
 
 /// The row for one second. `before` is what each node had allowed until then, and `age` the longest time since a node
@@ -97,7 +97,7 @@ mod tests {
             let plan = plan("1000/s", nodes, 3.0);
             let (legend, header) = (legend(&plan), header(&plan));
             for column in
-                header.replace("news age", "news").split_whitespace().filter(|c| c.len() > 1 && *c != "others")
+                header.replace("update age", "update").split_whitespace().filter(|c| c.len() > 1 && *c != "others")
             {
                 assert!(legend.lines().any(|line| line.trim_start().starts_with(column)), "{column}: {legend}");
             }

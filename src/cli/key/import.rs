@@ -31,7 +31,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     let mut warnings = Vec::new();
     for batch in batches.each() {
         let checked = batch.post(client, &path, &fields(true)).await;
-        let checked: KeysSet = checked.map_err(|error| anyhow!("{}\n{UNCHANGED}", sheet.refusal(&error, &batch)))?;
+        let checked: KeysSet = checked.map_err(|error| anyhow!("{}\n{UNCHANGED}", sheet.error_text(&error, &batch)))?;
         new += checked.new;
         removed += checked.removed.unwrap_or(0);
         let room = checked.room;
@@ -90,7 +90,7 @@ fn read(args: &ImportArgs, limit: &Limit) -> anyhow::Result<(Batches<String>, us
             return Err(format!("the key {:?} has no settings: add one or an empty cell, or remove the row", key()));
         }
         if settings.plan.is_none() && settings.rate.is_none() {
-            row.refuse_sums()?;
+            row.reject_sums()?;
         }
         let repeated = |first| format!("the key {:?} has other settings on line {first}", key());
         batches.push(row.line, row.key.to_owned(), &settings).map_err(repeated)?;

@@ -6,7 +6,7 @@ use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_12
 
 /// What is wrong with a file, and on which line.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mistake {
+pub(super) struct LineError {
     pub line: usize,
     pub text: String,
 }
@@ -25,9 +25,9 @@ pub(super) fn line_ends(bytes: &[u8]) -> usize {
 }
 
 /// Decodes a file by its byte order mark, or else by `named`, or else by what it looks like.
-pub(super) fn decode<'b>(bytes: &'b [u8], named: Option<&'static Encoding>) -> Result<Decoded<'b>, Mistake> {
+pub(super) fn decode<'b>(bytes: &'b [u8], named: Option<&'static Encoding>) -> Result<Decoded<'b>, LineError> {
     if let Some(kind) = other_format(bytes) {
-        return Err(Mistake { line: 1, text: format!("this is {kind}; save it as CSV in UTF-8") });
+        return Err(LineError { line: 1, text: format!("this is {kind}; save it as CSV in UTF-8") });
     }
     let (marked, bytes) = Encoding::for_bom(bytes).map_or((None, bytes), |(marked, n)| (Some(marked), &bytes[n..]));
     let known = marked.or(named).or(unmarked_utf16(bytes));
@@ -39,7 +39,7 @@ pub(super) fn decode<'b>(bytes: &'b [u8], named: Option<&'static Encoding>) -> R
     let line = 1 + line_ends(before.as_bytes());
     if known.is_some() || !looks_western(bytes) {
         let advice = "save the file as CSV in UTF-8, or name its encoding with --encoding";
-        return Err(Mistake { line, text: format!("this line is not {}; {advice}", encoding.name()) });
+        return Err(LineError { line, text: format!("this line is not {}; {advice}", encoding.name()) });
     }
     let text = WINDOWS_1252.decode_without_bom_handling(bytes).0;
     let start = before.rfind(['\r', '\n']).map_or(0, |end| end + 1);

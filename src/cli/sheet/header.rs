@@ -1,7 +1,7 @@
 //! Finds the separator and the header of a CSV file, and what each column holds.
 
 use super::args::SheetArgs;
-use super::decode::Mistake;
+use super::decode::LineError;
 use super::rows::Rows;
 use crate::cli::output::note;
 use crate::cli::terminal_text::printable;
@@ -34,7 +34,7 @@ pub(super) enum Column {
 }
 
 /// Returns the separator, and the rows at the header.
-pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Result<(u8, Rows<'t>), Mistake> {
+pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Result<(u8, Rows<'t>), LineError> {
     let key = plain(&args.key_column);
     let headers = SEPARATORS.into_iter().filter_map(|separator| at_header(text, separator, &key));
     headers.min_by_key(|(_, rows)| rows.line).ok_or_else(|| {
@@ -45,7 +45,7 @@ pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Resu
             "there is no header with the column {key:?}: add a row like \"{key},{example}\", with any of {known}\n\
              if the column of the keys has another name, give it with --key-column"
         );
-        Mistake { line: 1, text }
+        LineError { line: 1, text }
     })
 }
 
@@ -63,7 +63,7 @@ fn is_header(rows: &Rows<'_>, key: &str) -> bool {
 }
 
 /// What the columns of a header hold.
-pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> Result<Vec<Column>, Mistake> {
+pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> Result<Vec<Column>, LineError> {
     let mut columns = Vec::new();
     let mut unknown = Vec::new();
     let skipped: Vec<String> = args.skip_column.iter().map(|name| plain(name)).collect();
@@ -81,14 +81,14 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
             }
         };
         if matches!(column, Column::Key | Column::Known(_)) && columns.contains(&column) {
-            return Err(header.mistake(format!("the column {:?} is there twice", printable(name))));
+            return Err(header.error(format!("the column {:?} is there twice", printable(name))));
         }
         columns.push(column);
     }
 
     let absent = || layout.columns.iter().copied().filter(|known| !columns.contains(&Column::Known(known)));
     if !args.only_known_columns && !unknown.is_empty() {
-        return Err(header.mistake(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
+        return Err(header.error(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
     }
     for name in unknown.iter().take(NAMED_MAX) {
         if let Some(known) = meant(name, absent()) {
@@ -103,7 +103,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
 
     let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);
     if needed.iter().all(|needed| !columns.contains(&Column::Known(needed))) {
-        return Err(header.mistake(format!("the header needs a column named {}: rename one", needed.join(" or "))));
+        return Err(header.error(format!("the header needs a column named {}: rename one", needed.join(" or "))));
     }
     Ok(columns)
 }

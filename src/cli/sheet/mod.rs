@@ -24,7 +24,7 @@ pub(super) use self::batches::{Batch, Batches};
 pub(super) use self::cells::write as write_cell;
 pub use self::dates::DateOrder;
 pub(super) use self::dates::{DateOrders, NEEDS_DATE_ORDER, NO_DATE, Time};
-use self::decode::{Mistake, decode};
+use self::decode::{LineError, decode};
 pub(super) use self::decode::{other_format, unmarked_utf16};
 pub(super) use self::header::{Layout, plain};
 pub(super) use self::progress::Progress;
@@ -45,7 +45,7 @@ impl SheetArgs {
     /// # Errors
     /// The first error, of the file or from `each`, with its line.
     pub(super) fn read(&self, layout: &Layout, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
-        let explain = |Mistake { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
+        let explain = |LineError { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
         let bytes = bytes_of(&self.file).with_context(|| format!("cannot read {}", self.name()))?;
         let decoded = decode(&bytes, self.encoding).map_err(explain)?;
         if let Some((line, sample)) = &decoded.guessed {
@@ -66,7 +66,7 @@ impl SheetArgs {
     }
 
     /// The text of an error. If the daemon has rejected one row of `batch`, it names that row's line.
-    pub(super) fn refusal(&self, error: &ClientError, batch: &Batch<'_>) -> String {
+    pub(super) fn error_text(&self, error: &ClientError, batch: &Batch<'_>) -> String {
         if let ClientError::Refused { index: Some(index), detail, .. } = error
             && let Some(line) = batch.line(*index)
         {

@@ -2,7 +2,7 @@
 
 use csv::{Reader, ReaderBuilder, StringRecord};
 
-use super::decode::{Mistake, line_ends};
+use super::decode::{LineError, line_ends};
 
 /// The rows of a text, with the lines on which they begin.
 pub(in crate::cli) struct Rows<'t> {
@@ -42,7 +42,7 @@ impl<'t> Rows<'t> {
             && self.text[self.start..self.end()].iter().filter(|byte| **byte == b'"').count() % 2 == 1
     }
 
-    pub(super) const fn mistake(&self, text: String) -> Mistake {
-        Mistake { line: self.line, text }
+    pub(super) const fn error(&self, text: String) -> LineError {
+        LineError { line: self.line, text }
     }
 }

@@ -6,7 +6,7 @@ use spillgate_core::limit::KEY_BYTES_MAX;
 use super::args::SheetArgs;
 use super::cells;
 use super::dates::{DateOrders, Time};
-use super::decode::Mistake;
+use super::decode::LineError;
 use super::header::{self, Column, Layout};
 use super::rows::Rows;
 use crate::cli::terminal_text::printable;
@@ -37,7 +37,7 @@ pub(super) fn read(
     layout: &Layout,
     args: &SheetArgs,
     mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
-) -> Result<(), Mistake> {
+) -> Result<(), LineError> {
     let (separator, mut rows) = header::find(text, layout, args)?;
     let columns = header::columns(&rows, layout, args)?;
     let header = rows.cells.clone();
@@ -58,7 +58,7 @@ pub(super) fn read(
             continue;
         }
         let row = format.row(&rows).and_then(|row| row.as_ref().map_or(Ok(()), &mut each));
-        row.map_err(|text| rows.mistake(text))?;
+        row.map_err(|text| rows.error(text))?;
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ impl<'r> Row<'r> {
     }
 
     /// Rejects a row whose key is a label like `Total`.
-    pub fn refuse_sums(&self) -> Result<(), String> {
+    pub fn reject_sums(&self) -> Result<(), String> {
         if self.cells.get(self.format.key).is_some_and(cells::is_total) {
             return Err(format!("this looks like a row of sums: remove it, or write the key as '{}", self.key));
         }

@@ -81,7 +81,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     let mut unchanged = 0;
     for batch in batches.each() {
         let result: UsageRaised = batch.post(client, &path, r#""usage":"#).await.map_err(|error| {
-            let cause = sheet.refusal(&error, &batch);
+            let cause = sheet.error_text(&error, &batch);
             let done = progress.done();
             anyhow!("{cause}\nat least {done} of {total} rows were imported: it is safe to run the import again")
         })?;
@@ -131,7 +131,7 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
                         --skip-column starts_at if all rows are of the running period"
                 .to_owned());
         }
-        row.refuse_sums()?;
+        row.reject_sums()?;
 
         let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;
         let name = plan.map(|plan| plan.name.as_str());

@@ -96,7 +96,7 @@ impl Plot {
             title if title.starts_with("Tokens a second") => &["admitted", "offered", "central"],
             title if title.starts_with("Tokens over") && !self.has("over") => &["bound"],
             title if title.starts_with("Tokens over") => &["over"],
-            "Overshoot at worst" | "Refusals of keys that keep their limit" => &["overbar"],
+            "Overshoot at worst" | "Denials of keys within their limit" => &["overbar"],
             _ => &["bar"],
         };
         assert!(expected.iter().all(|class| self.has(class)), "{window}: {title} has only {drawn:?}");

@@ -73,7 +73,7 @@ async fn five_nodes_hold_one_limit() {
 async fn a_signal_stops_the_demo_and_all_its_daemons() {
     for (signal, more) in [(Signal::INT, "--stay"), (Signal::TERM, "--stay"), (Signal::HUP, "--load=2")] {
         let mut running = Running::start(&["--for", "60s", more]);
-        running.read_to("news age").await;
+        running.read_to("update age").await;
         let children = running.children();
         assert_eq!(children.iter().filter(|pid| runs(**pid)).count(), 3, "{children:?}");
         assert_eq!(running.end(signal).await, Some(0));
@@ -90,7 +90,7 @@ async fn next_row(running: &mut Running) -> Vec<u64> {
 #[tokio::test]
 async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its_restart() {
     let mut running = Running::start(&["--crash", "--for", "24s", "--limit", "100/s"]);
-    running.read_to("news age").await;
+    running.read_to("update age").await;
     let before = running.children();
 
     running.read_to("-- b is killed").await;

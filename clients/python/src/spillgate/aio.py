@@ -201,7 +201,7 @@ class AsyncClient(Base):
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         if self._process == os.getpid():
-            self._hang.end()
+            self._breaker.end()
             for pool in self._pools.copy().values():
                 pool.idle.close()
 
@@ -254,7 +254,7 @@ class AsyncClient(Base):
         for other in self._pools.copy():
             if other.is_closed():
                 self._pools.pop(other, None)
-        return self._pools.setdefault(loop, Pool(self._endpoint, self._timeout, self._hang))
+        return self._pools.setdefault(loop, Pool(self._endpoint, self._timeout, self._breaker))
 
     def _forget_connections(self) -> None:
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}

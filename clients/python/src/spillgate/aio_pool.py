@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
 from .endpoint import Endpoint
-from .hang import Hang
+from .circuit_breaker import CircuitBreaker
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
@@ -23,8 +23,8 @@ _running: set[asyncio.Task[Any]] = set()
 class Pool:
     """Checks are queued. A few tasks send them, each with one write for all that are waiting."""
 
-    def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
-        self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
+    def __init__(self, endpoint: Endpoint, timeout: float, breaker: CircuitBreaker) -> None:
+        self._endpoint, self._timeout, self._breaker = endpoint, timeout, breaker
         self.idle = Idle[Connection]()
         self.lanes = {lane: asyncio.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self.waiting = asyncio.Semaphore(WAITING_MAX)
@@ -49,20 +49,20 @@ class Pool:
         try:
             connection = await self._connection(timeout)
             connection.send(request)
-            response = await connection.receive(timeout, None if is_strict else self._hang.doubt)
+            response = await connection.receive(timeout, None if is_strict else self._breaker.doubt)
         except (Exception, asyncio.CancelledError) as error:
             if connection:
                 _abandon(connection, late)
-            self._hang.note(error, began)
+            self._breaker.note(error, began)
             raise
-        self._hang.answered = time.monotonic()
+        self._breaker.answered = time.monotonic()
         self.idle.put(connection, response)
         return response
 
     async def _connection(self, timeout: float) -> Connection:
-        if self._hang.is_on:
+        if self._breaker.is_on:
             await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
-            self._hang.refuse()
+            self._breaker.refuse()
         return self.idle.take() or await Connection.open(self._endpoint, timeout)
 
     def _add_sender(self) -> None:
@@ -84,7 +84,7 @@ class Pool:
                 _fail(batch, ConnectionAbortedError("the task that sent the request was cancelled"))
                 raise
             except Exception as error:
-                self._hang.note(error, began)
+                self._breaker.note(error, began)
                 _fail(batch, error)
 
     async def _send(self, batch: Queue) -> None:
@@ -93,8 +93,8 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch))
             while True:
-                response = await connection.receive(self._timeout, self._hang.doubt)
-                self._hang.answered = time.monotonic()
+                response = await connection.receive(self._timeout, self._breaker.doubt)
+                self._breaker.answered = time.monotonic()
                 if not (future := batch.popleft()[1]).done():
                     future.set_result(response)
                 if response.closes or not batch:

@@ -12,7 +12,7 @@ from urllib.parse import quote
 from . import route
 from .calls import Call, key_text
 from .endpoint import Endpoint
-from .hang import Hang
+from .circuit_breaker import CircuitBreaker
 from .outage import Outage
 from .prefix import prefix_text, prefixed, prefixed_idempotency_key, remove_prefix, with_prefix
 from .response import Response
@@ -64,7 +64,7 @@ class Base:
         self._endpoint, self._timeout, _ = test or self._own_route
         self._prefix = (test.prefix if test else "") + self._own_route.prefix
 
-        self._hang = Hang(self._endpoint, self._timeout)
+        self._breaker = CircuitBreaker(self._endpoint, self._timeout)
         self._forget_connections()
         self._process = os.getpid()
         self._test = test

@@ -197,7 +197,7 @@ class Client(Base):
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         if self._process == os.getpid():
-            self._hang.end()
+            self._breaker.end()
             self._pool.idle.close()
 
     def _list(self, member: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
@@ -240,4 +240,4 @@ class Client(Base):
             return self._pool.alone(self._repetition(call, called), self._timeout, None)
 
     def _forget_connections(self) -> None:
-        self._pool = Pool(self._endpoint, self._timeout, self._hang)
+        self._pool = Pool(self._endpoint, self._timeout, self._breaker)

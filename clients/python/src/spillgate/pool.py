@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from .connection import Connection
 from .endpoint import Endpoint
-from .hang import Hang
+from .circuit_breaker import CircuitBreaker
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
@@ -23,8 +23,8 @@ class Pool:
     One thread sends the queued checks together. It is none of the callers, whom a signal or gevent may interrupt.
     """
 
-    def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
-        self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
+    def __init__(self, endpoint: Endpoint, timeout: float, breaker: CircuitBreaker) -> None:
+        self._endpoint, self._timeout, self._breaker = endpoint, timeout, breaker
         self.idle = Idle[Connection]()
         self.lanes = {lane: threading.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self.waiting = threading.Semaphore(WAITING_MAX)
@@ -57,20 +57,20 @@ class Pool:
         try:
             connection = self._connection(timeout)
             connection.send(request, timeout)
-            response = connection.receive(timeout, None if is_strict else self._hang.doubt)
+            response = connection.receive(timeout, None if is_strict else self._breaker.doubt)
         except BaseException as error:
             if connection:
                 _abandon(connection, late)
-            self._hang.note(error, began)
+            self._breaker.note(error, began)
             raise
-        self._hang.answered = time.monotonic()
+        self._breaker.answered = time.monotonic()
         self.idle.put(connection, response)
         return response
 
     def _connection(self, timeout: float) -> Connection:
-        if self._hang.is_on:
+        if self._breaker.is_on:
             time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
-            self._hang.refuse()
+            self._breaker.refuse()
         return self.idle.take() or Connection(self._endpoint, timeout)
 
     def _enqueue(self, request: bytes) -> Response:
@@ -100,7 +100,7 @@ class Pool:
                 while batch:
                     self._send(batch)
             except Exception as error:
-                self._hang.note(error, began)
+                self._breaker.note(error, began)
                 for _, future in batch:
                     with suppress(InvalidStateError):
                         future.set_exception(error)
@@ -111,8 +111,8 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch), self._timeout)
             while True:
-                response = connection.receive(self._timeout, self._hang.doubt)
-                self._hang.answered = time.monotonic()
+                response = connection.receive(self._timeout, self._breaker.doubt)
+                self._breaker.answered = time.monotonic()
                 with suppress(InvalidStateError):
                     batch.popleft()[1].set_result(response)
                 if response.closes or not batch:

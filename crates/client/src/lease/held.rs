@@ -98,7 +98,7 @@ impl Held {
     /// Renews the lease after each third of its life, and moves its `deadline`. Returns why that is no longer possible.
     async fn renew(&self, asked: Instant, deadline: watch::Sender<Instant>) -> Error {
         let path = format!("/v1/leases/{}/renew", escape(&self.id));
-        let timing = self.client.patient(Lane::Updates, self.ttl / 4);
+        let timing = self.client.extended_timing(Lane::Updates, self.ttl / 4);
         // the lease's life may have begun long before its grant was read, so the first renewal counts from the request
         let mut due = asked + self.ttl / 3;
         let mut failure = None;

@@ -3,7 +3,7 @@
 //! Each of them is an ordinary lease, with its own period and its own slice. Their ids differ only in the last bits. A
 //! node that sees several *withdraws* all but one, which gives their tokens back. Each of the ids then names that one.
 
-use super::once::{hash, name_of};
+use super::idempotency::{hash, name_of};
 use super::{Context, Lease, Leases};
 use crate::decision::LimitRef;
 use crate::lease::{End, LeaseId, LeaseRequest, OnceError};

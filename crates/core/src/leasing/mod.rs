@@ -7,7 +7,7 @@
 //! | `registry.rs` | stores the leases, and logs their changes for the peers |
 //! | `slots.rs` | decides requests under a concurrency limit |
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
-//! | `once.rs` | lets a charge or a refund count once, however often it is sent |
+//! | `idempotency.rs` | lets a charge or a refund count once, however often it is sent |
 //! | `duplicates.rs` | does the same for a request for a lease |
 //! | `upkeep.rs` | expires leases, and exchanges them with the peers |
 //!
@@ -17,7 +17,7 @@
 mod booking;
 mod context;
 mod duplicates;
-mod once;
+mod idempotency;
 mod registry;
 mod sending;
 mod slots;

@@ -32,7 +32,7 @@ pub struct Ahead {
 
 impl Leases {
     /// Decides a request, and takes nothing.
-    pub fn judge(
+    pub fn decide(
         &self,
         cx: &Context<'_>,
         key: KeyId,

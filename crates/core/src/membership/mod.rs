@@ -138,7 +138,7 @@ impl Membership {
             own: Status {
                 run,
                 is_discovering: true,
-                patience: recount::PATIENCE.as_millis_ceil(),
+                patience: recount::CLOSING_TIMEOUT.as_millis_ceil(),
                 ..Status::default()
             },
             divided: None,

@@ -31,7 +31,7 @@ use crate::time::{Instant, Nanos, Now};
 
 /// A node's initial timeout for closing, see [`super::Status::patience`]. The node doubles it after each
 /// round in which it could not close in time.
-pub(super) const PATIENCE: Nanos = Nanos::SECOND;
+pub(super) const CLOSING_TIMEOUT: Nanos = Nanos::SECOND;
 const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
 /// The shortest time from the end of a recount to one that [`Membership::request_recount`] has asked for.
 const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
@@ -216,7 +216,7 @@ impl Membership {
         if let Some(table) = &mut self.own.table {
             table.members = members;
         }
-        self.own.patience = PATIENCE.as_millis_ceil();
+        self.own.patience = CLOSING_TIMEOUT.as_millis_ceil();
         self.own.ended = Vec::new();
         Action::Step(Step { change: StepKind::Divide, portion: self.portion(), recount: self.own.recount, at: now })
     }

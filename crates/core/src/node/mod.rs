@@ -17,6 +17,7 @@
 mod audit;
 mod cluster;
 mod heartbeats;
+mod idle;
 mod inspect;
 mod leases;
 mod members;
@@ -25,7 +26,6 @@ mod receive;
 mod records;
 mod recount;
 mod requests;
-mod rest;
 mod saved_usage;
 mod snapshots;
 mod startup;
@@ -44,9 +44,9 @@ pub use self::audit::{Audit, SliceView};
 use self::cluster::Cluster;
 #[doc(hidden)]
 pub use self::heartbeats::Heartbeats;
-pub use self::metering::Metering;
 #[doc(hidden)]
-pub use self::rest::Rest;
+pub use self::idle::Rest;
+pub use self::metering::Metering;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
 #[doc(hidden)]

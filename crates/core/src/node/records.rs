@@ -1,7 +1,7 @@
 //! Connects the [`records`](crate::records) with the peers and with the table.
 
 use super::{Node, Outbox};
-use crate::bans::{self, RefusalCounter, refusals_of};
+use crate::bans::{self, DenialCounter, denials_of};
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::limit::Origin;
 use crate::metering::TopUp;
@@ -98,9 +98,9 @@ impl Node {
     /// Lifts the ban of a key, and forgets its denials. That includes a ban that a peer has just made. Returns the
     /// record that the caller has to save, if there is one.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
-        let id = refusals_of(self.table().hash(limit.name(), limit.origin(), key));
+        let id = denials_of(self.table().hash(limit.name(), limit.origin(), key));
         let stage = self.reset_stage();
-        bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
+        bans::forget_denials(&mut self.table().lock(id), id, stage, now);
         let lifting = match bans::lifting(&self.records, limit, key, now) {
             None if self.limiter.is_clustered() => self.records.delete_in_transit(limit.ban_of(key), now),
             known => known,
@@ -119,22 +119,22 @@ impl Node {
         }
         let count = self.key_id(check.limit, check.key);
         let mut shard = self.table().lock(count);
-        let is_justified = self.limiter.judge_denial(&mut shard, count, check, decision, now);
+        let is_justified = self.limiter.classify_denial(&mut shard, count, check, decision, now);
         if !is_justified || decision.reason != Some(Reason::OverLimit) {
             return None;
         }
         let rule = shard.rule(count, check.limit, check.key, now).ok()?.into_owned();
         drop(shard);
         let hash = count.key_hash(rule.count_tag());
-        let counter = RefusalCounter::new(hash, &rule)?;
-        let is_ban_due = counter.count(&mut self.table().lock(refusals_of(hash)), now);
+        let counter = DenialCounter::new(hash, &rule)?;
+        let is_ban_due = counter.count(&mut self.table().lock(denials_of(hash)), now);
         if !is_ban_due {
             return None;
         }
         let ban = counter.ban(&self.records, check, decision, now)?;
-        let id = refusals_of(hash);
+        let id = denials_of(hash);
         let stage = self.reset_stage();
-        bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
+        bans::forget_denials(&mut self.table().lock(id), id, stage, now);
         self.merge(vec![ban], Source::Own, now).news.pop()
     }
 

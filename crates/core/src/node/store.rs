@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::{Attempt, Node, Suspension};
 use crate::decision::{Check, CheckError, Decision};
 use crate::limit::Rule;
-use crate::requests::Answer;
+use crate::requests::StoreResponse;
 use crate::store::{
     Changes, Debt, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
     StoreReply, StoreResult, Surroundings, When, is_refused, limit_of,
@@ -208,7 +208,7 @@ impl Store<'_> {
         is_batch_granted: bool,
         now: Now,
     ) -> Result<Decision, CheckError> {
-        let response = Answer { key, query, reply, is_alone: self.status().is_alone };
+        let response = StoreResponse { key, query, reply, is_alone: self.status().is_alone };
         self.node.limiter.apply_check(response, attempt, is_batch_granted, now)
     }
 
@@ -221,7 +221,7 @@ impl Store<'_> {
         (key, query, reply): (&str, &StoreQuery, &StoreReply),
         now: Now,
     ) -> Result<StoreResult, CheckError> {
-        self.node.limiter.apply_change(Answer { key, query, reply, is_alone: self.status().is_alone }, now)
+        self.node.limiter.apply_change(StoreResponse { key, query, reply, is_alone: self.status().is_alone }, now)
     }
 
     /// Completes the `result` of a refund that has a [`StoreResult::doubt`].

@@ -286,11 +286,11 @@ impl Channel {
     /// Whether the peer responds. False before its first message, and once it has left a message unanswered for
     /// `stale_after`, or for five round trips if that is longer.
     pub fn is_live(&self, now: Instant, stale_after: Nanos) -> bool {
-        self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < self.patience(stale_after))
+        self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < self.response_timeout(stale_after))
     }
 
     /// For how long the peer may leave a message unanswered before it counts as silent.
-    pub fn patience(&self, stale_after: Nanos) -> Nanos {
+    pub fn response_timeout(&self, stale_after: Nanos) -> Nanos {
         stale_after.max(self.trip.unwrap_or_default().times(5))
     }
 

@@ -198,8 +198,9 @@ impl Peers {
     }
 
     /// The time after which each live member has either responded to a message, or counts as silent.
-    pub fn longest_patience(&self, now: Instant) -> Nanos {
-        let of_members = self.live_members(now).map(|(peer, _)| self[peer].channel.patience(self.pace.stale_after));
+    pub fn longest_response_timeout(&self, now: Instant) -> Nanos {
+        let of_members =
+            self.live_members(now).map(|(peer, _)| self[peer].channel.response_timeout(self.pace.stale_after));
         of_members.max().unwrap_or(self.pace.stale_after)
     }
 

@@ -27,7 +27,7 @@ impl Queues {
             elsewhere: queue.wanted_before(cx, (0, now.wall), now.at),
             waited: Nanos::ZERO,
         });
-        let decision = leases.judge(cx, key, check, &rule, ahead, now);
+        let decision = leases.decide(cx, key, check, &rule, ahead, now);
         let may_wait = hold_time(&decision, *wait) > Nanos::ZERO;
         let ticket = if may_wait { ticket } else { None };
         let Some(ticket) = ticket else {
@@ -62,12 +62,12 @@ impl Queues {
         let ahead = |key| self.ahead(cx, ticket, waiter, key, now).map(|(here, elsewhere)| here + elsewhere);
         let ahead: Vec<_> = waiter.keys.iter().copied().map(ahead).collect();
         let checks = waiter.checks();
-        let decisions = match (checks.as_slice(), waiter.refused.as_slice()) {
+        let decisions = match (checks.as_slice(), waiter.denied.as_slice()) {
             ([check], [before]) => {
                 let decision = cx.limiter.check_behind(check, now, Attempt::Again(before.reason), ahead[0]);
                 decision.ok().map(|decision| vec![decision])
             }
-            _ => cx.limiter.check_all_behind(&checks, now, &waiter.refused, &ahead).ok(),
+            _ => cx.limiter.check_all_behind(&checks, now, &waiter.denied, &ahead).ok(),
         };
         // if the request's limit has been removed, the last decision stands
         if let Some(decisions) = decisions {
@@ -94,16 +94,16 @@ impl Queues {
         let terms = waiter.terms.as_ref()?;
         // the limit may have been removed, or replaced by a rate
         let Some(rule) = cx.rule_of(&check, now).ok().filter(|rule| rule.is_concurrency()) else {
-            waiter.refused[0].allowed = false;
+            waiter.denied[0].allowed = false;
             return None;
         };
         let (here, elsewhere) = self.ahead(cx, ticket, waiter, key, now).unwrap_or_default();
         let waited = now.at.since(waiter.start.at);
-        let decision = leases.judge(cx, key, &check, &rule, Ahead { here, elsewhere, waited }, now);
+        let decision = leases.decide(cx, key, &check, &rule, Ahead { here, elsewhere, waited }, now);
         let is_final = waited >= hold_time(&decision, waiter.wait);
         let decision =
             if is_final { leases.conclude(cx, key, (&check, terms), &rule, decision, now) } else { decision };
-        waiter.refused[0] = decision;
+        waiter.denied[0] = decision;
         if is_final { None } else { waiter.next(now.at) }
     }
 
@@ -121,12 +121,12 @@ impl Queues {
 fn is_settled(waiter: &Waiter, now: Instant) -> bool {
     let is_over = |d: &Decision| !d.awaits_peers() && waiter.tried.plus(d.retry_after) > now;
     let is_check_aside = waiter.places.is_empty() && waiter.terms.is_none();
-    is_check_aside && waiter.next(now).is_none() && awaited(&waiter.refused).all(is_over)
+    is_check_aside && waiter.next(now).is_none() && awaited(&waiter.denied).all(is_over)
 }
 
 /// Stores a denial for each key whose tokens have not come from peers in time.
 fn note_unconfirmed(cx: &Context<'_>, waiter: &Waiter, now: Instant) {
-    for (key, decision) in waiter.keys.iter().zip(&waiter.refused) {
+    for (key, decision) in waiter.keys.iter().zip(&waiter.denied) {
         let is_unconfirmed = !decision.allowed && decision.reason == Some(Reason::Unconfirmed);
         if is_unconfirmed && let Some(entry) = cx.table().lock(*key).find_untouched(*key) {
             entry.denials.set_last(decision.reason, now);

@@ -75,11 +75,11 @@ impl Queues {
         &mut self,
         cx: &Context<'_>,
         ticket: u64,
-        (checks, refused): (&[Check<'_>], &[Decision]),
+        (checks, denied): (&[Check<'_>], &[Decision]),
         wait: Nanos,
         now: Now,
     ) -> bool {
-        let mut waiter = Waiter::new(cx.table(), checks, None, refused.to_vec(), wait, now);
+        let mut waiter = Waiter::new(cx.table(), checks, None, denied.to_vec(), wait, now);
         let Some(again) = waiter.next(now.at) else { return false };
         let places = waiter.find_places(cx, now);
         self.move_to(ticket, &mut waiter, places);
@@ -272,7 +272,7 @@ impl Queues {
         let places = if again.is_some() { waiter.find_places(cx, now) } else { Vec::new() };
         self.move_to(ticket, &mut waiter, places);
         let Some(again) = again else {
-            self.answers.push((ticket, waiter.refused));
+            self.answers.push((ticket, waiter.denied));
             return;
         };
         let is_first = self.first_in(ticket, &waiter).next().is_some();

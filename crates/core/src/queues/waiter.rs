@@ -78,7 +78,7 @@ pub struct Waiter {
     /// The keys of the checks.
     pub keys: Vec<KeyId>,
     /// The decisions of the last attempt, one for each check.
-    pub refused: Vec<Decision>,
+    pub denied: Vec<Decision>,
     /// The queues that the request is in. Empty if it waits outside any queue.
     pub places: Vec<QueueEntry>,
     /// The tokens that the request has claimed of each key, see [`Self::claim`].
@@ -96,7 +96,7 @@ impl Waiter {
         table: &Table,
         checks: &[Check<'_>],
         terms: Option<Terms>,
-        refused: Vec<Decision>,
+        denied: Vec<Decision>,
         wait: Nanos,
         now: Now,
     ) -> Self {
@@ -104,7 +104,7 @@ impl Waiter {
             checks: checks.iter().map(Owned::new).collect(),
             terms,
             keys: Vec::new(),
-            refused,
+            denied,
             places: Vec::new(),
             claims: Vec::new(),
             start: now,
@@ -125,11 +125,11 @@ impl Waiter {
     /// [`crate::table::QueuedTokens::claimed`].
     pub fn claim(&mut self, table: &Table) {
         debug_assert!(self.claims.is_empty(), "a request claims its tokens only once");
-        let is_fetching = awaited(&self.refused).all(|decision| decision.awaits_peers() && decision.has_tokens);
+        let is_fetching = awaited(&self.denied).all(|decision| decision.awaits_peers() && decision.has_tokens);
         if !self.places.is_empty() || !is_fetching {
             return;
         }
-        for (key, decision) in self.keys.iter().zip(&self.refused) {
+        for (key, decision) in self.keys.iter().zip(&self.denied) {
             let is_open = !decision.allowed || decision.awaits_peers();
             if is_open {
                 table.lock(*key).claim(*key, decision.cost);
@@ -154,7 +154,7 @@ impl Waiter {
     /// Such an attempt ignores all claims, because it can't tell the earlier ones from the later ones. So the attempt that
     /// begins a wait for peers settles how long that wait may be.
     pub fn note_attempt(&mut self, mut decisions: Vec<Decision>, now: Instant) {
-        for (decision, before) in decisions.iter_mut().zip(&self.refused) {
+        for (decision, before) in decisions.iter_mut().zip(&self.denied) {
             if before.reason == Some(Reason::Unconfirmed) {
                 decision.has_tokens &= before.has_tokens;
                 if decision.reason == before.reason {
@@ -162,7 +162,7 @@ impl Waiter {
                 }
             }
         }
-        self.refused = decisions;
+        self.denied = decisions;
         self.tried = now;
     }
 
@@ -185,11 +185,11 @@ impl Waiter {
     /// A request for a lease is denied even under a dry run, because no lease is made for it.
     pub fn last_decisions(mut self) -> Vec<Decision> {
         if self.terms.is_some() {
-            for decision in &mut self.refused {
+            for decision in &mut self.denied {
                 decision.allowed = false;
             }
         }
-        self.refused
+        self.denied
     }
 
     /// The end of the caller's wait.
@@ -204,14 +204,14 @@ impl Waiter {
 
     /// When to retry if no tokens arrive. `None` if the request may wait no longer.
     pub fn next(&self, now: Instant) -> Option<Instant> {
-        next(&self.refused, self.start.at, self.wait, now)
+        next(&self.denied, self.start.at, self.wait, now)
     }
 
     /// The time until the next attempt of a request that is first in a queue or past its deadline. It is at most
     /// `longest` under a rate.
     pub fn pause(&self, longest: Nanos) -> Nanos {
         let lease_awaits_piece =
-            self.terms.is_some() && self.refused.iter().any(|decision| decision.reason != Some(Reason::OverLimit));
+            self.terms.is_some() && self.denied.iter().any(|decision| decision.reason != Some(Reason::OverLimit));
         if lease_awaits_piece {
             return TRY_LEASE_EVERY;
         }
@@ -227,7 +227,7 @@ impl Waiter {
     /// A batch does keep its place in a queue if its remaining wait is no longer than that key takes to refill the
     /// cost. Otherwise it could lose its place at one key each time that it waits for the other.
     pub fn find_places(&self, cx: &Context<'_>, now: Now) -> Vec<QueueEntry> {
-        let checks = self.checks.iter().map(Owned::as_check).zip(&self.keys).zip(&self.refused);
+        let checks = self.checks.iter().map(Owned::as_check).zip(&self.keys).zip(&self.denied);
         if self.terms.is_some() {
             let place = |((check, key), _): ((Check<'_>, &KeyId), _)| {
                 let rule = cx.rule_of(&check, now).ok()?;
@@ -239,7 +239,7 @@ impl Waiter {
             return Vec::new();
         }
         let is_denial = |decision: &Decision| !decision.allowed && decision.reason.is_some();
-        let longest = self.refused.iter().filter(|d| is_denial(d)).map(|d| d.retry_after).max().unwrap_or(Nanos::MAX);
+        let longest = self.denied.iter().filter(|d| is_denial(d)).map(|d| d.retry_after).max().unwrap_or(Nanos::MAX);
         let is_kept = |key| self.places.iter().any(|at| at.key == key && longest <= at.rule.rate().time_for(at.cost));
         let mut wanted = BTreeMap::new();
         for ((check, key), decision) in checks {

@@ -161,7 +161,7 @@ impl Limiter {
         let (entry, queued) = shard.at_with_queued(index, now);
         let entry = copy.as_ref().unwrap_or(entry);
         let plan = plan((entry, queued), index, request, if check.cost > 0 { *earlier } else { 0 })?;
-        if plan.result.is_ok() || plan.counts_refusal {
+        if plan.result.is_ok() || plan.counts_denial {
             *earlier += check.cost;
         }
         Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some() })
@@ -202,7 +202,7 @@ impl Limiter {
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
             Planned::Entry { plan, enforced, has_other_rule } => {
-                let takes_nothing = plan.result.is_err() && !plan.counts_refusal;
+                let takes_nothing = plan.result.is_err() && !plan.counts_denial;
                 let must_keep_rule = has_other_rule && is_ruled_out;
                 let carries_out_denial = takes_nothing && !must_keep_rule;
                 if is_granted || carries_out_denial {
@@ -260,7 +260,7 @@ impl Limiter {
         let validate_one = |check: &Check<'_>| {
             validate(check.key, check.cost)?;
             let (rule, _) = catalog.asked_rule(check.limit, check.key)?;
-            rule.refuse_without_lease(check.cost)?;
+            rule.reject_without_lease(check.cost)?;
             reserved(rule, check.priority)
         };
         for (i, check) in checks.iter().enumerate() {

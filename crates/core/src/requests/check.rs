@@ -90,7 +90,7 @@ pub(super) struct Plan {
     pub result: Result<Amount, Reason>,
     /// Whether the tokens are taken even though `result` is a denial. A metered dry run lets the request pass, so its
     /// tokens must be billed.
-    pub counts_refusal: bool,
+    pub counts_denial: bool,
 }
 
 impl Limiter {
@@ -171,7 +171,7 @@ impl Limiter {
         }
 
         let decision = if let Some(until) = rule.banned_until() {
-            rule.refuse_without_lease(cost)?;
+            rule.reject_without_lease(cost)?;
             let mut denied = banned(rule, cost, until, now);
             // if the key's tokens come back later than the ban ends, a retry has to wait for them too
             if !denied.allowed
@@ -255,7 +255,7 @@ impl Limiter {
         let reason = plan.result.err();
         let before = levels.own;
 
-        let paid = plan.result.ok().or(plan.counts_refusal.then_some(Amount::tokens(cost)));
+        let paid = plan.result.ok().or(plan.counts_denial.then_some(Amount::tokens(cost)));
         if cost > 0
             && let Some(paid) = paid
         {
@@ -289,7 +289,7 @@ impl Limiter {
         }
 
         let decision = match reason {
-            Some(reason) => self.refuse(entry, request, Plan { levels, ..plan }, reason),
+            Some(reason) => self.deny(entry, request, Plan { levels, ..plan }, reason),
             None => {
                 let outcome = Outcome { cost, reserved, reason, has_tokens: false };
                 Decision { delay, ..self.decided(entry, levels, outcome, now, summary) }
@@ -347,7 +347,7 @@ impl Limiter {
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
         let rule = &shard.rule(id, limit, key, now)?.into_owned();
-        rule.refuse_without_lease(1)?;
+        rule.reject_without_lease(1)?;
 
         let is_charge = denied.is_none();
         if is_charge
@@ -405,7 +405,7 @@ pub(super) fn plan(
     let claimed = if result.is_err() && request.attempt == Attempt::First { queued.claimed(request.id) } else { 0 };
     let is_throttled = || {
         let need = Amount::tokens(check.cost + earlier + reserved + claimed);
-        request.attempt == Attempt::First && throttle::refuses(entry, need, summary, now)
+        request.attempt == Attempt::First && throttle::denies(entry, need, summary, now)
     };
     let result = if ahead > 0 {
         decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result, summary)
@@ -414,8 +414,8 @@ pub(super) fn plan(
     } else {
         result
     };
-    let counts_refusal = result.is_err() && entry.rule.counts_all();
-    Ok(Plan { index, levels, reserved, earlier, ahead, claimed, result, counts_refusal })
+    let counts_denial = result.is_err() && entry.rule.counts_all();
+    Ok(Plan { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
 }
 
 /// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left `own` tokens in the slice.

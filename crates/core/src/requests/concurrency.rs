@@ -52,7 +52,7 @@ pub(super) fn peek(
     summary: ClusterSummary,
     now: Now,
 ) -> Result<Decision, CheckError> {
-    rule.refuse_without_lease(cost)?;
+    rule.reject_without_lease(cost)?;
     let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
     let is_over = rule.rate().is_blocked() || held > rule.whole();
     let is_unknown = !summary.can_decide() && !rule.rate().is_unlimited();

@@ -13,7 +13,7 @@
 //! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
 //! | `decide.rs` | whether a request is granted |
 //! | `throttle.rs` | when a request for an empty bucket is denied without a search |
-//! | `refusal.rs` | whether a key's counts justify a denial |
+//! | `denial.rs` | whether a key's counts justify a denial |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
@@ -27,9 +27,9 @@ mod batch;
 mod check;
 pub(crate) mod concurrency;
 mod decide;
+mod denial;
 pub(crate) mod lend;
 mod refund;
-mod refusal;
 mod response;
 mod search;
 mod shared;
@@ -51,7 +51,7 @@ pub(crate) use self::response::{banned, undecided};
 pub(crate) use self::search::Searcher;
 pub use self::shared::SharedRequest;
 pub(crate) use self::small::SmallLimits;
-pub use self::store::Answer;
+pub use self::store::StoreResponse;
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::{Accuracy, Rule};

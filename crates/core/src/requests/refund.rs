@@ -187,7 +187,7 @@ impl Limiter {
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
         let rule = shard.rule(id, limit, key, now)?.into_owned();
-        rule.refuse_without_lease(1)?;
+        rule.reject_without_lease(1)?;
 
         let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
         if !rule.has_counts() {

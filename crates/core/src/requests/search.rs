@@ -127,7 +127,7 @@ impl<'a> Searcher<'a> {
 
     /// Ends the entry's search if a peer has left it without a response for so long that it counts as silent.
     pub fn time_out(&self, entry: &mut Entry, now: Instant) {
-        if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_patience(now)) {
+        if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_response_timeout(now)) {
             entry.search_mut().abandon_responses();
             self.end(entry, Nanos::ZERO, now);
             entry.search_mut().note_unanswered();

@@ -162,7 +162,7 @@ impl Limiter {
         }
         let refunded = if op.lowers() { request.give_back(&mut meter, &mut shared.reset_at, now) } else { 0 };
 
-        let reason = if let StoreOp::ChargeRefused(reason) = op { Some(*reason) } else { denial };
+        let reason = if let StoreOp::ChargeDenied(reason) = op { Some(*reason) } else { denial };
         let mut decision = self.describe(request, &meter, reason, now);
         decision.delay = if takes && *op == StoreOp::Check { delay(&before, levels.own) } else { Nanos::ZERO };
         let level = meter.level(rule, rule.whole(), now).as_f64();
@@ -177,7 +177,7 @@ impl Limiter {
 
     /// The decision on a check whose batch is denied, so that the count stays `shared`. `reason` is the check's own.
     #[must_use]
-    pub fn refuse_shared(
+    pub fn deny_shared(
         &self,
         request: &SharedRequest,
         shared: &SharedCount,

@@ -25,7 +25,7 @@ use crate::time::Now;
 
 /// A store's response, with the query that it belongs to.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer<'a> {
+pub struct StoreResponse<'a> {
     /// The key's text.
     pub key: &'a str,
     /// The query.
@@ -61,7 +61,7 @@ impl Limiter {
         } else {
             validate_change(key, cost)?;
         }
-        let belongs_to_check = is_check || matches!(op, StoreOp::ChargeRefused(_));
+        let belongs_to_check = is_check || matches!(op, StoreOp::ChargeDenied(_));
         if belongs_to_check && self.summary.get().is_starting() {
             return Ok(None);
         }
@@ -72,7 +72,7 @@ impl Limiter {
         let reserved = if is_check { reserved(&rule, check.priority)? } else { 0 };
         // A metered dry run has already taken the tokens of the check that it would have denied, so they must not be
         // charged again.
-        let is_counted = matches!(op, StoreOp::ChargeRefused(_)) && rule.counts_all();
+        let is_counted = matches!(op, StoreOp::ChargeDenied(_)) && rule.counts_all();
         let is_banned = is_check && rule.banned_until().is_some();
         let has_stored_count = rule.has_counts() && !rule.is_concurrency();
         if !has_stored_count || is_banned || is_counted {
@@ -173,12 +173,12 @@ impl Limiter {
     /// The limit has been removed meanwhile.
     pub fn apply_check(
         &self,
-        response: Answer<'_>,
+        response: StoreResponse<'_>,
         attempt: Attempt,
         is_batch_granted: bool,
         now: Now,
     ) -> Result<Decision, CheckError> {
-        let Answer { query, reply, .. } = response;
+        let StoreResponse { query, reply, .. } = response;
 
         // Turn the reply into a decision. The store does not say why it has denied a check.
         let exceeds_capacity = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
@@ -222,9 +222,9 @@ impl Limiter {
     ///
     /// # Errors
     /// The limit has been removed meanwhile.
-    pub fn apply_change(&self, response: Answer<'_>, now: Now) -> Result<StoreResult, CheckError> {
+    pub fn apply_change(&self, response: StoreResponse<'_>, now: Now) -> Result<StoreResult, CheckError> {
         let query = response.query;
-        let reason = if let StoreOp::ChargeRefused(reason) = query.op { Some(reason) } else { None };
+        let reason = if let StoreOp::ChargeDenied(reason) = query.op { Some(reason) } else { None };
         let mut result = self.result_of(query, response.reply, reason, now);
         let mut shard = self.table.lock(query.key);
         let index = self.apply(&mut shard, response, now)?;
@@ -305,8 +305,13 @@ impl Limiter {
     /// the key has no entry and needs none, or if its rule no longer counts tokens.
     ///
     /// Refunds and the settlements of leases are left out, because the caller applies those.
-    fn apply(&self, shard: &mut Shard, response: Answer<'_>, now: Now) -> Result<Option<EntryIndex>, CheckError> {
-        let Answer { key, query, reply, is_alone } = response;
+    fn apply(
+        &self,
+        shard: &mut Shard,
+        response: StoreResponse<'_>,
+        now: Now,
+    ) -> Result<Option<EntryIndex>, CheckError> {
+        let StoreResponse { key, query, reply, is_alone } = response;
         let id = query.key;
         let limit = limit_of(&query.rule);
         let is_reset = query.op == StoreOp::Reset;

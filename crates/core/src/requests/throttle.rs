@@ -43,7 +43,7 @@ fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool,
 
 /// Whether a new request that lacks `need` tokens is denied without a search.
 #[inline(never)]
-pub(super) fn refuses(entry: &Entry, need: Amount, summary: ClusterSummary, now: Now) -> bool {
+pub(super) fn denies(entry: &Entry, need: Amount, summary: ClusterSummary, now: Now) -> bool {
     throttle(entry, summary).is_some_and(|throttle| {
         search_in(entry, throttle, need, throttle.is_paused(now.at), summary.members, now) > Nanos::ZERO
     })
@@ -62,10 +62,10 @@ pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Now) 
 /// Also begins the throttle's pause, and lowers `denied.remaining` to less than `need`. Does nothing unless the key
 /// has an estimate that can be trusted.
 #[inline(never)]
-pub(super) fn note_refusal(entry: &mut Entry, denied: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
+pub(super) fn note_denial(entry: &mut Entry, denied: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
     let rule = &entry.rule;
-    let pause = throttle.note_refusal(rule, summary.members, need, now.at);
+    let pause = throttle.note_denial(rule, summary.members, need, now.at);
     let mut wait = throttle.retry_in(rule, need, entry.granted, entry.levels(now).total, now.at);
     if wait > Nanos::ZERO && entry.slice.share() < WHOLE {
         // the tokens have to come from peers, and a piece is not refilled during that round trip

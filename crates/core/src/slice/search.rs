@@ -120,7 +120,7 @@ impl Search {
     /// Too many repeated searches count as well.
     #[must_use]
     pub fn is_calm(&self, rule: &Rule, now: Instant) -> bool {
-        let failed = self.failed.max(self.throttle.map(|throttle| throttle.refused_at()));
+        let failed = self.failed.max(self.throttle.map(|throttle| throttle.denied_at()));
         let has_failed = failed.is_some_and(|at| now.since(at) < rule.window().max(Nanos::SECOND));
         !has_failed && self.strained_until.since(now) < STRAIN_MAX
     }

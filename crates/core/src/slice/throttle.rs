@@ -69,7 +69,7 @@ pub struct Throttle {
     /// Whether the requests came to several nodes. Otherwise this node soon has the whole share, and needs no pause.
     is_spread: bool,
     /// When the last request was denied, and the pause that began then.
-    refused_at: Instant,
+    denied_at: Instant,
     pause: Nanos,
     paused_until: Instant,
 }
@@ -85,7 +85,7 @@ impl Throttle {
             unseen: found.unseen,
             granted,
             is_spread,
-            refused_at: now,
+            denied_at: now,
             pause: Nanos::ZERO,
             paused_until: now,
         }
@@ -109,15 +109,15 @@ impl Throttle {
 
     /// Notes that a request for `need` tokens is denied, and returns the length of the pause that begins. The length
     /// is zero unless the key's requests come to several nodes.
-    pub fn note_refusal(&mut self, rule: &Rule, members: u16, need: Amount, now: Instant) -> Nanos {
-        self.refused_at = now;
+    pub fn note_denial(&mut self, rule: &Rule, members: u16, need: Amount, now: Instant) -> Nanos {
+        self.denied_at = now;
         self.pause = if self.is_spread { pause(rule, members, need) } else { Nanos::ZERO };
         self.paused_until = now.plus(self.pause);
         self.pause
     }
 
-    pub const fn refused_at(&self) -> Instant {
-        self.refused_at
+    pub const fn denied_at(&self) -> Instant {
+        self.denied_at
     }
 
     pub fn is_paused(&self, now: Instant) -> bool {

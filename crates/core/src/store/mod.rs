@@ -66,7 +66,7 @@ pub enum StoreOp {
     /// Takes the cost even if there are fewer tokens.
     Charge,
     /// Like [`Self::Charge`], for a check that was denied for this reason.
-    ChargeRefused(Reason),
+    ChargeDenied(Reason),
     /// Like [`Self::Charge`], for what a lease has cost beyond its estimate. The node counts it when it books the
     /// settlement.
     ChargeLease,
@@ -89,7 +89,7 @@ impl StoreOp {
     /// Whether the operation may take tokens.
     #[must_use]
     pub const fn takes(self) -> bool {
-        matches!(self, Self::Check | Self::Charge | Self::ChargeRefused(_) | Self::ChargeLease)
+        matches!(self, Self::Check | Self::Charge | Self::ChargeDenied(_) | Self::ChargeLease)
     }
 
     /// Whether the operation may give tokens back.

@@ -4,7 +4,7 @@ use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Attempt, Node, NodeConfig};
-use spillgate_core::requests::Answer;
+use spillgate_core::requests::StoreResponse;
 use spillgate_core::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::{Nanos, Now};
 
@@ -113,7 +113,7 @@ fn a_denied_batch_takes_nothing_from_what_the_store_has_reported() {
     let first = check("k", 10);
     let remaining = cluster.call(0, |node, now, _| {
         let query = &query(node, &first, 1, now);
-        let answer = Answer { key: "k", query, reply: &reply(query, 10, now), is_alone: true };
+        let answer = StoreResponse { key: "k", query, reply: &reply(query, 10, now), is_alone: true };
         node.limiter().apply_check(answer, Attempt::First, true, now).unwrap().remaining
     });
     assert_eq!(remaining, 90);
@@ -134,7 +134,7 @@ fn a_stale_level_from_a_failed_store_does_not_deny_tokens_that_peers_hold() {
             cluster.call(i, |node, now, _| {
                 let query = &query(node, &check, 1, now);
                 let reply = &StoreReply { taken: granted.into(), ..reply(query, used, now) };
-                let answer = Answer { key: "k", query, reply, is_alone: true };
+                let answer = StoreResponse { key: "k", query, reply, is_alone: true };
                 node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
             });
             cluster.pass(Nanos::from_millis(500));
@@ -155,7 +155,7 @@ fn a_node_with_the_whole_share_does_not_pay_what_the_store_has_granted_to_its_pe
             cluster.call(i, |node, now, _| {
                 let query = &query(node, &check, 1, now);
                 let reply = &StoreReply { used: used_now(query, used), ..reply(query, 10, now) };
-                let answer = Answer { key: "k", query, reply, is_alone: true };
+                let answer = StoreResponse { key: "k", query, reply, is_alone: true };
                 node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
             });
         }
@@ -176,7 +176,7 @@ fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
         for (store_time, now, used) in [(at(1000), at(1000), 40), (at(store_millis), at(node_millis), store_used)] {
             let query = &query(&node, &check, 1, at(now.wall_millis().min(59_998)));
             let reply = &StoreReply { taken: 40, ..reply(query, used, store_time) };
-            let answer = Answer { key: "k", query, reply, is_alone: true };
+            let answer = StoreResponse { key: "k", query, reply, is_alone: true };
             node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
         }
         let billed: u64 = node.metering().rows("api", "k", at(61_000)).iter().map(|row| row.used).sum();
@@ -192,7 +192,7 @@ fn a_denial_is_uncounted_when_its_retry_fits_but_the_batch_is_denied() {
         let decide = |granted, attempt| {
             let query = &query(node, &check, 1, now);
             let reply = &StoreReply { granted, ..reply(query, 0, now) };
-            let answer = Answer { key: "k", query, reply, is_alone: true };
+            let answer = StoreResponse { key: "k", query, reply, is_alone: true };
             let decision = node.limiter().apply_check(answer, attempt, false, now).unwrap();
             let tally = node.tallies().into_iter().find(|(name, ..)| name == "api").unwrap().1;
             (decision.reason, tally.denied.iter().sum::<u64>() + tally.allowed)
@@ -213,7 +213,7 @@ fn a_node_begins_another_receipt_before_the_store_drops_the_last_one() {
         cluster.call(0, |node, now, _| {
             let query = &node.limiter().store_query(&check, StoreOp::Check, episode, now).unwrap().unwrap();
             let reply = &StoreReply { receipt: 10, receipt_life: Nanos::from_secs(61), ..reply(query, 10, now) };
-            let answer = Answer { key: "k", query, reply, is_alone: true };
+            let answer = StoreResponse { key: "k", query, reply, is_alone: true };
             node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
             query.receipt.unwrap()
         })
@@ -234,7 +234,7 @@ fn an_import_outlives_the_response_to_an_earlier_query() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
     let earlier = &query(&node, &check, 1, now);
     node.metering().import("api", &[Import { key: "k", plan: None, used: 58 }], now, &mut 0).unwrap();
-    let answer = Answer { key: "k", query: earlier, reply: &reply(earlier, 10, now), is_alone: true };
+    let answer = StoreResponse { key: "k", query: earlier, reply: &reply(earlier, 10, now), is_alone: true };
     node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
     node.limiter().owe_import((check.limit, "k"), 58, false, &earlier.episode, now).unwrap();
     let next = query(&node, &check, 1, now);
@@ -268,7 +268,7 @@ fn grants_without_store(node: &Node, now: Now) -> usize {
 /// Applies a response that takes nothing, and says that the bucket lacks `used` tokens at the store's time `wall`.
 fn tell_usage(node: &Node, query: &StoreQuery, (used, wall): (f64, u64), is_alone: bool, now: Now) {
     let reply = &StoreReply { used: StoreUsage::Bucket(used), wall, ..reply(query, 0, now) };
-    node.limiter().apply_check(Answer { key: "k", query, reply, is_alone }, Attempt::First, true, now).unwrap();
+    node.limiter().apply_check(StoreResponse { key: "k", query, reply, is_alone }, Attempt::First, true, now).unwrap();
 }
 
 /// A node that hears no peer has a level that lacks their grants. That level must not pass for the store's.
@@ -311,7 +311,7 @@ fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
     let check = |cost| Check { cost, ..ONE_TOKEN };
     cluster.call(0, |node, now, _| {
         let query = &query(node, &check(30), 1, now);
-        let answer = Answer { key: "k", query, reply: &reply(query, 30, now), is_alone: true };
+        let answer = StoreResponse { key: "k", query, reply: &reply(query, 30, now), is_alone: true };
         assert!(node.limiter().apply_check(answer, Attempt::First, true, now).unwrap().allowed);
     });
     // the recount gives each node a third of the 70 tokens

@@ -117,7 +117,7 @@ impl Way {
                     self.parts.push("path".to_owned());
                 }
             }
-            ("method", Some(method)) if RuleLimit::method_mistake(method).is_none() => {
+            ("method", Some(method)) if RuleLimit::method_error(method).is_none() => {
                 self.method = Some(method.to_owned())
             }
             ("path" | "method", None) => self.parts.push(known.clone()),

@@ -47,7 +47,7 @@ pub struct Seen {
     /// it.
     pub slowest: Duration,
     /// The node that gave that response, and the response.
-    pub slowest_answer: String,
+    pub slowest_response: String,
 }
 
 #[derive(Debug)]
@@ -191,7 +191,7 @@ impl Shared {
         seen.answers += 1;
         let took = (answered - sent).saturating_sub(self.halted(node, sent, answered) + kept);
         if took > seen.slowest {
-            (seen.slowest, seen.slowest_answer) = (took, format!("node {node}: {}", response.text()));
+            (seen.slowest, seen.slowest_response) = (took, format!("node {node}: {}", response.text()));
         }
 
         match response.status {

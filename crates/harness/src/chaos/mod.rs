@@ -183,7 +183,7 @@ impl Run {
             seen.unanswered.len(),
             seen.slowest
         );
-        let (slowest, response) = (seen.slowest, &seen.slowest_answer);
+        let (slowest, response) = (seen.slowest, &seen.slowest_response);
         assert!(
             slowest <= latency_max,
             "an answer took {slowest:?}, at most {latency_max:?} ({response}); {}",

@@ -38,7 +38,7 @@ impl<'s> Agreement<'s> {
     }
 
     /// Checks a node that has lent that many tokens of a key.
-    fn judge(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), lent: f64) {
+    fn check(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), lent: f64) {
         // denied requests and debts also draw shares to their node
         let drawn = self.in_debt.get(&(limit, key)).map_or(self.asked, |in_debt| self.asked.max(*in_debt));
         let scenario = self.state.scenario;
@@ -48,7 +48,7 @@ impl<'s> Agreement<'s> {
         let kept = kept_for(scenario, limit, key).plus(way).max(self.state.restored_within());
         let within = self.state.settling().unwrap_or(Nanos::MAX).plus(kept);
         let is_due = quiet >= within && self.state.whole() && self.state.nobody_missing(at);
-        if self.tally.judges(at, is_due, within.as_secs_f64()) && lent > ROUNDING {
+        if self.tally.should_check(at, is_due, within.as_secs_f64()) && lent > ROUNDING {
             let name = scenario.nodes.name(node);
             let what = format!("{name} has not got back {lent} tokens that it lent, after {quiet} without activity");
             let key = Some(named(scenario, limit, key));
@@ -79,7 +79,7 @@ impl Checker for Agreement<'_> {
             self.in_debt.insert((limit, key), at);
         }
         // a node without an entry for the key has lent nothing
-        self.judge(at, node, (limit, key), explanation.map_or(0.0, |known| known.unacked));
+        self.check(at, node, (limit, key), explanation.map_or(0.0, |known| known.unacked));
     }
 
     fn tallies(&self) -> Vec<&Tally> {

@@ -90,7 +90,7 @@ impl<'s> Available<'s> {
         watch.all.update(at, reach.has_majority, reach.shares < 1.0 - ROUNDING);
     }
 
-    fn judge(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
+    fn check(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
         let nodes = &self.state.scenario.nodes;
         let settling = self.state.settling().unwrap_or(Nanos::MAX);
         let few = settling.plus(ACTED_WITHIN);
@@ -103,7 +103,8 @@ impl<'s> Available<'s> {
         let overdue = |tally: &mut Tally, wait: Wait, within: Nanos, is_paused: bool| {
             let is_long = |since: &Nanos| has_settled || !is_paused && at.since(*since) >= within;
             let tolerance = if has_settled { settling } else { within };
-            let is_checked = tally.judges(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
+            let is_checked =
+                tally.should_check(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
             wait.fails
                 .filter(|since| is_checked && is_long(since) && at.since(*since) >= recount)
                 .map(|since| at.since(since))
@@ -150,7 +151,7 @@ impl Checker for Available<'_> {
             Observation::Reach { at, node, reach } => {
                 self.update(at, node, reach.unwrap_or_default());
                 if let Some(reach) = reach {
-                    self.judge(at, node, reach);
+                    self.check(at, node, reach);
                 }
             }
             _ => {}

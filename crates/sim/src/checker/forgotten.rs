@@ -88,7 +88,7 @@ impl<'s> Forgotten<'s> {
         let may_be_dropped = has_refilled || self.state.evictions() > 0 && !has_witness;
         let is_only_witness = self.was_cut_off.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
         let is_checked = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
-        if !self.tally.judges(at, is_checked, at.since(safe).as_secs_f64()) {
+        if !self.tally.should_check(at, is_checked, at.since(safe).as_secs_f64()) {
             return;
         }
 

@@ -39,7 +39,11 @@ impl<'s> NeverMore<'s> {
         let sides = if rule.spec().on_partition == OnPartition::Continue { nodes as u64 } else { self.sides };
         let forgotten = self.forgotten.get(&(request.limit, request.key)).copied().unwrap_or(0);
         let most = sides * (rule.capacity() + overdrafts) + forgotten;
-        if !self.tally.judges(*at, rule.is_concurrency(), percent((most - rule.capacity()) as f64, rule.capacity())) {
+        if !self.tally.should_check(
+            *at,
+            rule.is_concurrency(),
+            percent((most - rule.capacity()) as f64, rule.capacity()),
+        ) {
             return;
         }
         let held = self.holders.begin(request);

@@ -82,7 +82,7 @@ impl<'s> Ledger<'s> {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });
         }
-        if self.tally.judges(at, self.state.apart() == 0, 0.0) && sum > u64::from(WHOLE) {
+        if self.tally.should_check(at, self.state.apart() == 0, 0.0) && sum > u64::from(WHOLE) {
             let parts = self.shares[&of].by_node.clone();
             self.find(at, Some(of), |_| {
                 let part = |share: u64| share as f64 / f64::from(WHOLE);

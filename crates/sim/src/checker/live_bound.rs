@@ -49,7 +49,7 @@ impl<'s> LiveBound<'s> {
         let stated = &mut self.stated[request.limit];
         let own = rule == self.state.scenario.limits[request.limit].own_rule();
         let applies = stated.has_bound() && own && self.state.further_limits(rule) == 0;
-        if self.tally.judges(*at, applies, percent(forgotten, rule.capacity()) + 100.0 * ROUNDING) {
+        if self.tally.should_check(*at, applies, percent(forgotten, rule.capacity()) + 100.0 * ROUNDING) {
             stated.admitted(*at, request.key, over - forgotten);
         }
     }

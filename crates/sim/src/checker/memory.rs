@@ -28,7 +28,7 @@ impl Checker for Memory<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         let Observation::Table { at, node, keys, .. } = *seen else { return };
         let most = self.scenario.nodes.max_keys;
-        if self.tally.judges(at, true, 0.0) && keys > most && self.found.is_none() {
+        if self.tally.should_check(at, true, 0.0) && keys > most && self.found.is_none() {
             let what = format!("{} keeps {keys} keys, {most} are allowed", self.scenario.nodes.name(node));
             self.found = Some(Finding { at, key: None, what });
         }

@@ -11,8 +11,8 @@ mod forgotten;
 mod holders;
 mod ledger;
 mod live_bound;
+mod liveness;
 mod memory;
-mod not_for_good;
 mod nothing_lost;
 mod overshoot;
 mod own_trouble;
@@ -145,7 +145,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(forgotten::Forgotten::new(scenario)),
         Box::new(nothing_lost::NothingLost::new(scenario)),
         Box::new(agreement::Agreement::new(scenario)),
-        Box::new(not_for_good::NotForGood::new(scenario, strategy)),
+        Box::new(liveness::Liveness::new(scenario, strategy)),
         Box::new(within_limit::WithinLimit::new(scenario, strategy)),
         // it checks no rate, and the report should show that
         Box::new(holders::NeverMore::new(scenario, strategy)),

@@ -70,9 +70,9 @@ impl<'s> NothingLost<'s> {
     }
 
     /// Checks the last sample, unless that is done.
-    fn judge(&mut self) {
+    fn check(&mut self) {
         for (&(limit, key), account) in self.accounts.iter_mut().filter(|(_, account)| !account.levels.is_empty()) {
-            if let Some(what) = account.judge(&self.state, (limit, key), self.at, &mut self.tallies) {
+            if let Some(what) = account.check(&self.state, (limit, key), self.at, &mut self.tallies) {
                 let key = Some(named(self.state.scenario, limit, key));
                 self.found.get_or_insert(Finding { at: self.at, key, what });
             }
@@ -96,7 +96,7 @@ impl Account {
         }
     }
 
-    fn judge(
+    fn check(
         &mut self,
         state: &ClusterState<'_>,
         (limit, key): Key,
@@ -114,10 +114,10 @@ impl Account {
         let [too_low, agree, slices] = tallies;
         let part = |tokens| percent(tokens, rule.capacity());
 
-        if too_low.judges(at, is_comparable, part(tolerance)) && low < central - tolerance {
+        if too_low.should_check(at, is_comparable, part(tolerance)) && low < central - tolerance {
             return Some(format!("a node's level is {low:.3}, but a central limiter has {central:.3} left"));
         }
-        if agree.judges(at, has_all_counts && state.evictions() == 0, part(tolerance + forgotten))
+        if agree.should_check(at, has_all_counts && state.evictions() == 0, part(tolerance + forgotten))
             && (high > low + tolerance || high > central + forgotten + tolerance)
         {
             return Some(format!(
@@ -128,7 +128,8 @@ impl Account {
         let held: f64 = self.slices.values().sum();
         // under `gossip` there are no slices
         let has_slices = !self.slices.is_empty() && !state.may_await_majority(at);
-        let is_short = slices.judges(at, has_all_counts && has_slices, part(tolerance)) && held < central - tolerance;
+        let is_short =
+            slices.should_check(at, has_all_counts && has_slices, part(tolerance)) && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
         let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))
@@ -150,7 +151,7 @@ impl Checker for NothingLost<'_> {
             | Observation::Converged { at, .. } if at == self.at
         );
         if !is_sample {
-            self.judge();
+            self.check();
         }
         self.state.note(seen);
 
@@ -187,7 +188,7 @@ impl Checker for NothingLost<'_> {
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
-        self.judge();
+        self.check();
         self.found.take()
     }
 }

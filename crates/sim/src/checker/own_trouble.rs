@@ -29,7 +29,7 @@ impl<'s> OwnTrouble<'s> {
         Self { scenario, granted: ByKey::new(scenario), tally, found: None }
     }
 
-    fn judge(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool, awaited: u64) {
+    fn check(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool, awaited: u64) {
         let rule = self.scenario.rule(request.limit, request.key);
         let may_be_used_up =
             *self.granted.at(request.limit, request.key, &0) + awaited + request.cost > rule.capacity();
@@ -40,7 +40,7 @@ impl<'s> OwnTrouble<'s> {
             Reason::TooLarge => request.cost > rule.capacity(),
             _ => true,
         };
-        if self.tally.judges(*at, true, 0.0) && !has_cause {
+        if self.tally.should_check(*at, true, 0.0) && !has_cause {
             let name = self.scenario.nodes.name(request.node);
             let reason = verdict.reason.as_str();
             let what =
@@ -61,7 +61,7 @@ impl Checker for OwnTrouble<'_> {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 *self.granted.at(decided.request.limit, decided.request.key, &0) += decided.request.cost;
             }
-            Observation::RefusedWithoutShare { decided, was_ready, awaited } => self.judge(decided, was_ready, awaited),
+            Observation::RefusedWithoutShare { decided, was_ready, awaited } => self.check(decided, was_ready, awaited),
             _ => {}
         }
     }

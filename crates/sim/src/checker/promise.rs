@@ -57,7 +57,11 @@ impl<'s> Promise<'s> {
         let further = self.state.further_limits(rule) as f64;
         let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
         let allowed = promised + self.state.forgotten(request.limit, request.key);
-        if !self.tally.judges(*at, self.promises, percent(allowed, rule.capacity()) + 100.0 * (further + ROUNDING)) {
+        if !self.tally.should_check(
+            *at,
+            self.promises,
+            percent(allowed, rule.capacity()) + 100.0 * (further + ROUNDING),
+        ) {
             return;
         }
 

@@ -58,7 +58,9 @@ impl Checker for SameRecords<'_> {
         let quiet = at.since(self.troubled.max(scenario.duration));
         let Some((_, other, theirs, their_hash)) = last.filter(|(then, ..)| *then == at) else { return };
         let within = self.within.unwrap_or(Nanos::MAX);
-        if self.tally.judges(at, self.state.whole() && quiet >= within, within.as_secs_f64()) && their_hash != hash {
+        if self.tally.should_check(at, self.state.whole() && quiet >= within, within.as_secs_f64())
+            && their_hash != hash
+        {
             let name = scenario.nodes.name(node);
             let other = scenario.nodes.name(other);
             let what = format!(

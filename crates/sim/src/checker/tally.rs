@@ -49,7 +49,7 @@ pub struct Judged {
     pub unit: Unit,
 }
 
-/// Counts the cases of one rule. A checker applies the rule only if `judges` says so. So it can't excuse a case
+/// Counts the cases of one rule. A checker applies the rule only if `should_check` says so. So it can't excuse a case
 /// that counts as checked.
 #[derive(Clone, Debug)]
 pub struct Tally {
@@ -71,7 +71,7 @@ impl Tally {
     }
 
     /// Counts a case, and returns `is_checked`. The cases must come in the order of their times.
-    pub(super) fn judges(&mut self, at: Nanos, is_checked: bool, tolerance: f64) -> bool {
+    pub(super) fn should_check(&mut self, at: Nanos, is_checked: bool, tolerance: f64) -> bool {
         self.cases.all += 1;
         if is_checked {
             self.cases.judged += 1;
@@ -108,7 +108,7 @@ mod tests {
         let scenario = Scenario::parse("test", text, &|_| Err(String::new())).unwrap();
         let mut tally = Tally::new(&scenario, "rule", Unit::Seconds);
         for (ms, is_checked, tolerance) in [(0, true, 1.0), (99, true, 2.0), (100, false, 9.0), (200, true, 1.0)] {
-            assert_eq!(tally.judges(Nanos::from_millis(ms), is_checked, tolerance), is_checked);
+            assert_eq!(tally.should_check(Nanos::from_millis(ms), is_checked, tolerance), is_checked);
         }
         let Judged { cases, intervals, tolerance, .. } = tally.result("checker");
         assert_eq!((cases, intervals, tolerance), (Part { judged: 3, all: 4 }, Part { judged: 2, all: 26 }, 2.0));

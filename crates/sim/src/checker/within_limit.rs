@@ -106,7 +106,7 @@ impl<'s> WithinLimit<'s> {
         let may_wait = rule.spec().confirm_wait.is_none() && rule.spec().max_delay.is_none();
         let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
 
-        if self.tally.judges(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
+        if self.tally.should_check(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
             let what = format!(
                 "{} refuses a request ({}) after {}, although the key has asked for only {} of {} tokens",
                 scenario.nodes.name(request.node),

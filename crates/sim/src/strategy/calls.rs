@@ -11,7 +11,7 @@ use crate::world::{Message, World};
 
 /// How long a node waits for the response: as long as gubernator's batches by default, and no longer than Redis clients
 /// usually do.
-pub(super) const PATIENCE: Nanos = Nanos::from_millis(500);
+pub(super) const CALL_TIMEOUT: Nanos = Nanos::from_millis(500);
 /// The timer of a leaving node, which waits for the responses to its requests first. No request has this number.
 pub(super) const LEAVE: u64 = 0;
 /// About how many bytes a request and a response take, with framing but without the key.
@@ -32,11 +32,11 @@ pub(crate) enum Call {
 pub(super) struct Calls(BTreeMap<u64, Request>);
 
 impl Calls {
-    /// Asks `whom` to decide a request. Without a response, the request is denied after [`PATIENCE`].
+    /// Asks `whom` to decide a request. Without a response, the request is denied after [`CALL_TIMEOUT`].
     pub fn ask(&mut self, world: &mut World<'_, Call>, whom: Endpoint, request: &Request) {
         let bytes = ASK_BYTES + world.scenario().keys.text(request.key).len();
         world.send(request.node, whom, Message::stream(bytes, Call::Ask(*request)));
-        world.timer(request.node, PATIENCE, request.id);
+        world.timer(request.node, CALL_TIMEOUT, request.id);
         self.0.insert(request.id, *request);
     }
 

@@ -1,7 +1,7 @@
 //! `central`: one store decides every request, a round trip away, as limiters over Redis do.
 
 use super::Strategy;
-use super::calls::{Call, Calls, LEAVE, PATIENCE};
+use super::calls::{CALL_TIMEOUT, Call, Calls, LEAVE};
 use crate::bucket::Buckets;
 use crate::observe::{Fault, Request};
 use crate::scenario::{Endpoint, Scenario};
@@ -52,7 +52,7 @@ impl Strategy for Central {
 
     fn fault(&mut self, world: &mut World<'_, Call>, fault: Fault) {
         match fault {
-            Fault::Leaving(node) => world.timer(node, PATIENCE, LEAVE),
+            Fault::Leaving(node) => world.timer(node, CALL_TIMEOUT, LEAVE),
             Fault::Crashed(node) | Fault::Gone(node) => self.calls.drop_of(node),
             _ => {}
         }

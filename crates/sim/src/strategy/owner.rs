@@ -2,7 +2,7 @@
 //! node.
 
 use super::Strategy;
-use super::calls::{Call, Calls, LEAVE, PATIENCE};
+use super::calls::{CALL_TIMEOUT, Call, Calls, LEAVE};
 use super::meters::{Key, Meters, key_of};
 use super::peers::Peers;
 use crate::observe::{Fault, Request};
@@ -65,7 +65,7 @@ impl Strategy for Owner {
         match fault {
             Fault::Up(node) => self.nodes[node] = Meters::default(),
             // it continues to decide until its peers have heard that it leaves
-            Fault::Leaving(node) => world.timer(node, PATIENCE, LEAVE),
+            Fault::Leaving(node) => world.timer(node, CALL_TIMEOUT, LEAVE),
             Fault::Crashed(node) | Fault::Gone(node) => self.calls.drop_of(node),
             _ => {}
         }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::plain::Stopping;
+use super::fast_path::Stopping;
 use super::wire::Writer;
 use crate::api::Api;
 use crate::api::http::allow;

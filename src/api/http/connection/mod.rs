@@ -1,8 +1,8 @@
 //! Serves one HTTP connection, from its first byte to its end.
 
 mod bodies;
+mod fast_path;
 mod gateway;
-mod plain;
 mod wire;
 
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ use tower::ServiceExt;
 use tracing::debug;
 
 use self::bodies::{Bodies, Counted};
-use self::plain::{Stopping, length_of_request};
+use self::fast_path::{Stopping, length_of_request};
 use crate::api::Api;
 use crate::api::server::cork::{Cork, Corked, cork};
 use crate::api::server::listen::{Protocol, Remote};
@@ -34,7 +34,7 @@ use crate::api::server::timeouts::{Activity, ResponseInProgress, Timeouts, Watch
 use crate::driver::WAITING_MAX;
 use crate::shutdown::wait_for_shutdown;
 
-pub use self::plain::{Handlers, Reader};
+pub use self::fast_path::{Handlers, Reader};
 
 /// The most bytes in a request's head: enough for a key of 1024 escaped bytes, and few enough for 20,000 connections at
 /// once.
@@ -185,7 +185,7 @@ where
         sleep(timeouts.grace).await;
     };
     let served = async {
-        match plain::serve(handlers, corked, activity, &stopping).await? {
+        match fast_path::serve(handlers, corked, activity, &stopping).await? {
             Some(bytes) => {
                 Box::pin(gateway::serve(handlers.api, handlers.remote, corked, bytes, activity, &stopping)).await
             }
@@ -194,7 +194,7 @@ where
     };
 
     let ended = tokio::select! {
-        // in this order for the same reason as above, and so that `plain::serve` notices a shutdown at once
+        // in this order for the same reason as above, and so that `fast_path::serve` notices a shutdown at once
         biased;
         () = grace_is_over => return false,
         ended = cork.run(served) => ended,

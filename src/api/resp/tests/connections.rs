@@ -139,7 +139,7 @@ async fn a_client_that_does_not_read_gets_no_more_replies_and_is_disconnected() 
     let resp = resp(Readiness::Ready, None);
     let (mut stream, other) = duplex(1000);
     let (_shutdown, seen) = watch::channel(false);
-    let served = tokio::spawn(resp.clone().serve(other, Remote::default(), seen, PATIENCE));
+    let served = tokio::spawn(resp.clone().serve(other, Remote::default(), seen, TIMEOUTS));
     let start = Instant::now();
     // each reply is about a hundred times as long as its command
     let sent = async {

@@ -27,7 +27,7 @@ use tracing::{debug, warn};
 use self::descriptors::{Descriptors, file_limit};
 use super::timeouts::Timeouts;
 use crate::shutdown::wait_for_shutdown;
-use crate::telemetry::recent::RecentMistakes;
+use crate::telemetry::recent::RecentErrors;
 
 pub use self::descriptors::raise_file_limit;
 
@@ -139,7 +139,7 @@ struct Server<H> {
     connections: Arc<Semaphore>,
     descriptors: Descriptors,
     /// The warnings that the log has had lately.
-    warnings: RecentMistakes,
+    warnings: RecentErrors,
 }
 
 /// The permits of one connection.
@@ -153,7 +153,7 @@ impl<H: Protocol> Server<H> {
     fn new(protocol: H, shutdown: watch::Receiver<bool>, timeouts: Timeouts, connections_max: u32) -> Self {
         let connections = Arc::new(Semaphore::new(connections_max as usize));
         let descriptors = Descriptors::of_process();
-        let warnings = RecentMistakes::default();
+        let warnings = RecentErrors::default();
         Self { protocol, shutdown, timeouts, connections_max, connections, descriptors, warnings }
     }
 

@@ -31,7 +31,7 @@ impl Agreement {
 
     /// Checks the rows of one customer. `is_complete` says whether the node must have heard of all that the customer
     /// has done.
-    pub fn judge(
+    pub fn check(
         &mut self,
         knowledge: &Knowledge<'_>,
         list: List<'_>,
@@ -41,7 +41,7 @@ impl Agreement {
         let is_reliable = !knowledge.has_evicted && !knowledge.has_clock_jumps;
         for row in rows.iter().filter(|row| row.is_final) {
             // the counts of a node that the others have ended for its silence are added even to final rows
-            if self.finality.judges(list.at, is_reliable && !knowledge.state.may_part(list.at), 0.0) {
+            if self.finality.should_check(list.at, is_reliable && !knowledge.state.may_part(list.at), 0.0) {
                 let billed = *self.finals.entry((customer, row.starts, row.ends)).or_insert(row.used);
                 if billed != row.used {
                     return Err(format!("{} tokens as final, where {billed} were final before", row.used));
@@ -49,7 +49,7 @@ impl Agreement {
             }
         }
 
-        if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list.at), 0.0) {
+        if !self.same.should_check(list.at, is_reliable && is_complete && knowledge.is_calm(list.at), 0.0) {
             return Ok(());
         }
         let is_compared = |row: &&&UsageRow| row.used > 0 || !knowledge.may_misplace_top_ups;

@@ -108,9 +108,9 @@ impl<'s> Bills<'s> {
                     grant.may_part_from_refund = !is_settlement && self.knowledge.may_have_missed_change(at);
                 }
             }
-            BillingEvent::Listed(rows) => self.judge(List { at, node, rows }),
+            BillingEvent::Listed(rows) => self.check(List { at, node, rows }),
             BillingEvent::Compared { customer, stored, used, period } => {
-                if let Err(what) = self.stored.judge(&self.knowledge, at, (stored, used), period) {
+                if let Err(what) = self.stored.check(&self.knowledge, at, (stored, used), period) {
                     self.found.get_or_insert(Finding { at, key: Some(format!("{BILLED_LIMIT}/{customer}")), what });
                 }
             }
@@ -118,7 +118,7 @@ impl<'s> Bills<'s> {
         }
     }
 
-    fn judge(&mut self, list: List<'_>) {
+    fn check(&mut self, list: List<'_>) {
         if self.listed.0 != list.at {
             self.listed = (list.at, self.latest_wall);
         }
@@ -130,7 +130,7 @@ impl<'s> Bills<'s> {
             let checked = self.check_grants(list, customer, &rows).and_then(|()| {
                 let is_kept = |row: &&UsageRow| self.kept_until(row) > self.listed.1 + Nanos::SECOND.0;
                 let rows: Vec<&UsageRow> = rows.iter().copied().filter(is_kept).collect();
-                self.agreement.judge(&self.knowledge, list, (customer, &rows), is_complete)
+                self.agreement.check(&self.knowledge, list, (customer, &rows), is_complete)
             });
             if let Err(what) = checked {
                 let what = format!("{} lists {what}: {}", self.scenario.nodes.name(list.node), describe(&rows));
@@ -160,7 +160,7 @@ impl<'s> Bills<'s> {
                 || self.knowledge.may_have_both_tries(grant, list)
         };
         let is_readable = !self.of(customer).any(is_unclear);
-        if !self.once.judges(list.at, is_readable, 0.0) {
+        if !self.once.should_check(list.at, is_readable, 0.0) {
             return Ok(());
         }
 
@@ -251,7 +251,7 @@ impl<'s> Bills<'s> {
         }
         let has_had_it = grant.listed_by.contains(&list.node) && !grant.granted.may_be_lost;
         let is_due = !self.knowledge.has_evicted && (has_had_it || self.knowledge.must_have(&grant.granted, list));
-        self.kept.judges(list.at, is_due, 0.0)
+        self.kept.should_check(list.at, is_due, 0.0)
     }
 }
 

@@ -40,7 +40,7 @@ impl Stored {
     }
 
     /// Checks a count that is `stored` in Redis, and `used` at a node in a `period` of that length.
-    pub fn judge(
+    pub fn check(
         &mut self,
         knowledge: &Knowledge<'_>,
         at: Nanos,
@@ -51,8 +51,8 @@ impl Stored {
         let has_cluster = knowledge.state.with_share() > 1;
         let is_always = knowledge.state.scenario.redis.is_some_and(|redis| !redis.is_fallback);
         let is_promised = is_reliable && has_cluster && is_always && !self.may_flap && period >= SLOW;
-        let lacks = self.at_least.judges(at, is_promised, 0.0) && stored < used;
-        let exceeds = self.at_most.judges(at, is_promised && !self.may_keep_more, 0.0) && stored > used;
+        let lacks = self.at_least.should_check(at, is_promised, 0.0) && stored < used;
+        let exceeds = self.at_most.should_check(at, is_promised && !self.may_keep_more, 0.0) && stored > used;
         if lacks || exceeds { Err(format!("Redis has {stored} tokens, and the cluster {used}")) } else { Ok(()) }
     }
 }

@@ -84,7 +84,7 @@ struct Process {
     /// Whether it has stopped waiting for its peers after its start.
     ready: bool,
     /// Until when it waits for its peers, while it joins or leaves.
-    patience: Instant,
+    deadline: Instant,
     leaving: bool,
     standing: Standing,
     /// `None` without Redis, and once the process leaves.
@@ -295,7 +295,7 @@ impl Strategy for Spillgate {
                 let now = world.clock(node).at;
                 let Some(process) = &mut self.processes[node] else { return };
                 process.leaving = true;
-                process.patience = now.plus(LAST_WORD_MAX);
+                process.deadline = now.plus(LAST_WORD_MAX);
                 self.call(world, node, |node, now, out| {
                     node.answer_all(out);
                     node.leave(now, out);

@@ -55,7 +55,7 @@ impl Spillgate {
             waiting: BTreeMap::new(),
             due: None,
             ready: !clustered,
-            patience: world.clock(node).at.plus(timeout),
+            deadline: world.clock(node).at.plus(timeout),
             leaving: false,
             standing: Standing::default(),
             redis,
@@ -98,10 +98,10 @@ impl Spillgate {
     }
 
     /// Lets a joining node accept requests once it is ready, and ends a leaving node's process once its peers have
-    /// its counts. Both stop waiting when `patience` is over.
+    /// its counts. Both stop waiting when `deadline` is over.
     pub(super) fn look(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
-        let is_over = world.clock(node).at >= process.patience;
+        let is_over = world.clock(node).at >= process.deadline;
         if process.leaving {
             if is_over || process.node.has_left(world.clock(node).at) {
                 self.save(world, node, true);

@@ -56,7 +56,7 @@ impl Shares {
 ///   slow limit does a node ask again.
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
 ///   peer again, they charge all its grants at once, to a bucket that was full and gained no refill in the meantime.
-pub(super) struct NotForGood<'s> {
+pub(super) struct Liveness<'s> {
     state: ClusterState<'s>,
     settling: Option<Nanos>,
     gossip: bool,
@@ -73,7 +73,7 @@ pub(super) struct NotForGood<'s> {
     found: Option<Finding>,
 }
 
-impl<'s> NotForGood<'s> {
+impl<'s> Liveness<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let state = ClusterState::new(scenario);
         let settling = state.settling();
@@ -125,7 +125,7 @@ impl<'s> NotForGood<'s> {
         };
 
         let is_due = level > 0 && refilled && quiet >= within && !excused && answered && !may_have_missed;
-        if self.tally.judges(*at, is_due, within.as_secs_f64()) && !verdict.allowed {
+        if self.tally.should_check(*at, is_due, within.as_secs_f64()) && !verdict.allowed {
             let name = scenario.nodes.name(request.node);
             let reason = verdict.reason.as_str();
             let what = format!(
@@ -142,7 +142,7 @@ fn first_probe(scenario: &Scenario) -> Nanos {
     scenario.probe_at(0).since(scenario.start())
 }
 
-impl Checker for NotForGood<'_> {
+impl Checker for Liveness<'_> {
     fn name(&self) -> &'static str {
         "not-for-good"
     }

@@ -14,7 +14,7 @@ PROBE_TIMEOUT = 1
 """After how many seconds a probe is repeated on a new connection, because another daemon may have the address."""
 
 
-class Hang:
+class CircuitBreaker:
     """While the daemon hangs, a thread probes it. The thread serves asyncio too, whose loop may not be running."""
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
@@ -31,7 +31,7 @@ class Hang:
         return self._probe is not None and not self._probe.is_set()
 
     def refuse(self) -> None:
-        """Raise the error of a request that is not sent because of the hang, if there is one."""
+        """Raise the error of a request that is not sent because of the breaker, if there is one."""
         if self.is_on:
             raise TimeoutError("it has not answered since an earlier request timed out")
 
@@ -85,11 +85,11 @@ def _ask(endpoint: Endpoint, timeout: float) -> None:
         connection.receive(timeout)
 
 
-def _probe(hang: weakref.ref[Hang], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
+def _probe(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
     """Set `ended` once the daemon answers or fails without delay. Stop early if the client is gone."""
     patience = max(timeout, PROBE_TIMEOUT)
     try:
-        while hang() and not ended.is_set():
+        while breaker() and not ended.is_set():
             began = time.monotonic()
             try:
                 _ask(endpoint, patience)

@@ -18,7 +18,7 @@ use crate::api::server::timeouts::{Activity, ResponseInProgress};
 const REQUESTS_MAX: usize = 256;
 
 /// A connection on which a request waits.
-pub struct Together<'a, S> {
+pub struct Pipelined<'a, S> {
     pub handlers: &'a Handlers<'a>,
     pub stream: &'a mut Corked<S>,
     pub activity: &'a Activity,
@@ -30,7 +30,7 @@ pub struct Together<'a, S> {
     pub has_ended: &'a watch::Sender<bool>,
 }
 
-impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
+impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
     /// Handles the `first` request, for which `answer` waits, and later ones until none waits any more. Puts the rest
     /// of the input back into the stream.
     ///

@@ -19,7 +19,7 @@ use crate::time::{Nanos, Now};
 impl Limiter {
     /// Makes the decision for a request that its `plan` denies for that `reason`.
     #[inline(never)]
-    pub(super) fn refuse(&self, entry: &mut Entry, request: &Request<'_>, plan: Plan, mut reason: Reason) -> Decision {
+    pub(super) fn deny(&self, entry: &mut Entry, request: &Request<'_>, plan: Plan, mut reason: Reason) -> Decision {
         let Request { check, now, summary, .. } = *request;
         let cost = check.cost + plan.earlier;
         let before = plan.ahead.saturating_add(plan.claimed);
@@ -53,7 +53,7 @@ impl Limiter {
         }
         let meets_no_queue = plan.ahead == 0 && request.ahead.is_none();
         if meets_no_queue && check.cost > 0 {
-            throttle::note_refusal(entry, &mut decision, Amount::tokens(cost + plan.reserved), summary, now);
+            throttle::note_denial(entry, &mut decision, Amount::tokens(cost + plan.reserved), summary, now);
             if is_shared && !decision.allowed {
                 decision.retry_after = decision.retry_after.plus(distance_margin(entry, summary, now));
             }
@@ -63,7 +63,7 @@ impl Limiter {
 
     /// Notes a final denial under the key `id`, and returns whether one central limiter would surely have denied the
     /// request too. If it would have allowed it, the limit's statistics count a wrong denial.
-    pub(crate) fn judge_denial(
+    pub(crate) fn classify_denial(
         &self,
         shard: &mut Shard,
         id: KeyId,

@@ -82,7 +82,7 @@ impl Handlers<'_> {
         let next = wanted.and_then(|wanted| match self.api.begin_with(&wanted, request.hold)? {
             FirstResult::Decided(decision) => {
                 self.api.record(&wanted.check(), &decision);
-                self.api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
+                self.api.reject_too_large(wanted.limit.as_ref(), &decision)?;
                 self.write_decision(&wanted, &decision, writer, output);
                 Ok(Break(()))
             }

@@ -6,8 +6,8 @@
 //! decided [`together`] with it.
 
 mod handlers;
+mod pipelining;
 mod reader;
-mod together;
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::Continue;
@@ -28,9 +28,9 @@ use crate::api::server::cork::{Corked, Eof};
 use crate::api::server::timeouts::Activity;
 
 pub use handlers::Handlers;
+use pipelining::Pipelined;
 use reader::Parsed;
 pub use reader::{Reader, length_of_request};
-use together::Together;
 
 /// The initial and the largest size of the read buffer. A larger request leaves the fast path.
 const INPUT_BYTES: usize = 4 << 10;
@@ -97,7 +97,7 @@ where
                     } else {
                         let input = input[mem::take(&mut read)].to_vec();
                         let together =
-                            Together { handlers, stream, activity, reader: &mut reader, input, eof, has_ended };
+                            Pipelined { handlers, stream, activity, reader: &mut reader, input, eof, has_ended };
                         Box::pin(together.serve(&request, answer)).await?;
                     }
                 }
