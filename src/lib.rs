@@ -1,7 +1,6 @@
 //! The spillgate daemon and its commands. This crate does all I/O, and `spillgate-core` makes the decisions.
 
 pub mod api;
-mod capital_m;
 pub mod cli;
 pub mod config;
 pub mod daemon;
@@ -14,6 +13,5 @@ mod responses;
 mod schemas;
 mod shutdown;
 pub mod storage;
-mod store_files;
 pub mod telemetry;
 mod text;

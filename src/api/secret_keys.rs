@@ -11,7 +11,6 @@ use spillgate_gateways::Gateways;
 use spillgate_toml::nearest;
 
 use super::Api;
-use crate::text::{hex, unhex};
 
 /// An unknown name of a limit or a rule may be an API key if it is this long.
 const SECRET_BYTES_MIN: usize = 16;
@@ -48,12 +47,12 @@ impl Api {
         let sealed =
             self.cipher().seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut position);
         sealed.expect("a position is far shorter than the cipher allows");
-        hex(&[&nonce[..], &position].concat())
+        hex::encode([&nonce[..], &position].concat())
     }
 
     /// Returns the position that [`Self::seal`] has encrypted, or `None` for any other text.
     pub(super) fn unseal(&self, text: &str) -> Option<Vec<u8>> {
-        let mut bytes = unhex(text)?;
+        let mut bytes = hex::decode(text).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut()?;
         Some(self.cipher().open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), sealed).ok()?.to_vec())
     }

@@ -5,7 +5,7 @@ use spillgate_core::rate::{Rate, RateError, parse_tokens};
 
 use spillgate_toml::{shorten, suggestion};
 
-use crate::capital_m::CapitalM;
+use super::capital_m::CapitalM;
 
 /// The options that may follow the rate and burst of a limit.
 const OPTIONS: [&str; 2] = ["algorithm", "accuracy"];

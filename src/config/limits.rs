@@ -9,12 +9,12 @@ use spillgate_core::limit::{
 };
 use spillgate_core::rate::Rate;
 
+use super::capital_m::CapitalM;
 use super::keys::known;
 use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
 use super::section::Section;
-use crate::capital_m::CapitalM;
 use crate::responses::Warning;
 use spillgate_toml::{Place, Problem};
 

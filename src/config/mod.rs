@@ -2,6 +2,7 @@
 //! their defaults.
 
 mod addressing;
+pub(crate) mod capital_m;
 mod cluster;
 mod conditions;
 mod denial;
@@ -21,6 +22,7 @@ mod redis;
 mod rules;
 mod schema;
 mod section;
+pub(crate) mod store_files;
 mod summary;
 mod values;
 

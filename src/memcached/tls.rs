@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::config::MemcachedTls;
-use crate::store_files::{read_client_certificate, read_text};
+use crate::config::store_files::{read_client_certificate, read_text};
 
 /// Fails if a file can't be used, and warns of a key that others can read.
 pub(super) fn check(files: &MemcachedTls) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@ use redis::{Client, ClientTlsConfig, ConnectionInfo, RedisResult, TlsCertificate
 use spillgate_cluster::private_file::warn_if_public;
 
 use crate::config::RedisSection;
-use crate::store_files::{Identity, read_client_certificate, read_text};
+use crate::config::store_files::{Identity, read_client_certificate, read_text};
 
 /// The addresses of Redis, with their credentials.
 #[derive(Clone)]

@@ -25,7 +25,7 @@ use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, answer};
-use crate::capital_m::CapitalM;
+use crate::config::capital_m::CapitalM;
 use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
 

@@ -18,7 +18,7 @@ use crate::api::answer;
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
-use crate::capital_m::CapitalM;
+use crate::config::capital_m::CapitalM;
 use crate::responses::{self, DeletedLimit, SetLimit, Warning};
 
 /// Fields that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send

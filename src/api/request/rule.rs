@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::{Number, Object, ban_time, invalid, shorten};
 use crate::api::problem::Problem;
-use crate::capital_m::CapitalM;
+use crate::config::capital_m::CapitalM;
 use crate::schemas;
 
 /// A limit that a request defines, so that it need not be configured.

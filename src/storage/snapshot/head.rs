@@ -6,7 +6,6 @@ use spillgate_core::node::TableOrigin;
 
 use super::key::{KeptKey, Keyring, fingerprint, parse_key};
 use crate::storage::check_owner;
-use crate::text::hex;
 
 /// Identifies the node that wrote a snapshot, and the table in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +34,7 @@ impl Identity {
     /// Identifies this node. `hash_key` is the key with which it hashes the keys of its limits.
     #[must_use]
     pub fn new(node: &str, cluster: Option<&str>, incarnation: u64, hash_key: &[u8; 16]) -> Self {
-        let key = if cluster.is_some() { fingerprint(hash_key) } else { hex(hash_key) };
+        let key = if cluster.is_some() { fingerprint(hash_key) } else { hex::encode(hash_key) };
         let node = node.to_owned();
         let cluster = cluster.map(ToOwned::to_owned);
         Self { node, cluster, incarnation, key, hash_key: None, lineage: None, saved: None }

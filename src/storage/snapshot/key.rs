@@ -5,8 +5,6 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 
-use crate::text::{hex, unhex};
-
 /// The keys that a node derives from its credentials. A single node has none.
 #[derive(Clone, Default)]
 pub struct Keyring {
@@ -29,12 +27,12 @@ pub(super) enum KeptKey {
 impl Keyring {
     /// Returns `None` if the system provides no random numbers.
     pub(super) fn keep(&self, hash_key: &[u8; 16]) -> Option<KeptKey> {
-        let Some(seal) = self.seals.first() else { return Some(KeptKey::Plain(hex(hash_key))) };
+        let Some(seal) = self.seals.first() else { return Some(KeptKey::Plain(hex::encode(hash_key))) };
         let mut nonce = [0; NONCE_LEN];
         let mut sealed = hash_key.to_vec();
         SystemRandom::new().fill(&mut nonce).ok()?;
         cipher(seal)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut sealed).ok()?;
-        Some(KeptKey::Sealed(hex(&nonce) + &hex(&sealed)))
+        Some(KeptKey::Sealed(hex::encode(nonce) + &hex::encode(&sealed)))
     }
 
     /// Returns the key with this fingerprint: the kept one if it can be opened, or else a derived one.
@@ -46,7 +44,7 @@ impl Keyring {
     fn open(&self, kept: &KeptKey) -> Option<[u8; 16]> {
         let bytes = match kept {
             KeptKey::Plain(text) => return parse_key(text),
-            KeptKey::Sealed(text) => unhex(text)?,
+            KeptKey::Sealed(text) => hex::decode(text).ok()?,
         };
         let (nonce, sealed) = bytes.split_first_chunk()?;
         self.seals.iter().find_map(|seal| {
@@ -63,11 +61,11 @@ fn cipher(seal: &[u8; 32]) -> Option<LessSafeKey> {
 
 /// Identifies a key without revealing it.
 pub(super) fn fingerprint(hash_key: &[u8; 16]) -> String {
-    hex(&digest(&SHA256, &[b"spillgate snapshot", &hash_key[..]].concat()).as_ref()[..8])
+    hex::encode(&digest(&SHA256, &[b"spillgate snapshot", &hash_key[..]].concat()).as_ref()[..8])
 }
 
 pub(super) fn parse_key(text: &str) -> Option<[u8; 16]> {
-    unhex(text)?.try_into().ok()
+    hex::decode(text).ok()?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -86,7 +84,7 @@ mod tests {
     #[test]
     fn the_first_secret_encrypts_the_hash_key_and_either_secret_decrypts_it() {
         let kept = keyring(&[1, 2]).keep(&KEY).unwrap();
-        assert!(!format!("{kept:?}").contains(&hex(&KEY)));
+        assert!(!format!("{kept:?}").contains(&hex::encode(KEY)));
         let found = |secrets: &[u8]| keyring(secrets).find(Some(&kept), &fingerprint(&KEY));
         assert_eq!([found(&[1]), found(&[3, 1]), found(&[2]), found(&[])], [Some(KEY), Some(KEY), None, None]);
     }

@@ -3,7 +3,7 @@
 use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
-use super::secret::{ClusterSecret, SecretKey, hex};
+use super::secret::{ClusterSecret, SecretKey};
 
 /// Every node's certificate contains this name, so a node can dial an address without knowing which node is there.
 pub(crate) const SERVER_NAME: &str = "spillgate";
@@ -29,7 +29,7 @@ impl NameScheme {
 
 /// Returns the DNS name that stands for the node's id in its certificate. It reveals nothing without the secret.
 pub(crate) fn hidden_name(key: &SecretKey, node: &str) -> String {
-    format!("{}.{SERVER_NAME}", hex(&key.derive("node-name", node)[..16]))
+    format!("{}.{SERVER_NAME}", hex::encode(&key.derive("node-name", node)[..16]))
 }
 
 pub(crate) fn names_dns(leaf: &CertificateDer<'_>, name: &str) -> bool {

@@ -44,7 +44,7 @@ impl ClusterSecret {
             origin: "to be made".into(),
             reason: "needs randomness and the system gave none".into(),
         })?;
-        Ok(format!("{PREFIX}{}", hex(&bytes)))
+        Ok(format!("{PREFIX}{}", hex::encode(bytes)))
     }
 
     /// Reads a file with one secret, or with two on separate lines. If every user of this machine can read the file, it
@@ -125,14 +125,6 @@ impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClusterSecret(hidden)")
     }
-}
-
-/// Returns the bytes in lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        text
-    })
 }
 
 fn invalid(origin: &str, reason: impl Into<String>) -> ClusterError {

@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::config::ClientCertificate;
+use super::redis::ClientCertificate;
 
 /// A client certificate and its key, as PEM and parsed.
 pub(crate) struct Identity {
