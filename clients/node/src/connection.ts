@@ -30,7 +30,7 @@ export interface Owner {
   /** The connection takes no more requests. The server has said that it won't handle those in `unhandled`. */
   closed(connection: Connection, unhandled: Request[]): void;
   /** Half of the timeout has passed without a byte from the server. Finds out whether it answers another request. */
-  doubt?(): Promise<boolean>;
+  probe?(): Promise<boolean>;
   /** The timeout has passed without a byte from the server. */
   silent?(cause: Error): void;
 }
@@ -156,7 +156,7 @@ export class Connection {
 
   readonly #tick = (): void => {
     if (this.#requests.length === 0) this.#stopTimer();
-    else if (++this.#ticks === TICKS / 2) this.#isAlive = this.#timeout < HOLD_MAX ? this.#owner?.doubt?.() : undefined;
+    else if (++this.#ticks === TICKS / 2) this.#isAlive = this.#timeout < HOLD_MAX ? this.#owner?.probe?.() : undefined;
     else if (this.#ticks === TICKS) void this.#expire();
   };
 

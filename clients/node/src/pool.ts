@@ -47,7 +47,7 @@ export class Pool implements Owner {
   #answeredAt = -Infinity;
   /** Set while the daemon hangs. Requests then fail at once, with this cause. */
   #silence: Error | undefined;
-  #doubt: Promise<boolean> | undefined;
+  #runningProbe: Promise<boolean> | undefined;
 
   constructor(endpoint: Endpoint, timeout: number) {
     this.#endpoint = endpoint;
@@ -85,9 +85,9 @@ export class Pool implements Owner {
     this.#free(connection);
   }
 
-  doubt(): Promise<boolean> {
-    return this.#doubt ??= this.#probe(this.#timeout / 2).then((outcome) => {
-      this.#doubt = undefined;
+  probe(): Promise<boolean> {
+    return this.#runningProbe ??= this.#probe(this.#timeout / 2).then((outcome) => {
+      this.#runningProbe = undefined;
       return outcome === 'answered';
     });
   }

@@ -67,7 +67,7 @@ impl Http {
         Arc::new(Self { router: router::router(api.clone()), api })
     }
 
-    /// Handles one request that leaves the fast path (see `connection/plain`). Routing and middleware cost as much as a
+    /// Handles one request that leaves the fast path (see `connection/fast_path`). Routing and middleware cost as much as a
     /// whole check, so this method recognizes the two check requests by their path. The router gets them only if the
     /// method or the token is wrong. Responses to checks are not streamed.
     pub async fn answer<B>(

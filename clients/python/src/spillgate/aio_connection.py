@@ -7,7 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Self, TypeVar, cast
 
-from .connection import HOLD_MAX, Doubt, is_ready, timeouts_of_hold
+from .connection import HOLD_MAX, Probe, is_ready, timeouts_of_hold
 from .endpoint import Address, Endpoint
 from .response import Reader, Response
 
@@ -59,25 +59,25 @@ class Connection(asyncio.Protocol):
         if not self._transport.is_closing():
             self._transport.write(data)
 
-    async def receive(self, timeout: float, doubt: Doubt | None = None) -> Response:
-        """Return the next response. With `doubt`, the wait goes on while the daemon may be holding the request."""
+    async def receive(self, timeout: float, probe: Probe | None = None) -> Response:
+        """Return the next response. With `probe`, the wait goes on while the daemon may be holding the request."""
         try:
             while (response := self._reader.next()) is None:
                 self._changed.clear()
-                if doubt and timeout < HOLD_MAX:
-                    await self._wait_for_held(timeout, doubt)
+                if probe and timeout < HOLD_MAX:
+                    await self._wait_for_held(timeout, probe)
                 else:
                     await within(timeout, self._changed.wait())
         except ConnectionResetError as error:
             raise self._error or error from None
         return response
 
-    async def _wait_for_held(self, timeout: float, doubt: Doubt) -> None:
+    async def _wait_for_held(self, timeout: float, probe: Probe) -> None:
         """Wait for input. In the middle of each timeout, probe the daemon."""
         probes: list[Future[bool]] = []
         for _ in range(timeouts_of_hold(timeout)):
             with suppress(TimeoutError):
-                await within(timeout, self._changed.wait(), lambda: probes.append(doubt()))
+                await within(timeout, self._changed.wait(), lambda: probes.append(probe()))
                 return
             if not await within(HOLD_MAX, asyncio.wrap_future(probes[-1])):
                 break

@@ -9,8 +9,8 @@ from typing import Any, TypeVar, get_args
 from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
-from .endpoint import Endpoint
 from .circuit_breaker import CircuitBreaker
+from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
@@ -49,7 +49,7 @@ class Pool:
         try:
             connection = await self._connection(timeout)
             connection.send(request)
-            response = await connection.receive(timeout, None if is_strict else self._breaker.doubt)
+            response = await connection.receive(timeout, None if is_strict else self._breaker.probe)
         except (Exception, asyncio.CancelledError) as error:
             if connection:
                 _abandon(connection, late)
@@ -93,7 +93,7 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch))
             while True:
-                response = await connection.receive(self._timeout, self._breaker.doubt)
+                response = await connection.receive(self._timeout, self._breaker.probe)
                 self._breaker.answered = time.monotonic()
                 if not (future := batch.popleft()[1]).done():
                     future.set_result(response)

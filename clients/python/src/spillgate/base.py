@@ -11,8 +11,8 @@ from urllib.parse import quote
 
 from . import route
 from .calls import Call, key_text
-from .endpoint import Endpoint
 from .circuit_breaker import CircuitBreaker
+from .endpoint import Endpoint
 from .outage import Outage
 from .prefix import prefix_text, prefixed, prefixed_idempotency_key, remove_prefix, with_prefix
 from .response import Response

@@ -19,28 +19,28 @@ class CircuitBreaker:
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
         self._endpoint, self._timeout = endpoint, timeout
-        self._probe: threading.Event | None = None
-        """The event that ends the current probe."""
-        self._doubt: Future[bool] | None = None
+        self._watch: threading.Event | None = None
+        """The event that ends the probing of a daemon that hangs."""
+        self._probe: Future[bool] | None = None
         self._lock = threading.Lock()
         self.answered = 0.0
         """When the last response was read."""
 
     @property
     def is_on(self) -> bool:
-        return self._probe is not None and not self._probe.is_set()
+        return self._watch is not None and not self._watch.is_set()
 
     def refuse(self) -> None:
-        """Raise the error of a request that is not sent because of the breaker, if there is one."""
+        """Raise the error of a request that is not sent while the daemon hangs."""
         if self.is_on:
             raise TimeoutError("it has not answered since an earlier request timed out")
 
-    def doubt(self) -> Future[bool]:
+    def probe(self) -> Future[bool]:
         """Begin to find out whether the daemon answers a probe within half of the timeout."""
         with self._lock:
-            if self._doubt and not self._doubt.done():
-                return self._doubt
-            is_alive = self._doubt = Future[bool]()
+            if self._probe and not self._probe.done():
+                return self._probe
+            is_alive = self._probe = Future[bool]()
             is_alive.set_running_or_notify_cancel()  # One caller must not cancel it for the others.
 
         def find_out() -> None:
@@ -52,7 +52,7 @@ class CircuitBreaker:
                 is_alive.set_result(True)
 
         try:
-            threading.Thread(target=find_out, name="spillgate doubt", daemon=True).start()
+            threading.Thread(target=find_out, name="spillgate single probe", daemon=True).start()
         except RuntimeError:  # The process can start no more threads.
             is_alive.set_result(False)
         return is_alive
@@ -62,16 +62,16 @@ class CircuitBreaker:
         with self._lock:
             if self.is_on or not _is_silence(error, max(began, self.answered), self._timeout):
                 return
-            ended = self._probe = threading.Event()
+            ended = self._watch = threading.Event()
         arguments = (weakref.ref(self), ended, self._endpoint, self._timeout)
         try:
-            threading.Thread(target=_probe, args=arguments, name="spillgate probe", daemon=True).start()
+            threading.Thread(target=_watch, args=arguments, name="spillgate probe", daemon=True).start()
         except RuntimeError:  # The process can start no more threads.
             ended.set()
 
     def end(self) -> None:
-        if self._probe:
-            self._probe.set()
+        if self._watch:
+            self._watch.set()
 
 
 def _is_silence(error: BaseException, since: float, timeout: float) -> bool:
@@ -85,14 +85,14 @@ def _ask(endpoint: Endpoint, timeout: float) -> None:
         connection.receive(timeout)
 
 
-def _probe(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
+def _watch(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
     """Set `ended` once the daemon answers or fails without delay. Stop early if the client is gone."""
-    patience = max(timeout, PROBE_TIMEOUT)
+    probe_timeout = max(timeout, PROBE_TIMEOUT)
     try:
         while breaker() and not ended.is_set():
             began = time.monotonic()
             try:
-                _ask(endpoint, patience)
+                _ask(endpoint, probe_timeout)
                 return
             except OSError as error:
                 if not _is_silence(error, began, timeout):

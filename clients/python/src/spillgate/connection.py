@@ -17,7 +17,7 @@ T = TypeVar("T")
 READ_BYTES = 64 << 10
 HOLD_MAX = 1
 """For how many seconds a daemon that answers probes may hold a request. A node does that while it asks its peers."""
-Doubt = Callable[[], Future[bool]]
+Probe = Callable[[], Future[bool]]
 """Begins to find out whether the daemon answers another request."""
 
 
@@ -30,7 +30,7 @@ class Connection:
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
         self._reader = Reader()
-        self._doubt: Doubt | None = None
+        self._probe: Probe | None = None
         *others, last = endpoint.addresses()
         for address in others:
             with suppress(OSError):
@@ -44,9 +44,9 @@ class Connection:
             if data:
                 self._wait(True, timeout)
 
-    def receive(self, timeout: float, doubt: Doubt | None = None) -> Response:
-        """Return the next response. With `doubt`, the wait goes on while the daemon may be holding the request."""
-        reader, self._doubt = self._reader, doubt if timeout < HOLD_MAX else None
+    def receive(self, timeout: float, probe: Probe | None = None) -> Response:
+        """Return the next response. With `probe`, the wait goes on while the daemon may be holding the request."""
+        reader, self._probe = self._reader, probe if timeout < HOLD_MAX else None
         while (response := reader.next()) is None:
             # TLS keeps no input of its own, because a read has room for a whole record.
             self._wait(False, timeout)
@@ -100,8 +100,8 @@ class Connection:
 
     def _wait(self, writes: bool, timeout: float) -> None:
         descriptor = self._socket.fileno()
-        if self._doubt and not writes:
-            is_done = _is_answered(descriptor, timeout, self._doubt)
+        if self._probe and not writes:
+            is_done = _is_answered(descriptor, timeout, self._probe)
         else:
             is_done = is_ready(descriptor, writes, timeout)
         if not (is_done or is_ready(descriptor, writes, 0)):
@@ -113,13 +113,13 @@ def timeouts_of_hold(timeout: float) -> int:
     return math.ceil(HOLD_MAX / max(timeout, 0.001))
 
 
-def _is_answered(descriptor: int, timeout: float, doubt: Doubt) -> bool:
+def _is_answered(descriptor: int, timeout: float, probe: Probe) -> bool:
     """Wait until a socket can be read. After half of each timeout, probe the daemon."""
     if is_ready(descriptor, False, timeout / 2):
         return True
     with suppress(TimeoutError):
         for _ in range(timeouts_of_hold(timeout)):
-            is_alive = doubt()
+            is_alive = probe()
             if is_ready(descriptor, False, timeout / 2):
                 return True
             if not is_alive.result(HOLD_MAX):

@@ -8,9 +8,9 @@ from contextlib import closing, suppress
 from typing import get_args
 from weakref import WeakValueDictionary
 
+from .circuit_breaker import CircuitBreaker
 from .connection import Connection
 from .endpoint import Endpoint
-from .circuit_breaker import CircuitBreaker
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
@@ -57,7 +57,7 @@ class Pool:
         try:
             connection = self._connection(timeout)
             connection.send(request, timeout)
-            response = connection.receive(timeout, None if is_strict else self._breaker.doubt)
+            response = connection.receive(timeout, None if is_strict else self._breaker.probe)
         except BaseException as error:
             if connection:
                 _abandon(connection, late)
@@ -111,7 +111,7 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch), self._timeout)
             while True:
-                response = connection.receive(self._timeout, self._breaker.doubt)
+                response = connection.receive(self._timeout, self._breaker.probe)
                 self._breaker.answered = time.monotonic()
                 with suppress(InvalidStateError):
                     batch.popleft()[1].set_result(response)

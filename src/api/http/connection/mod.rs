@@ -63,7 +63,7 @@ impl Protocol for Router {
     }
 }
 
-/// Serves one connection. With `handlers`, it answers [fast-path](plain) requests and those of a [gateway] by itself.
+/// Serves one connection. With `handlers`, it answers [fast-path](fast_path) requests and those of a [gateway] by itself.
 /// `answer` answers all others, through hyper. hyper decides pipelined requests one after another. So it gets only one
 /// request if the length of that is known, and otherwise keeps the connection.
 pub async fn serve<S, A, F, B>(

@@ -3,7 +3,7 @@
 //! hyper supports any method, header and body, and needs several times as long as a check to parse a request and build
 //! a response. Clients that send many checks use fast-path requests: HTTP/1.1 with keep-alive, a `Content-Length` and
 //! JSON. The responses to pipelined requests are sent with one write. While one of them waits, the later ones are
-//! decided [`together`] with it.
+//! decided [together](pipelining) with it.
 
 mod handlers;
 mod pipelining;
