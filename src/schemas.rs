@@ -64,7 +64,7 @@ members! {
     optional_cost = optional_number(0, COST_MAX);
     /// The number of tokens. The default is 1. A count takes no more than a check.
     optional_tokens = optional_number(0, CAPACITY_MAX);
-    /// The number of refusals within one period of the rate.
+    /// The number of denials within one period of the rate.
     refusals = number(1, COST_MAX);
     /// The tokens in a full bucket. Windows have no burst.
     burst = optional_number(1, CAPACITY_MAX);
@@ -92,6 +92,6 @@ members! {
     /// Whether the node should get traffic.
     readiness = word(&["ready", "joining", "draining"]);
     /// `self` is this node's own address. A `silent` seed does not respond. `refused` means that one of the two nodes
-    /// refuses the other.
+    /// rejects the other.
     seed_state = word(&["ok", "self", "silent", "refused"]);
 }

@@ -70,7 +70,7 @@ pub struct CheckRequest<'a> {
     pub key: Cow<'a, str>,
     /// Tokens wanted.
     pub cost: u64,
-    /// How long the node may wait for tokens before it refuses the request.
+    /// How long the node may wait for tokens before it denies the request.
     pub wait: Nanos,
     /// `normal`, or a priority in the limit's `reserve`.
     pub priority: Cow<'a, str>,

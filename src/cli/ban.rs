@@ -16,7 +16,7 @@ use crate::responses::{Ban, BansPage, Key, Warning};
 
 const EXAMPLES: &str = "\
 Examples:
-  spillgate ban set api 203.0.113.9 --for 1h    all nodes refuse the key within a second
+  spillgate ban set api 203.0.113.9 --for 1h    all nodes deny the key within a second
   spillgate ban set api 203.0.113.0/24 --for 1h
   spillgate ban delete api 203.0.113.9
   spillgate ban list";

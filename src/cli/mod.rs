@@ -117,9 +117,9 @@ pub enum Command {
     Status(StatusArgs),
     /// Watch a running node and its cluster: rates, busiest and most denied keys, round trips.
     Top(TopArgs),
-    /// Check a running node and its configuration for common mistakes, and say what to do.
+    /// Check a running node and its configuration for common problems, and say what to do.
     Doctor(DoctorArgs),
-    /// Send an access log through your limits: who would be refused, and which limit would fit?
+    /// Send an access log through your limits: who would be denied, and which limit would fit?
     Replay(ReplayArgs),
     /// Simulate a cluster, its network and its faults, and show how far it exceeds the limit.
     Simulate(SimulateArgs),

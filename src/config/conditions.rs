@@ -14,7 +14,7 @@ const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", address, 
 pub(super) struct Notes {
     /// The patterns that can't match.
     pub dead: Vec<Problem>,
-    /// The settings that may be mistakes.
+    /// The settings that may be errors.
     pub warnings: Vec<Problem>,
 }
 

@@ -17,7 +17,7 @@ const ACCURACIES: [Accuracy; 3] =
 pub struct LimitFlag {
     /// The limits.
     pub limits: Vec<Limit>,
-    /// What may be a mistake in them.
+    /// What may be an error in them.
     pub warnings: Vec<String>,
 }
 

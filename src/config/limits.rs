@@ -18,7 +18,7 @@ use super::section::Section;
 use crate::responses::Warning;
 use spillgate_toml::{Place, Problem};
 
-/// Reads all limits. Limits from flags replace those of the same name in the file. What may be a mistake, but has
+/// Reads all limits. Limits from flags replace those of the same name in the file. What may be an error, but has
 /// a meaning, is added to `warnings`.
 pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides, warnings: &mut Vec<Problem>) -> Limits {
     warnings.extend(overrides.limit_warnings.iter().map(|text| Problem::new(Place::Flag(LIMIT_FLAG), text.clone())));

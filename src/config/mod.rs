@@ -85,7 +85,7 @@ pub struct Config {
     pub limits: Limits,
     /// The rules for gateways.
     pub gateways: Gateways,
-    /// What may be a mistake in the limits, each with its file and line. It doesn't stop a node.
+    /// What may be an error in the limits, each with its file and line. It doesn't stop a node.
     pub limit_warnings: Vec<String>,
 }
 
@@ -175,7 +175,7 @@ impl Config {
         Self::read(path, overrides, NamedFile::probe)
     }
 
-    /// All that may be a mistake, but doesn't stop a node.
+    /// All that may be an error, but doesn't stop a node.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.limit_warnings.iter().chain(&self.gateways.dead_patterns).chain(&self.gateways.warnings)
     }

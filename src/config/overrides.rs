@@ -44,7 +44,7 @@ pub struct Overrides {
     pub secret_file: Option<PathBuf>,
     /// Added to the limits in the file. A limit replaces the one with the same name there.
     pub limits: Vec<Limit>,
-    /// What may be a mistake in the text of `limits`.
+    /// What may be an error in the text of `limits`.
     pub limit_warnings: Vec<String>,
 }
 

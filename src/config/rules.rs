@@ -165,7 +165,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
     {
         let capacity = known.rule().capacity();
         let text =
-            format!("cost {} is above the capacity {capacity} of limit {limit:?}: all would be refused", cost.value);
+            format!("cost {} is above the capacity {capacity} of limit {limit:?}: all would be denied", cost.value);
         section.report(cost.place, &text);
     }
 

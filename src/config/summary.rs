@@ -188,7 +188,7 @@ impl fmt::Display for LimitLine<'_> {
             write!(f, ", priority {} leaves {}%", reserve.priority, percent(reserve.fraction))?;
         }
         if let Some(ban) = spec.ban {
-            write!(f, ", ban for {} after {} refusal{}", ban.time, ban.after, if ban.after == 1 { "" } else { "s" })?;
+            write!(f, ", ban for {} after {} denial{}", ban.time, ban.after, if ban.after == 1 { "" } else { "s" })?;
         }
 
         self.0.plans().try_for_each(|(name, plan)| write!(f, ", plan {name} {}", plan.rate()))?;

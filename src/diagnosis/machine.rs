@@ -42,7 +42,7 @@ fn readiness(cluster: &Cluster) -> Check {
             "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not answer. The log says why it waits.",
         )),
         "draining" => Some(Finding::new(
-            "the node refuses all checks, because it was drained or is being stopped",
+            "the node rejects all checks, because it was drained or is being stopped",
             "Send `DELETE /v1/drain` if it should get traffic again.",
         )),
         _ => None,
@@ -104,7 +104,7 @@ fn unshared_limit(name: &str) -> Finding {
 pub(super) fn configuration(health: &Health) -> Check {
     let error = health.configuration_error.as_ref().map(|error| {
         Finding::new(
-            format!("the configuration has a mistake, so an earlier one stays in force: {}", one_line(error)),
+            format!("the configuration has an error, so an earlier one stays in force: {}", one_line(error)),
             "Correct the file. The node reads it again when it changes.",
         )
     });

@@ -24,7 +24,7 @@ pub struct Check {
     pub findings: Vec<Finding>,
 }
 
-/// A mistake, and what to do about it.
+/// A problem, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     pub cause: String,
@@ -107,13 +107,13 @@ fn one_line(reason: &str) -> String {
 /// The findings, and the names of the checks that have none.
 #[derive(Serialize, ToSchema)]
 pub struct Findings<'a> {
-    /// The mistakes that were found.
+    /// The problems that were found.
     findings: Vec<CheckFinding<'a>>,
     /// The names of the checks that found nothing.
     fine: Vec<&'a str>,
 }
 
-/// A mistake that a check has found, and what to do about it.
+/// A problem that a check has found, and what to do about it.
 #[derive(Serialize, ToSchema)]
 struct CheckFinding<'a> {
     /// The name of the check.

@@ -76,7 +76,7 @@ fn each_problem_has_a_finding_with_its_remedy() {
 
     for (path, value, check, parts) in [
         ("/state", json!("joining"), "node", ["not ready", "join_timeout"]),
-        ("/state", json!("draining"), "node", ["refuses all checks", "DELETE /v1/drain"]),
+        ("/state", json!("draining"), "node", ["rejects all checks", "DELETE /v1/drain"]),
         (
             "/redis",
             json!({"address": "r:6379", "state": "down", "last_error": "refused"}),
@@ -202,7 +202,7 @@ fn denials_of_keys_with_tokens_are_reported_with_the_remedy_for_their_reason() {
         assert_eq!(found(&facts), [], "these keys had no tokens");
         facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);
         let found = found(&facts);
-        assert!(found[0].1.starts_with("5 % of the recent requests of api were refused"), "{found:?}");
+        assert!(found[0].1.starts_with("5 % of the recent requests of api were denied"), "{found:?}");
         assert!(found[0].1.contains(remedy), "{found:?}");
     }
 }

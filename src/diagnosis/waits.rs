@@ -53,7 +53,7 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
     }
 
     let cause = format!(
-        "{:.0} % of the recent requests of {} were refused although their keys had tokens ({wrong:.0} at all nodes together)",
+        "{:.0} % of the recent requests of {} were denied although their keys had tokens ({wrong:.0} at all nodes together)",
         100.0 * wrong / requests.max(wrong),
         printable(&limit.name)
     );
@@ -92,7 +92,7 @@ fn short_wait(facts: &Facts, limit: &Limit) -> Option<Finding> {
         return None;
     }
     let cause = format!(
-        "the `confirm_wait` of {} is {}, but a round trip takes up to {}: keys that have tokens will be refused",
+        "the `confirm_wait` of {} is {}, but a round trip takes up to {}: keys that have tokens will be denied",
         printable(&limit.name),
         format_millis(limit.confirm_wait_ms),
         format_millis(trip_ms)

@@ -212,7 +212,7 @@ pub struct KeysSet {
     pub warnings: Vec<Warning>,
 }
 
-/// A key that all nodes refuse.
+/// A key that all nodes deny.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Ban {

@@ -70,7 +70,7 @@ pub struct Limit {
     /// a calendar window, and else 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<u8>,
-    /// When a key is banned for its refusals. `null` means never.
+    /// When a key is banned for its denials. `null` means never.
     pub ban: Option<BanRule>,
     /// The keys and prefixes that have another rate.
     pub overrides: Vec<Override>,
@@ -86,11 +86,11 @@ pub struct Limit {
     pub changed_by: Option<String>,
 }
 
-/// After how many refusals a key is banned, and for how long.
+/// After how many denials a key is banned, and for how long.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct BanRule {
-    /// The number of refusals within one period of the rate.
+    /// The number of denials within one period of the rate.
     pub after: u64,
     /// How long the ban lasts, like `15m`.
     pub r#for: String,

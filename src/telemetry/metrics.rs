@@ -185,7 +185,7 @@ fn durations(durations: &Durations, text: &mut String) {
 fn limits(sample: &Sample<'_>) {
     describe_counter!(
         "spillgate_checks_total",
-        "Checks by outcome: allowed, would_deny (a dry run), or the refusal reason"
+        "Checks by outcome: allowed, would_deny (a dry run), or the denial reason"
     );
     describe_counter!(
         "spillgate_unavailable_total",
@@ -446,8 +446,8 @@ fn certificate(sample: &Sample<'_>) {
 }
 
 fn troubles(sample: &Sample<'_>) {
-    describe_gauge!("spillgate_draining", "Whether the node refuses all checks");
-    describe_gauge!("spillgate_configuration_refused", "Whether a changed file has a mistake, and is not in force");
+    describe_gauge!("spillgate_draining", "Whether the node rejects all checks");
+    describe_gauge!("spillgate_configuration_refused", "Whether a changed file has an error, and is not in force");
     describe_gauge!("spillgate_members_away", "Peers that vanished in the last day, and are neither back nor replaced");
     describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster answers");
     gauge!("spillgate_draining").set(f64::from(sample.is_draining));

@@ -98,7 +98,7 @@ def tables(results: Results) -> dict[str, str]:
 
     return {
         "overshoot": of(results.over, SCENARIOS),
-        "wrong refusals": of(results.wrong, USERS),
+        "wrong denials": of(results.wrong, USERS),
         "utilisation": of(results.used, SCENARIOS),
     }
 

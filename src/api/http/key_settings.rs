@@ -86,7 +86,7 @@ struct ManyBody {
     keys: Vec<Object<SettingsBody>>,
     /// If this is true, the settings are only checked.
     dry_run: Option<bool>,
-    /// If this is true, an item that has only a key removes that key's settings. Otherwise it is a mistake.
+    /// If this is true, an item that has only a key removes that key's settings. Otherwise it is an error.
     remove_empty: Option<bool>,
 }
 

@@ -35,7 +35,7 @@ pub async fn history(State(api): Shared, uri: Uri) -> Answered {
     Ok(answer::json(&history::history(&intervals, &keys)))
 }
 
-/// Returns what `spillgate doctor` finds at this node, and the mistakes in the requests and files of its peers.
+/// Returns what `spillgate doctor` finds at this node, and the problems in the requests and files of its peers.
 #[utoipa::path(get, path = "/v1/doctor", operation_id = "get_findings",
     responses((status = 200, body = Findings<'_>), (status = 503)))]
 pub async fn doctor(State(api): Shared) -> Answered {
@@ -93,7 +93,7 @@ fn cluster_of(api: &Api) -> Cluster {
 /// The result of reading the configuration again.
 #[derive(Serialize, ToSchema)]
 struct Reloaded {
-    /// Always `true`. A configuration with a mistake gets an error instead.
+    /// Always `true`. A configuration with an error gets an error instead.
     reloaded: bool,
     /// What has changed, in words.
     changes: String,
@@ -114,7 +114,7 @@ struct Status {
     status: &'static str,
 }
 
-/// Makes the node refuse all checks.
+/// Makes the node reject all checks.
 #[utoipa::path(post, path = "/v1/drain", responses((status = 200, body = Status)))]
 pub async fn drain(State(api): Shared) -> Response<Body> {
     api.control.drain();

@@ -38,12 +38,12 @@ pub(super) struct RuleBody {
     /// For a calendar window, the start of any one period, in local time.
     #[schema(example = "2026-01-31T00:00")]
     starts: Option<String>,
-    /// Bans a key that is refused again and again.
+    /// Bans a key that is denied again and again.
     #[schema(value_type = Option<BanBody>)]
     ban: Option<Object<BanBody>>,
 }
 
-/// After how many refusals a key is banned, and for how long.
+/// After how many denials a key is banned, and for how long.
 #[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewBanRule)]

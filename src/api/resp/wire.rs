@@ -2,7 +2,7 @@
 //! length is checked before the parser asks for more bytes, and only quoted words are copied.
 //!
 //! General parsers also accept replies, which can be nested: `redis-protocol` 6 overflowed its stack on 200,000 nested
-//! arrays, and refused typed lines.
+//! arrays, and rejected typed lines.
 
 use std::ops::Range;
 

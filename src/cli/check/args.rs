@@ -19,7 +19,7 @@ Examples:
   spillgate check api user:42 --wait 200ms     waits up to 200 ms for missing tokens
   spillgate check api user:42 && ./send        runs ./send only if allowed
 
-Exits with 0 if allowed, 1 if denied, and 2 if the node can't be reached, refuses the request,
+Exits with 0 if allowed, 1 if denied, and 2 if the node can't be reached, rejects the request,
 or can never grant so many tokens.";
 const PEEK_EXAMPLES: &str = "Example:\n  spillgate peek api user:42";
 pub(in crate::cli) const CHARGE_EXAMPLES: &str = "\

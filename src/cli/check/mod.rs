@@ -130,7 +130,7 @@ fn check_text(decision: &Decision) -> String {
         None => "never granted".to_owned(),
         Some(ms) => format!("retry in {}", format_millis(ms as f64)),
     };
-    format!("denied ({}), {retry}: {left}", reason.unwrap_or("another check refused"))
+    format!("denied ({}), {retry}: {left}", reason.unwrap_or("another check denied"))
 }
 
 fn peek_text(decision: &Decision) -> String {

@@ -12,7 +12,7 @@ const EXAMPLES: &str = "\
 Examples:
   spillgate demo                                  three nodes with a limit of 1000/s, under three times that load
   spillgate demo --crash                          kills a node under that load, and starts it again
-  spillgate demo --nodes 5 --accuracy strict      never exceeds the limit, but refuses some more requests
+  spillgate demo --nodes 5 --accuracy strict      never exceeds the limit, but denies some more requests
   spillgate demo --limit 600/m --burst 50 --load 10 --for 30s
   spillgate demo --stay                           leaves the nodes running, to try them with curl";
 

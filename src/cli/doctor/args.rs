@@ -15,7 +15,7 @@ Examples:
   spillgate doctor --config /etc/spillgate/spillgate.toml    the file, and the node that runs with it
   spillgate doctor --addr http://10.0.0.3:8470 --token-file token --verbose
 
-Exits with 0 if nothing is found, 1 if there is something to do, and 2 if the node refuses the requests.";
+Exits with 0 if nothing is found, 1 if there is something to do, and 2 if the node rejects the requests.";
 
 /// Arguments of `spillgate doctor`.
 #[derive(Args, Clone, Debug)]

@@ -46,7 +46,7 @@ fn rules(path: &Path, config: &Config) -> Check {
     };
     let idle = config.warnings().map(|text| Finding::new(text, "Correct or remove it."));
     let findings = config.gateways.missing_limits(&config.limits).map(finding).chain(idle);
-    Check::new("file", format!("{} has no mistake", path.display()), findings)
+    Check::new("file", format!("{} has no error", path.display()), findings)
 }
 
 /// Finds files with secrets that every user of the machine may read.

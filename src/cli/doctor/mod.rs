@@ -1,4 +1,4 @@
-//! `spillgate doctor`: checks a running node and its configuration file for common mistakes, and says what to do.
+//! `spillgate doctor`: checks a running node and its configuration file for common problems, and says what to do.
 
 pub(super) mod args;
 mod file;
@@ -69,7 +69,7 @@ pub async fn run(
 ) -> Result<Exit, ClientError> {
     let mut checks = file.map(|(path, config)| file::checks(path, config)).unwrap_or_default();
     let Some(client) = client else {
-        let cause = "its address is unknown, because the file has mistakes, so it was not checked";
+        let cause = "its address is unknown, because the file has errors, so it was not checked";
         let remedy = "Correct the file, or name the address with --addr.";
         checks.push(Check::new("node", "", [Finding::new(cause, remedy)]));
         return report(&checks, verbose, output);

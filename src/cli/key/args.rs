@@ -40,7 +40,7 @@ pub enum KeyCommand {
     Delete(OneKey),
     /// Show the keys that have settings.
     List(ListArgs),
-    /// Replace the settings of the keys in a CSV file. If it has a mistake, nothing is changed.
+    /// Replace the settings of the keys in a CSV file. If it has an error, nothing is changed.
     Import(ImportArgs),
     /// Write the settings of all keys as CSV.
     Export(ExportArgs),

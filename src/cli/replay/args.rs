@@ -22,7 +22,7 @@ load balancers, the W3C format of CloudFront and IIS, and CSV or TSV with the co
 time and key. A log may be compressed with gzip, and its lines may have any order.
 
 A replay opens no port, and does not write to data_dir. It exits with 0 also if requests would be
-refused, and with 2 if no line can be read.";
+denied, and with 2 if no line can be read.";
 
 /// Arguments of `spillgate replay`.
 #[derive(Args, Clone, Debug)]

@@ -101,9 +101,9 @@ fn plot_over_time(out: &mut String, timeline: &Timeline) {
     };
     let lines = [line("admitted", |counts| counts.requests, false), line("over", |counts| counts.denied, true)];
 
-    let title = "Refusals over time";
+    let title = "Denials over time";
     let unit = format!("requests in {}", Nanos::from_secs(timeline.interval));
-    let key = "<span><i class=\"a\"></i>all requests</span><span><i class=\"v\"></i>refused</span>";
+    let key = "<span><i class=\"a\"></i>all requests</span><span><i class=\"v\"></i>denied</span>";
     figure(out, title, key, &curves_along(title, &time_axis(timeline.start, seconds), &unit, &lines, &[]));
 }
 
@@ -143,7 +143,7 @@ fn plot_denied_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults)
         let denied = needed.len() - needed.partition_point(|need| *need <= capacity);
         (format!("{}{name} {capacity}", if capacity == own { "your " } else { "" }), denied as f64)
     };
-    let title = format!("Refused keys against the {name}");
+    let title = format!("Denied keys against the {name}");
     let plot = bars(&title, "", "overbar", &capacities.into_iter().map(bar).collect::<Vec<_>>());
-    figure(out, &title, "keys with at least one refused request", &plot);
+    figure(out, &title, "keys with at least one denied request", &plot);
 }

@@ -326,7 +326,7 @@ impl<'r> Router<'r> {
             }
             if *denied > 0 {
                 let why = "for their address or for having too many keys";
-                notes.push(format!("The rule {name} itself refuses {} of the requests, {why}.", grouped(*denied)));
+                notes.push(format!("The rule {name} itself denies {} of the requests, {why}.", grouped(*denied)));
             }
         }
         if let Some(plan) = &self.unknown_plan {

@@ -67,16 +67,16 @@ fn denials(limit: &LimitResults) -> Answer {
         text += &format!(" {} of the keys would be banned.", grouped(limit.banned_keys));
     }
     if limit.denied_elsewhere > 0 {
-        text += &format!(" Other limits of the rule would refuse {} more.", grouped(limit.denied_elsewhere));
+        text += &format!(" Other limits of the rule would deny {} more.", grouped(limit.denied_elsewhere));
     }
 
     let has_examples = limit.most_denied.iter().any(|key| key.user_agent.is_some() || key.path.is_some());
-    let mut header = vec!["key", "requests", "refused"];
+    let mut header = vec!["key", "requests", "denied"];
     if has_examples {
         header.extend(["first path", "user agent"]);
     }
     let rows = limit.most_denied.iter().map(|key| denied_row(key)[..header.len()].to_vec()).collect();
-    Answer { question: "Who would be refused?", text, header, rows }
+    Answer { question: "Who would be denied?", text, header, rows }
 }
 
 fn denied_row(key: &KeyResults) -> [String; 5] {
@@ -106,7 +106,7 @@ fn advice(limit: &LimitResults) -> Option<Answer> {
             ordinary.capacity, own.all
         );
     } else {
-        text += &format!(" of {} refuses nobody.", own.all);
+        text += &format!(" of {} denies nobody.", own.all);
     }
     text += if is_window {
         " These are the smallest quotas that serve a part of the keys."
@@ -147,8 +147,8 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
 
     let without_bans = if limit.rule.spec().ban.is_some() { " Bans are left out." } else { "" };
     let mut text = format!(
-        "Simulated on {}: {part}.{without_bans} One node would refuse {}. The overshoot is the most tokens that a key \
-         got beyond its limit. A refusal is wrong if its key kept the limit.",
+        "Simulated on {}: {part}.{without_bans} One node would deny {}. The overshoot is the most tokens that a key \
+         got beyond its limit. A denial is wrong if its key kept the limit.",
         cluster.description,
         part_of(cluster.denied_by_one_node, cluster.requests, "requests"),
     );
@@ -165,7 +165,7 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
         text += &format!(" Up to {} of the requests got no decision.", grouped(undecided));
     }
 
-    let header = vec!["accuracy", "refused", "overshoot", "wrong refusals", "median wait", "p99 wait", "longest wait"];
+    let header = vec!["accuracy", "denied", "overshoot", "wrong denials", "median wait", "p99 wait", "longest wait"];
     Some(Answer {
         question: "What would a cluster change?",
         text,

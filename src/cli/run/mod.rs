@@ -38,7 +38,7 @@ Examples:
 The lease is held until the command and all processes that it has started have ended.
 
 Exits with the command's code, or 128 plus the signal that ended it. Otherwise: 1 if there was no
-lease in time, 2 if the node can't be reached or refuses the request, 75 if the command was stopped
+lease in time, 2 if the node can't be reached or rejects the request, 75 if the command was stopped
 because the lease was lost, 126 if it can't be run, 127 if it is not found.";
 
 /// Arguments of `spillgate run`.

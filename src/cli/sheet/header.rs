@@ -124,7 +124,7 @@ fn spaced(name: &str) -> String {
 }
 
 /// The one of the `known` columns that the column `name` may stand for. That is a column whose name has one typing
-/// mistake, as "Strats", or has a word that begins like the known name, as "Start Date".
+/// error, as "Strats", or has a word that begins like the known name, as "Start Date".
 fn meant(name: &str, mut known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let whole = plain(name);
     let name = format!("{name} {}", spaced(name)).to_lowercase();

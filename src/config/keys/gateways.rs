@@ -16,7 +16,7 @@ pub(super) static ENVOY: &[Key] = &[
         "headers",
         Kind::Choice(&[EnvoyHeaders::Policy.as_str(), EnvoyHeaders::Numbers.as_str(), EnvoyHeaders::None.as_str()]),
         "The headers for clients. policy: RateLimit and RateLimit-Policy. numbers: RateLimit-Limit, RateLimit-Remaining \
-         and RateLimit-Reset. Both add Retry-After to refusals.",
+         and RateLimit-Reset. Both add Retry-After to denials.",
     )
     .defaults_to("\"policy\""),
     key(
@@ -35,7 +35,7 @@ pub(super) static RULE: &[Key] = &[
     key(
         "limits",
         Kind::Tables(COUNTED),
-        "The limits of the rule. A request takes tokens from every limit that applies to it. If one of them refuses \
+        "The limits of the rule. A request takes tokens from every limit that applies to it. If one of them denies \
          the request, it takes none.",
     )
     .required(),
@@ -80,7 +80,7 @@ pub(super) static RULE: &[Key] = &[
     key(
         "deny_status",
         Kind::Count { least: 400, most: 599 },
-        "The status of a refusal. Use 403 for NGINX's auth_request, which doesn't pass on 429. Envoy and Traefik can \
+        "The status of a denial. Use 403 for NGINX's auth_request, which doesn't pass on 429. Envoy and Traefik can \
          take 500 or more for an outage.",
     )
     .defaults_to("429"),
@@ -120,7 +120,7 @@ pub(super) static RULE: &[Key] = &[
     key(
         "deny",
         Kind::Networks,
-        "Clients with these addresses are refused. If an address is in both exempt and deny, the entry with the \
+        "Clients with these addresses are denied. If an address is in both exempt and deny, the entry with the \
          longer prefix applies. Default: none.",
     ),
     key(

@@ -82,7 +82,7 @@ pub(super) static LIMIT: &[Key] = &[
         "on_partition",
         Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]),
         "What a node does while peers are silent. share: it grants only the shares that it can reach. continue: it \
-         grants the whole limit once the peers count as dead. deny: it refuses all requests.",
+         grants the whole limit once the peers count as dead. deny: it denies all requests.",
     )
     .defaults_to("\"share\""),
     key("secret", Kind::Flag, "true: the limit's keys are secrets. Lists and logs show only their ends.")
@@ -97,7 +97,7 @@ pub(super) static LIMIT: &[Key] = &[
     key(
         "enforce",
         Kind::Flag,
-        "false is a dry run: everything is allowed, and requests that would have been refused are counted.",
+        "false is a dry run: everything is allowed, and requests that would have been denied are counted.",
     )
     .defaults_to("true"),
     key(
@@ -130,7 +130,7 @@ pub(super) static LIMIT: &[Key] = &[
         "calendar-window and fixed-window: how many ended periods of each key are kept for billing. With 1 or more, the \
          limit is metered, and its usage can be listed. Default: 1 for calendar-window, else 0.",
     ),
-    key("ban", Kind::Table(BAN), "Bans a key that is refused again and again. Default: never."),
+    key("ban", Kind::Table(BAN), "Bans a key that is denied again and again. Default: never."),
     key(
         "plan",
         Kind::Tables(PLAN),
@@ -148,7 +148,7 @@ static BAN: &[Key] = &[
     key(
         "after",
         Kind::Count { least: 1, most: COST_MAX },
-        "The key is banned after this many refusals with the reason over_limit. They are counted at all nodes \
+        "The key is banned after this many denials with the reason over_limit. They are counted at all nodes \
          together, within one period of the rate.",
     )
     .required(),

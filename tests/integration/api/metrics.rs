@@ -70,6 +70,34 @@ async fn requests_that_wait_are_counted_until_they_have_their_tokens() {
     assert_eq!(gauges().await, [0.0, 0.0]);
 }
 
+/// The name, the type and the labels of each metric.
+const DOCUMENTED: [(&str, &str, &[&str]); 24] = [
+    ("checks_total", "counter", &["limit", "outcome"]),
+    ("check_duration_seconds", "histogram", &["le"]),
+    ("unavailable_total", "counter", &["limit"]),
+    ("unconfirmed_denials_total", "counter", &["limit"]),
+    ("overshoot_tokens", "gauge", &["limit"]),
+    ("overshoot_bound_tokens", "gauge", &["limit"]),
+    ("keys", "gauge", &["limit"]),
+    ("leases", "gauge", &["limit"]),
+    ("leases_expired_total", "counter", &["limit"]),
+    ("waiting_requests", "gauge", &["limit"]),
+    ("longest_wait_seconds", "gauge", &["limit"]),
+    ("evictions_total", "counter", &[]),
+    ("limits_differing", "gauge", &[]),
+    ("gossip_frames_total", "counter", &["direction", "peer"]),
+    ("gossip_bytes_total", "counter", &["direction"]),
+    ("gossip_news_age_seconds", "gauge", &["peer"]),
+    ("gossip_round_trip_seconds", "gauge", &["peer"]),
+    ("gossip_convergence_seconds", "histogram", &["le"]),
+    ("gossip_lost_frames_total", "counter", &["peer"]),
+    ("gossip_refused_frames_total", "counter", &[]),
+    ("members", "gauge", &["state"]),
+    ("mode", "gauge", &["mode"]),
+    ("clock_offset_seconds", "gauge", &["peer"]),
+    ("build_info", "gauge", &["version"]),
+];
+
 #[tokio::test]
 async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     let daemons = start_cluster(3, LIMIT).await;
@@ -86,33 +114,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     .await;
 
     let scraped = Scraped::of(&daemons[0]).await;
-    let documented: [(&str, &str, &[&str]); 24] = [
-        ("checks_total", "counter", &["limit", "outcome"]),
-        ("check_duration_seconds", "histogram", &["le"]),
-        ("unavailable_total", "counter", &["limit"]),
-        ("unconfirmed_denials_total", "counter", &["limit"]),
-        ("overshoot_tokens", "gauge", &["limit"]),
-        ("overshoot_bound_tokens", "gauge", &["limit"]),
-        ("keys", "gauge", &["limit"]),
-        ("leases", "gauge", &["limit"]),
-        ("leases_expired_total", "counter", &["limit"]),
-        ("waiting_requests", "gauge", &["limit"]),
-        ("longest_wait_seconds", "gauge", &["limit"]),
-        ("evictions_total", "counter", &[]),
-        ("limits_differing", "gauge", &[]),
-        ("gossip_frames_total", "counter", &["direction", "peer"]),
-        ("gossip_bytes_total", "counter", &["direction"]),
-        ("gossip_news_age_seconds", "gauge", &["peer"]),
-        ("gossip_round_trip_seconds", "gauge", &["peer"]),
-        ("gossip_convergence_seconds", "histogram", &["le"]),
-        ("gossip_lost_frames_total", "counter", &["peer"]),
-        ("gossip_refused_frames_total", "counter", &[]),
-        ("members", "gauge", &["state"]),
-        ("mode", "gauge", &["mode"]),
-        ("clock_offset_seconds", "gauge", &["peer"]),
-        ("build_info", "gauge", &["version"]),
-    ];
-    for (name, kind, labels) in documented {
+    for (name, kind, labels) in DOCUMENTED {
         let name = format!("spillgate_{name}");
         assert_eq!(scraped.types.get(&name).map(String::as_str), Some(kind), "{name}");
         assert_eq!(scraped.labels(&name), labels.iter().copied().collect(), "{name}");

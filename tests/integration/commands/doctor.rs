@@ -63,7 +63,7 @@ async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
     write(daemons[1].setup.config().replace("burst = 100", "burst = 200"));
     finds(&daemons[0], "limits: b has other settings for api").await;
     write(daemons[1].setup.config().replace("burst = 100", "burst = none"));
-    finds(&daemons[1], "configuration: the configuration has a mistake, so an earlier one stays in force").await;
+    finds(&daemons[1], "configuration: the configuration has an error, so an earlier one stays in force").await;
     write(daemons[1].setup.config() + "[node]\n");
     let outcome = look(&daemons[1], &["--config", file.to_str().unwrap()]).await;
     assert!(outcome.code == 1 && outcome.out.starts_with(&format!("file: {}:", file.display())), "{outcome:?}");
@@ -227,5 +227,5 @@ async fn in_a_container_the_variables_complete_the_file() {
     doctor.env("SPILLGATE_CONFIG", &file).env("SPILLGATE_SECRET_FILE", a.setup.secret.as_ref().unwrap());
     doctor.env("SPILLGATE_NODE_ID", &name);
     let said = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
-    assert!(said.contains("incomplete.toml has no mistake") && said.contains("those of"), "{said}");
+    assert!(said.contains("incomplete.toml has no error") && said.contains("those of"), "{said}");
 }

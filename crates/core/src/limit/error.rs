@@ -53,7 +53,7 @@ pub enum LimitError {
     #[error("plan name {0:?} must be 1 to {NAME_BYTES_MAX} letters, digits, '-', '_', '.' or ':', and be given once")]
     PlanName(String),
     /// The number of denials or the time of a ban is out of range.
-    #[error("a ban must come after 1 to {COST_MAX} refusals, and last from 1ms to {PERIOD_MAX}")]
+    #[error("a ban must come after 1 to {COST_MAX} denials, and last from 1ms to {PERIOD_MAX}")]
     Ban,
     /// Too many ended periods are to be kept.
     #[error("history {0} must be from 0 to {HISTORY_MAX}")]

@@ -157,7 +157,7 @@ impl<'d> Reader<'d> {
             replaces,
         };
         if requests.is_none() && !limit.unlimited {
-            let text = "rate_limit has no requests_per_unit, so it refuses every request".to_owned();
+            let text = "rate_limit has no requests_per_unit, so it denies every request".to_owned();
             self.warnings.insert(FileError { line: value.line, text });
         }
         Ok(limit)

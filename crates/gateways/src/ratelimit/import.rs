@@ -73,7 +73,7 @@ impl Import {
         let mut way = Way::default();
         descriptors.iter().for_each(|descriptor| way.add(descriptor));
         if last.quota_mode {
-            way.notes.push("quota_mode has no equivalent: it refuses by itself".to_owned());
+            way.notes.push("quota_mode has no equivalent: it denies by itself".to_owned());
         }
         if !limit.replaces.is_empty() {
             way.notes.push("replaces has no equivalent: those that it names count as well".to_owned());

@@ -211,7 +211,7 @@ domain: other
     let warnings: Vec<_> = domains.add(text).unwrap().iter().map(|w| format!("{}: {w}", w.line)).collect();
     let expected = [
         "4: unit has no effect in a descriptor: it belongs under rate_limit",
-        "6: rate_limit has no requests_per_unit, so it refuses every request",
+        "6: rate_limit has no requests_per_unit, so it denies every request",
         "6: shadow_mode has no effect in rate_limit: it belongs beside key",
         "7: \"unit\" has no effect, because it is set again further down",
         "10: only the first document of a file is read: move what follows --- to a file of its own",

@@ -129,7 +129,7 @@ impl<'s> Liveness<'s> {
             let name = scenario.nodes.name(request.node);
             let reason = verdict.reason.as_str();
             let what = format!(
-                "{name} refuses a request ({reason}) after {quiet} without activity, although {level} tokens are left"
+                "{name} denies a request ({reason}) after {quiet} without activity, although {level} tokens are left"
             );
             let key = Some(named(scenario, request.limit, request.key));
             self.found.get_or_insert(Finding { at: *at, key, what });

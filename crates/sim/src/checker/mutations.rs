@@ -154,7 +154,7 @@ fn cases() -> Vec<Case> {
         case(NeverPulls, &changing, "same-records", "differ"),
         case(PullsNoLimits, &changing, "same-records", "differ"),
         case(DropsReturns, &borrowing, "agreement", "has not got back"),
-        case(Stingy, SMALL, "not-for-good", "refuses a request"),
+        case(Stingy, SMALL, "not-for-good", "denies a request"),
         case(Stingy, &SMALL.replace("load = 1", "load = 5\nkeys = 50\nburst = 3"), "within-limit", "asked for only"),
         case(Hoards, &crowded, "memory", "16 are allowed"),
         case(Twice, LEASES, "holders", "9 may be"),

@@ -108,7 +108,7 @@ impl<'s> WithinLimit<'s> {
 
         if self.tally.should_check(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
             let what = format!(
-                "{} refuses a request ({}) after {}, although the key has asked for only {} of {} tokens",
+                "{} denies a request ({}) after {}, although the key has asked for only {} of {} tokens",
                 scenario.nodes.name(request.node),
                 verdict.reason.as_str(),
                 at.since(request.at),

@@ -13,11 +13,11 @@ const COLUMNS: [(&str, &str, usize); 6] = [
     ("over tokens", "overshoot", 1),
     ("over %", "overshoot_percent", 1),
     ("wrong reqs", "wrong_refusals", 0),
-    ("refused %", "refused_percent", 1),
+    ("denied %", "refused_percent", 1),
     ("util %", "utilisation_percent", 1),
     ("wait p99 ms", "wait_p99_ms", 1),
 ];
-const LEGEND: &str = "over: granted beyond the limit. wrong reqs: refused although their keys kept the limit. util: \
+const LEGEND: &str = "over: granted beyond the limit. wrong reqs: denied although their keys kept the limit. util: \
     granted, compared with one central limiter. --all shows all columns.";
 
 /// The short report about these runs. All violations follow at the end.
@@ -44,7 +44,7 @@ fn sentences(runs: &[&RunResult]) -> Vec<String> {
     let central = part_of(offered.saturating_sub(first.measures.central.count), offered, "requests");
     let mut sentences = vec![first.question.clone()];
     if !has_seeds {
-        sentences.push(format!("One central limiter would refuse {central}."));
+        sentences.push(format!("One central limiter would deny {central}."));
     }
     let badness = |run: &RunResult| [value(&run.measures, "overshoot"), value(&run.measures, "wrong_refusals")];
     for name in OURS {

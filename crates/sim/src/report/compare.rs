@@ -9,10 +9,10 @@ use crate::run::RunResult;
 /// The compared measures: name, label, and whether more is better.
 const COMPARED: [(&str, &str, bool); 9] = [
     ("overshoot", "overshoot, tokens", false),
-    ("wrong_refusals", "wrong refusals", false),
-    ("wrongly_refused_keys", "wrongly refused keys", false),
+    ("wrong_refusals", "wrong denials", false),
+    ("wrongly_refused_keys", "wrongly denied keys", false),
     ("utilisation_percent", "utilisation, %", true),
-    ("false_refusals_percent", "false refusals, %", false),
+    ("false_refusals_percent", "false denials, %", false),
     ("unanswered", "unanswered requests", false),
     ("convergence_p99_ms", "convergence p99, ms", false),
     ("wait_p99_ms", "wait p99, ms", false),

@@ -32,7 +32,7 @@ const COLUMNS: [(&str, &str, usize); 13] = [
     ("wrong keys", "wrongly_refused_keys", 0),
     ("forgotten", "forgotten", 0),
     ("util %", "utilisation_percent", 1),
-    ("refused %", "refused_percent", 1),
+    ("denied %", "refused_percent", 1),
     ("shortfall s", "refused", 0),
     ("shortfall %", "refused_worst_percent", 0),
     ("conv p99 ms", "convergence_p99_ms", 1),

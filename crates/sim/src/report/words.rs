@@ -24,7 +24,7 @@ pub(super) fn outcome(result: &RunResult) -> String {
     let wrong = measures.wrong_refusals;
     if wrong.requests > 0 {
         more.push_str(&format!(
-            "; it refused {} requests of keys that kept their limit ({} of {} such keys)",
+            "; it denied {} requests of keys that kept their limit ({} of {} such keys)",
             wrong.requests, wrong.keys, wrong.keys_within_limit
         ));
     }
@@ -62,7 +62,7 @@ pub(super) fn most_refused(result: &RunResult) -> Option<String> {
         let key = spillgate_toml::shorten(&one.key);
         format!("{key:?} ({} of {})", grouped(one.refused), grouped(one.requests))
     });
-    Some(format!("Most refused by {}: {}.", result.strategy, named.collect::<Vec<_>>().join(", ")))
+    Some(format!("Most denied by {}: {}.", result.strategy, named.collect::<Vec<_>>().join(", ")))
 }
 
 /// A count. From five digits on, commas separate the thousands.
