@@ -1,6 +1,6 @@
 //! The cluster's shared secret, and the keys derived from it. The text of the secret never leaves this file.
 
-use std::fmt::{self, Write};
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 

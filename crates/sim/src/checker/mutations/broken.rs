@@ -121,9 +121,8 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
         (CopiesNoEndedPeriods, Item::Key { about: KeyItem::Ended(_), .. })
         | (Nameless, Item::Key { about: KeyItem::Name(_), .. }) => return Vec::new(),
         (CountsNoRefunds, Item::Key { about: KeyItem::CellUpdate(count), .. }) => {
-            let granted = |counted: Counted| Counted { refunded: 0, ..counted };
-            count.cell.counted = granted(count.cell.counted);
-            count.increase = count.increase.map(granted);
+            count.cell.counted.refunded = 0;
+            count.increase = count.increase.map(|counted| Counted { refunded: 0, ..counted });
         }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
         _ => {}
