@@ -1,4 +1,4 @@
-"""The server's processor time for a check over HTTP and the Redis protocol, compared with throttlecrab and Redis."""
+"""The server's CPU time for a check over HTTP and the Redis protocol, compared with throttlecrab and Redis."""
 
 import contextlib
 import json

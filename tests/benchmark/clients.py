@@ -1,4 +1,4 @@
-"""The application's processor time for a check through a library's store, compared with its store for Redis."""
+"""The application's CPU time for a check through a library's store, compared with its store for Redis."""
 
 import json
 import shutil

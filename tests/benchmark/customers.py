@@ -65,12 +65,12 @@ def measure(setup: Setup) -> str:
         expected = {"customer-0": 1000 - 3 * COST, f"customer-{customers - 1}": 1000 - 3 * COST, "newcomer": 1000}
         wrong = sum(abs(fleet.drain(key) - tokens) for key, tokens in expected.items())
     costs = [
-        ["a check with its gossip, processor time of all nodes", f"{number(micros)} µs"],
+        ["a check with its gossip, CPU time of all nodes", f"{number(micros)} µs"],
         ["an idle node, part of a core", f"{number(idle)} %"],
         ["memory of an idle node", f"{full:,.0f} MB"],
         ["memory for a key", f"{(full - empty) * 1e6 / customers:,.0f} bytes"],
-        ["checks within the quota that were refused", f"{refused:,}"],
+        ["checks within the quota that were denied", f"{refused:,}"],
         ["tokens of three customers that were lost or granted twice, after the changes below", f"{wrong:,}"],
     ]
-    heads = ["while", "logins refused", "slowest login, ms", "most memory of a node so far, MB"]
+    heads = ["while", "logins denied", "slowest login, ms", "most memory of a node so far, MB"]
     return table([f"3 nodes, {customers:,} keys", "measured"], costs) + "\n\n" + table(heads, changes)

@@ -118,7 +118,7 @@ class Fleet:
         return [node for node in self.nodes if node.is_running()]
 
     def cpu(self) -> float:
-        """The processor time of all running nodes, in seconds."""
+        """The CPU time of all running nodes, in seconds."""
         return sum(node.cpu() for node in self.running())
 
     def idle_percent(self) -> float:

@@ -1,4 +1,4 @@
-"""The processor time and the traffic of a node while keys are in use all over a cluster."""
+"""The CPU time and the traffic of a node while keys are in use all over a cluster."""
 
 import contextlib
 import selectors

@@ -19,7 +19,7 @@ TITLE = "Processor time of all nodes for a check, µs"
 
 
 def microseconds(fleet: Fleet) -> float:
-    """The processor time of all nodes for one check, without what they use at rest."""
+    """The CPU time of all nodes for one check, without what they use at rest."""
     seconds, nodes = fleet.setup.seconds, fleet.nodes
     at_rest = fleet.idle_percent() / 100 * len(nodes)
     before, begun, batches = fleet.cpu(), time.monotonic(), int(8 * seconds * CHECKS_A_SECOND / BATCH)

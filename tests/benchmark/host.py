@@ -116,7 +116,7 @@ class Server:
         self.wait_until(lambda: accepts(port))
 
     def cpu(self) -> float:
-        """The processor time that all its threads have used, in seconds."""
+        """The CPU time that all its threads have used, in seconds."""
         # the number that clock_getcpuclockid(3) returns on Linux; Python lacks that function
         return time.clock_gettime(~self.process.pid << 3 | 2)
 

@@ -1,4 +1,4 @@
-"""Prints the processor time of this process for one `hit` of the package `limits`, with our storage and with Redis.
+"""Prints the CPU time of this process for one `hit` of the package `limits`, with our storage and with Redis.
 
 The arguments are the daemon's port and that of Redis. The output is a JSON object of microseconds.
 """

@@ -45,7 +45,7 @@ def most_memory(pid: int) -> float:
 
 
 def cost(command: Sequence[object]) -> tuple[float, float]:
-    """The processor time of a program in seconds, and its most memory in MB."""
+    """The CPU time of a program in seconds, and its most memory in MB."""
     with subprocess.Popen(pinned(command, LOAD_CORE), stdout=subprocess.DEVNULL) as process:
         memory = most_memory(process.pid)
         _, status, used = os.wait4(process.pid, 0)

@@ -73,7 +73,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is drained, and refuses all checks"
+          summary: "{{ $labels.instance }} is drained, and rejects all checks"
 
       - alert: SpillgateUnconfirmedDenials
         expr: |

@@ -122,7 +122,7 @@ impl Api {
         }
     }
 
-    /// Rejects to read usage while the node's table is incomplete, because rows would be missing. The table of a node that
+    /// Rejects a request for usage while the node's table is incomplete, because rows would be missing. The table of a node that
     /// shares only Redis is never complete.
     pub(super) fn reject_without_table(&self) -> Result<u64, Problem> {
         if self.driver.shares_only_store() {

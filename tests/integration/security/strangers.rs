@@ -142,7 +142,7 @@ async fn all_peer_traffic_is_quic_and_has_no_names_in_cleartext() {
 }
 
 #[tokio::test]
-async fn random_datagrams_on_the_cluster_port_do_not_disturb_the_nodes() {
+async fn junk_datagrams_on_the_cluster_port_do_not_disturb_the_nodes() {
     let mut relay = Relay::new(1);
     let daemons = meet_behind(&mut relay, &["a", "b"], LIMIT).await;
     let port = daemons[0].cluster.unwrap();

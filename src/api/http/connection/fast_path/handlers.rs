@@ -14,7 +14,7 @@ use spillgate_core::lease::{Change, LeaseId};
 use spillgate_core::limit::CAPACITY_MAX;
 use tower::ServiceExt as _;
 
-use super::reader::{Kind, Plain, RESET};
+use super::reader::{FastRequest, Kind, RESET};
 use crate::api::Api;
 use crate::api::answer::Answer;
 use crate::api::decide::FirstResult;
@@ -40,13 +40,13 @@ pub struct Handlers<'a> {
 impl Handlers<'_> {
     /// Whether the request is answered here. hyper rejects a wrong token, and closes the connection of a node that
     /// leaves.
-    pub(super) fn take(&self, request: &Plain<'_>) -> bool {
+    pub(super) fn take(&self, request: &FastRequest<'_>) -> bool {
         !self.api.control.is_leaving()
             && self.api.access.of_header(self.remote, request.authorization).allow(Need::Application)
     }
 
     /// The keys that the request uses, or `None` if it does not name them. An invalid request uses none.
-    pub(super) fn key_uses(&self, request: &Plain<'_>) -> Option<Vec<KeyUse>> {
+    pub(super) fn key_uses(&self, request: &FastRequest<'_>) -> Option<Vec<KeyUse>> {
         let alone = |limit: &Limit<'_>, key: &str| vec![KeyUse::alone(limit.as_ref().name(), key)];
         let uses = match request.kind {
             Kind::One => request::check(request.body).map(|wanted| vec![KeyUse::of_check(self.api, &wanted)]),
@@ -67,7 +67,7 @@ impl Handlers<'_> {
     /// future. Any other request continues with [`Self::answer`], which gets the result as `first`.
     pub(super) fn answer_at_once(
         &self,
-        request: &Plain<'_>,
+        request: &FastRequest<'_>,
         writer: &mut Writer,
         output: &mut Vec<u8>,
     ) -> ControlFlow<(), Option<FirstResult>> {
@@ -108,7 +108,7 @@ impl Handlers<'_> {
     /// Appends the response to `output`, and returns that. `first` is the first result of a check that has begun.
     pub(super) async fn answer(
         &self,
-        request: &Plain<'_>,
+        request: &FastRequest<'_>,
         first: Option<FirstResult>,
         eof: &Eof,
         writer: &mut Writer,
@@ -150,7 +150,7 @@ impl Handlers<'_> {
     }
 
     /// Lets the router respond, which also logs the request if it has to be logged.
-    async fn route(&self, path: &'static str, plain: &Plain<'_>, eof: &Eof) -> Response<Bytes> {
+    async fn route(&self, path: &'static str, plain: &FastRequest<'_>, eof: &Eof) -> Response<Bytes> {
         let mut request = Request::new(Body::from(plain.body.to_vec()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_static(path);

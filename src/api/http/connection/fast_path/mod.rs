@@ -96,9 +96,9 @@ where
                         stream.write_all(&output).await?;
                     } else {
                         let input = input[mem::take(&mut read)].to_vec();
-                        let together =
+                        let pipelined =
                             Pipelined { handlers, stream, activity, reader: &mut reader, input, eof, has_ended };
-                        Box::pin(together.serve(&request, answer)).await?;
+                        Box::pin(pipelined.serve(&request, answer)).await?;
                     }
                 }
                 Parsed::Partial => break reserve_space(&mut input, &mut read),

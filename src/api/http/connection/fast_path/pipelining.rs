@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use super::handlers::Handlers;
-use super::reader::{Parsed, Plain, Reader};
+use super::reader::{FastRequest, Parsed, Reader};
 use super::{INPUT_BYTES, INPUT_BYTES_MAX};
 use crate::api::http::connection::wire::Writer;
 use crate::api::pipeline::{KeyUse, Pipeline, Size};
@@ -38,7 +38,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
     /// The errors of writing to the stream.
     pub async fn serve(
         mut self,
-        first: &Plain<'_>,
+        first: &FastRequest<'_>,
         answer: impl Future<Output = Vec<u8>> + Send + 'a,
     ) -> io::Result<()> {
         let mut pipeline = Pipeline::default();
@@ -95,14 +95,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
         needs_input
     }
 
-    fn begin(&self, request: &Plain<'_>, uses: Vec<KeyUse>, pipeline: &mut Pipeline<'a>) {
+    fn begin(&self, request: &FastRequest<'_>, uses: Vec<KeyUse>, pipeline: &mut Pipeline<'a>) {
         let Self { handlers, eof, .. } = *self;
-        let Plain { kind, hold, bytes, .. } = *request;
+        let FastRequest { kind, hold, bytes, .. } = *request;
         let headers = [request.authorization, request.idempotency_key].map(|value| value.map(<[u8]>::to_vec));
         let body = request.body.to_vec();
         pipeline.push(uses, Size { requests: 1, bytes }, async move {
             let [authorization, idempotency_key] = headers.each_ref().map(Option::as_deref);
-            let request = Plain { kind, hold, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
+            let request = FastRequest { kind, hold, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
             handlers.answer(&request, None, eof, &mut Writer::default(), Vec::new()).await
         });
     }

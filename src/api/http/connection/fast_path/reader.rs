@@ -48,7 +48,7 @@ impl Reader {
         }
         let parsed = parse(bytes);
         // the id of a lease is in no later head
-        if let Parsed::Request(Plain { kind, hold, authorization, idempotency_key, body, bytes: whole, length }) =
+        if let Parsed::Request(FastRequest { kind, hold, authorization, idempotency_key, body, bytes: whole, length }) =
             &parsed
             && matches!(kind, Kind::One | Kind::Many | Kind::Lease | Kind::Routed(_))
         {
@@ -91,7 +91,7 @@ impl Reader {
 /// What the buffer begins with.
 #[derive(Debug, PartialEq)]
 pub(super) enum Parsed<'b> {
-    Request(Plain<'b>),
+    Request(FastRequest<'b>),
     /// The beginning of what may be a fast-path request.
     Partial,
     /// Anything else.
@@ -133,7 +133,7 @@ impl Kind {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Plain<'b> {
+pub(super) struct FastRequest<'b> {
     pub(super) kind: Kind,
     pub(super) hold: Hold,
     pub(super) authorization: Option<&'b [u8]>,
@@ -207,7 +207,7 @@ fn with_body<'b>(
     body: usize,
 ) -> Parsed<'b> {
     match bytes.get(head..head + body) {
-        Some(body) => Parsed::Request(Plain {
+        Some(body) => Parsed::Request(FastRequest {
             kind,
             hold,
             authorization,
@@ -289,7 +289,7 @@ mod tests {
             assert_eq!(parse(&one.as_bytes()[..end]), Parsed::Partial, "{end}");
         }
         let length = one.len() - 12..one.len() - 11;
-        let whole = Plain {
+        let whole = FastRequest {
             kind: Kind::One,
             hold: Hold::default(),
             authorization: Some(b"Bearer x"),
@@ -300,7 +300,7 @@ mod tests {
         };
         assert_eq!(parse(two.as_bytes()), Parsed::Request(whole));
         let batch = two.replace("/v1/check ", "/v1/checks ");
-        assert!(matches!(parse(batch.as_bytes()), Parsed::Request(Plain { kind: Kind::Many, .. })));
+        assert!(matches!(parse(batch.as_bytes()), Parsed::Request(FastRequest { kind: Kind::Many, .. })));
     }
 
     /// Requests that hyper reads or answers in another way.
