@@ -104,8 +104,7 @@ impl Eviction {
             }
 
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
-            // a request that waits for peers would lose its search, and the pieces that it has got
-            let is_spared = entry.is_billed() || !entry.search().is_idle() || queued.is_awaited(entry.key);
+            let is_spared = entry.is_billed() || awaits_peers(entry, queued, now);
             let keys = if is_spared { 0 } else { keys };
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {
@@ -163,6 +162,13 @@ impl Eviction {
     pub fn forget_moved(&mut self) {
         self.moved = Vec::new();
     }
+}
+
+/// Whether a request may be waiting for peers. An eviction would lose its search, and the pieces that it has got.
+fn awaits_peers(entry: &Entry, queued: &QueuedTokens, now: Now) -> bool {
+    // a piece can arrive before the request's thread has begun to wait
+    let has_open_first_request = entry.granted == 0 && entry.slice.demand.recent(now.at) > 0.0;
+    has_open_first_request || !entry.search().is_idle() || queued.is_awaited(entry.key)
 }
 
 /// Knuth's linear congruential generator. Only its high bits are of use.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::limit::{Accuracy, Algorithm};
 
-use crate::network::{Cluster, Snapshot, limit, limits};
+use crate::network::{Cluster, MS, Snapshot, limit, limits};
 
 /// Sends one request for each of these new keys at once, and returns the decisions. Each needs more than a node's share.
 fn first_requests(cluster: &mut Cluster, keys: Range<usize>) -> Vec<Decision> {
@@ -36,4 +36,19 @@ fn a_full_table_denies_no_first_request() {
         assert_eq!(reasons, [], "{callers} callers");
         assert!(cluster.node(0).table().evictions() > 4000);
     }
+}
+
+#[test]
+fn a_piece_that_arrives_before_its_request_waits_is_not_evicted() {
+    let mut cluster = Cluster::new(3, limits(limit(Algorithm::TokenBucket, "5/h", Accuracy::Strict)));
+    cluster.max_keys = 100;
+    cluster.start_all(&vec![Snapshot::default(); 3]);
+    assert!(!cluster.check(0, "slow", 2).allowed);
+    cluster.run(10 * MS);
+
+    for n in (0..240).step_by(24) {
+        first_requests(&mut cluster, n..n + 24);
+    }
+    assert!(cluster.node(0).table().evictions() > 0);
+    assert!(cluster.check(0, "slow", 2).allowed);
 }
