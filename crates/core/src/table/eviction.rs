@@ -87,8 +87,8 @@ impl Eviction {
         }
 
         // The entry with the highest rank is evicted. Ranks compare the number of keys of the entry's limit first, then
-        // whether it has its usual share, and then how full it is.
-        let mut best = (0, false, f64::MIN);
+        // whether no request waits for it, whether it has its usual share, and then how full it is.
+        let mut best = (0, false, false, f64::MIN);
         let mut index = 0;
         let mut compared = 0;
         for _ in 0..SAMPLES_MAX {
@@ -104,9 +104,9 @@ impl Eviction {
             }
 
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
-            let is_spared = entry.is_billed() || awaits_peers(entry, queued, now);
-            let keys = if is_spared { 0 } else { keys };
-            let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
+            let keys = if entry.is_billed() { 0 } else { keys };
+            let fullness = entry.levels(now).total.as_f64() / entry.rule.whole().as_f64();
+            let rank = (keys, !awaits_peers(entry, queued, now), is_usual(entry), fullness);
             if rank > best {
                 best = rank;
                 index = at;
