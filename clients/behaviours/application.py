@@ -22,8 +22,8 @@ TOKEN_FILE = f"\ufeff{TOKEN}\r\nthe-next-token\r\n"
 # What each variation sets in the environment. The programs in apps/ read these, and the pasted code reads the token.
 ENVIRONMENTS = {
     "keyed": {},
-    "patient": {"SPILLGATE_TIMEOUT": "20000"},
-    "impatient": {"SPILLGATE_TIMEOUT": "100"},
+    "long timeout": {"SPILLGATE_TIMEOUT": "20000"},
+    "short timeout": {"SPILLGATE_TIMEOUT": "100"},
     "token": {"SPILLGATE_TOKEN": TOKEN_FILE},
     "deny": {"SPILLGATE_UNAVAILABLE": "deny"},
     "tls": {"SPILLGATE_URL": "https://127.0.0.1:8470", "NODE_EXTRA_CA_CERTS": "ca.pem"},

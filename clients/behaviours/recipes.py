@@ -15,7 +15,7 @@ def files_on_page(language):
     return {name: code for code, name in blocks}
 
 
-GO_REFUSES = """{
+GO_DENIES = """{
 		if r.URL.Path == "/refused" {
 			w.Header().Set("RateLimit", `"login";a=0`)
 			w.WriteHeader(429)
@@ -34,10 +34,10 @@ GO = Integration(
     edits={
         "keyed": {
             "clientAddress, hello": 'func(r *http.Request) string { return r.FormValue("key") }, hello',
-            '{ fmt.Fprintln(w, "Hello") })': GO_REFUSES,
+            '{ fmt.Fprintln(w, "Hello") })': GO_DENIES,
         },
-        "patient": {"Timeout: time.Second": "Timeout: 20 * time.Second"},
-        "impatient": {"Timeout: time.Second": "Timeout: time.Second / 10"},
+        "long timeout": {"Timeout: time.Second": "Timeout: 20 * time.Second"},
+        "short timeout": {"Timeout: time.Second": "Timeout: time.Second / 10"},
         "deny": {"http.StatusOK // allow": on_page("go", "http.StatusServiceUnavailable") + " // deny"},
     },
 )
@@ -54,8 +54,8 @@ JAVA = Integration(
     build=("javac", f"-J{QUICK}", "-cp", CLASS_PATH, "Main.java", "RateLimits.java", "SpillgateFilter.java"),
     edits={
         "keyed": {"getRemoteAddr()": 'getParameter("key")'},
-        "patient": {"ofSeconds(1)": "ofSeconds(20)"},
-        "impatient": {"ofSeconds(1)": "ofMillis(100)"},
+        "long timeout": {"ofSeconds(1)": "ofSeconds(20)"},
+        "short timeout": {"ofSeconds(1)": "ofMillis(100)"},
         "deny": {"true; // allow": "false; // deny"},
     },
 )
@@ -68,8 +68,8 @@ use(Struct.new(:app) do
   end
 end)
 """
-RUBY_REFUSES = """run ->(env) { env["PATH_INFO"] == "/refused" ? [429, { "ratelimit" => '"login";a=0' }, []] : """
-RUBY_REFUSES += 'env["PATH_INFO"] == "/login" ? [401, {}, []] : '
+RUBY_DENIES = """run ->(env) { env["PATH_INFO"] == "/refused" ? [429, { "ratelimit" => '"login";a=0' }, []] : """
+RUBY_DENIES += 'env["PATH_INFO"] == "/login" ? [401, {}, []] : '
 RUBY = Integration(
     "Ruby",
     "pasted code",
@@ -80,10 +80,10 @@ RUBY = Integration(
         "keyed": {
             "request.ip": 'request.params["key"]',
             'require_relative "spillgate"\n': RUBY_FORKS,
-            "run ->(_env) { ": RUBY_REFUSES,
+            "run ->(_env) { ": RUBY_DENIES,
         },
-        "patient": {"0.25": "20", "read_timeout: 1": "read_timeout: 20"},
-        "impatient": {"read_timeout: 1": "read_timeout: 0.1"},
+        "long timeout": {"0.25": "20", "read_timeout: 1": "read_timeout: 20"},
+        "short timeout": {"read_timeout: 1": "read_timeout: 0.1"},
         "deny": {"[true, {}]": on_page("ruby", "[false, {}]")},
     },
 )
@@ -96,8 +96,8 @@ PHP = Integration(
     files_on_page("php") | read(f"{APPS}/index.php", f"{APPS}/php-fpm.conf", f"{APPS}/php-haproxy.cfg"),
     edits={
         "keyed": {"$request->getServerParams()['REMOTE_ADDR']": "$_GET['key']"},
-        "patient": {"0.25": "20", "0, 1.0)": "0, 20)"},
-        "impatient": {"0, 1.0)": "0, 0.1)"},
+        "long timeout": {"0.25": "20", "0, 1.0)": "0, 20)"},
+        "short timeout": {"0, 1.0)": "0, 0.1)"},
         "deny": {"[true, []]": on_page("php", "[false, []]")},
     },
     protocol="resp",

@@ -1,6 +1,6 @@
 """The situations of the manual's table that concern a rule's settings for proxies and denials."""
 
-from situations import DENYING, counted_key, is_refused, node, outcome, reconfigure, situation
+from situations import DENYING, counted_key, is_denied, node, outcome, reconfigure, situation
 
 ORIGIN = "https://app.example"
 # as long as a body may be
@@ -23,7 +23,7 @@ def made_up_keys(app):
         for _ in range(20):
             # these are denied, and must not count toward the ceiling
             app.get("spent")
-        denials = [is_refused(app.get(f"made-up-{n}")) for n in range(21)]
+        denials = [is_denied(app.get(f"made-up-{n}")) for n in range(21)]
         return "limited by its address" if denials[-1] and not denials[0] else f"denied: {denials}"
 
 

@@ -14,7 +14,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from types import SimpleNamespace
 
-PATIENCE = 30
+DEADLINE = 30
 TOKEN = "the-access-token-of-these-tests-0123456789"
 # No connection takes one of these before its server starts, because the system assigns only higher ports. The other
 # tests that run at the same time have ranges of their own.
@@ -34,12 +34,12 @@ def free_port():
 
 def until(what, look):
     """Calls `look` until it returns something true, and returns that."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + DEADLINE
     while True:
         with suppress(ConnectionError):
             if found := look():
                 return found
-        assert time.monotonic() < end, f"not within {PATIENCE} s: {what}"
+        assert time.monotonic() < end, f"not within {DEADLINE} s: {what}"
         time.sleep(0.02)
 
 
@@ -47,7 +47,7 @@ def request(port, path, method="GET", body=None, headers=None, source="127.0.0.1
     """Sends a request. Without `headers`, it has those for a daemon."""
     headers = headers or {"content-type": "application/json", "authorization": f"Bearer {TOKEN}"}
     with closing(
-        http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE, source_address=(source, 0))
+        http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE, source_address=(source, 0))
     ) as connection:
         connection.request(method, path, body, headers)
         response = connection.getresponse()
@@ -103,13 +103,13 @@ def serving(server):
 
 
 def origin(port):
-    """The application. A limit of its own refuses `GET /refused`, and `GET /login` needs a password."""
+    """The application. A limit of its own denies `GET /refused`, and `GET /login` needs a password."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            is_refused = self.path.startswith("/refused")
-            self.send_response(429 if is_refused else 401 if self.path.startswith("/login") else 200)
-            if is_refused:
+            is_denied = self.path.startswith("/refused")
+            self.send_response(429 if is_denied else 401 if self.path.startswith("/login") else 200)
+            if is_denied:
                 self.send_header("RateLimit", '"login";a=0')
             self.end_headers()
             self.wfile.write(b"Hello\n")

@@ -15,11 +15,11 @@ from far_nodes import ROUND_TRIP, far_nodes
 from servers import TOKEN, daemon, free_port, relay, request, stop, until
 
 # The variations of an application. Situations with the same variations share one.
-USUAL = ("keyed", "patient", "token", "own limit", "protected")
+USUAL = ("keyed", "long timeout", "token", "own limit", "protected")
 SHIPPED = ("keyed",)
-IMPATIENT = ("keyed", "impatient")
-DENYING = ("keyed", "patient", "deny", "proxy")
-SECURE = ("keyed", "patient", "token", "tls")
+SHORT_TIMEOUT = ("keyed", "short timeout")
+DENYING = ("keyed", "long timeout", "deny", "proxy")
+SECURE = ("keyed", "long timeout", "token", "tls")
 
 # Each key has two requests, except `blocked`. Envoy puts the descriptor's name in front of a key.
 LIMIT = """rate = "2/365d"
@@ -52,7 +52,7 @@ def node(app, ports=None):
     token = TOKEN if "token" in app.variations else None
     with daemon(ports or app.daemon_ports, None, token, ("--config", app.directory / "node.toml")) as process:
         until("a request passes", lambda: app.get("spent").status == 200)
-        until("the daemon refuses a request", lambda: is_refused(app.get("spent")))
+        until("the daemon denies a request", lambda: is_denied(app.get("spent")))
         yield process
 
 
@@ -71,7 +71,7 @@ def reconfigure(app, pattern, new):
     ask_node(app, "POST", "/v1/reload")
 
 
-def is_refused(response):
+def is_denied(response):
     return response.status in (403, 429)
 
 
@@ -91,8 +91,8 @@ def outcome_for_spent_key(app):
 
 
 def is_limited(app, path="/"):
-    refusals = [is_refused(app.get("fresh", path)) for _ in range(3)]
-    return "limited" if refusals == [False, False, True] else f"refused: {refusals}"
+    denials = [is_denied(app.get("fresh", path)) for _ in range(3)]
+    return "limited" if denials == [False, False, True] else f"denied: {denials}"
 
 
 def counted_key(app, key, headers=None):
@@ -137,10 +137,10 @@ def stranger(app):
 @situation("A client keeps sending a wrong password.")
 def wrong_passwords(app):
     with node(app):
-        refusals = [[is_refused(send_wrong_password(app, page, page)) for _ in range(3)] for page in PROTECTED_PAGES]
-    if [False] * 3 in refusals:
+        denials = [[is_denied(send_wrong_password(app, page, page)) for _ in range(3)] for page in PROTECTED_PAGES]
+    if [False] * 3 in denials:
         return "not counted"
-    return "limited" if refusals == [[False, False, True]] * 2 else f"refused: {refusals}"
+    return "limited" if denials == [[False, False, True]] * 2 else f"denied: {denials}"
 
 
 @situation("A rule uses the query, a cookie and the user agent.")
@@ -175,7 +175,7 @@ def long_key(app):
         counted = counted_key(app, key)
         assert counted != "nothing"
         assert is_limited(app) == "limited"
-        assert not is_refused(app.get(key + "1")) and not is_refused(app.get(key + "2")), "long keys share a count"
+        assert not is_denied(app.get(key + "1")) and not is_denied(app.get(key + "2")), "long keys share a count"
     forms = {digest: "its SHA-256", f"{key[:479]}#{digest}": "its beginning, `#` and its SHA-256"}
     return f"counted as {forms.get(counted, 'another hash')}"
 
@@ -229,7 +229,7 @@ def down_and_denying(app):
         pass
     keys = map(str, range(10**9))
     # HAProxy's health check needs a moment
-    until("a request is refused", lambda: app.get(next(keys)).status != 200)
+    until("a request is denied", lambda: app.get(next(keys)).status != 200)
     return outcome(app.get("fresh"))
 
 
@@ -251,8 +251,8 @@ def late_response(app):
         process.send_signal(signal.SIGCONT)
         # A client that takes the late response for the next one gives each request the decision of the one before.
         for key in ("one", "two"):
-            until("the daemon decides again", lambda: is_refused(app.get("spent")))
-            if is_refused(app.get(key)):
+            until("the daemon decides again", lambda: is_denied(app.get("spent")))
+            if is_denied(app.get(key)):
                 return "a later request gets a wrong decision"
         return f"{outcome(late)}, and later requests are limited"
 
@@ -280,7 +280,7 @@ def far_flood(app):
         return "limited"
 
 
-@situation("The same, and you have set a timeout of 100 ms.", IMPATIENT)
+@situation("The same, and you have set a timeout of 100 ms.", SHORT_TIMEOUT)
 def far_flood_with_short_timeout(app):
     def is_counted(key, far_port):
         counted = f"api_key={key}" if app.integration.name == "Envoy" else key
@@ -309,7 +309,7 @@ def forking(app):
     with relay(app.daemon_ports["http"], ports["http"]) as connections, node(app, ports):
         before = len(connections)
         # a child makes a check, and then its parent does
-        assert not is_refused(app.get("fresh", "/fork")) and is_refused(app.get("fresh"))
+        assert not is_denied(app.get("fresh", "/fork")) and is_denied(app.get("fresh"))
         return "the child opens its own connection" if len(connections) == before + 1 else "they share a connection"
 
 
@@ -319,7 +319,7 @@ def fake_timers(app):
         app.get("other", "/fake-timers")
         during = is_limited(app)
         app.get("other", "/real-timers")
-        return during if is_refused(app.get("fresh")) else "not limited afterwards"
+        return during if is_denied(app.get("fresh")) else "not limited afterwards"
 
 
 @situation("A local process asks the second entry point for another route.")
@@ -334,5 +334,5 @@ def second_entry_point(app):
 def own_limit(app):
     with node(app):
         # the own limit is one request higher
-        refusals = [is_refused(app.get("spent", "/own")) for _ in range(2)]
-        return "one count" if refusals == [False, True] else "two counts"
+        denials = [is_denied(app.get("spent", "/own")) for _ in range(2)]
+        return "one count" if denials == [False, True] else "two counts"

@@ -34,7 +34,9 @@ deny_status = 403
 
 class OwnSettings(unittest.TestCase):
     def test_each_request_counts_once_and_the_sites_auth_request_decides(self):
-        app = Application(NGINX, self.enterContext(ExitStack()), "patient", edits=before("location / {", OWN_LOCATIONS))
+        app = Application(
+            NGINX, self.enterContext(ExitStack()), "long timeout", edits=before("location / {", OWN_LOCATIONS)
+        )
         for path, status in (("/missing", 200), ("/moved", 200), ("/early", 200), ("/members", 401), ("/guarded", 401)):
             with self.subTest(path), node(app):
                 self.assertEqual(is_limited(app, path), "limited")
@@ -44,7 +46,7 @@ class OwnSettings(unittest.TestCase):
 
     def test_a_servers_rule_and_its_paths_hold_in_all_kinds_of_locations(self):
         edits = before("location / {", INDIRECT_LOCATIONS) | before("# The same for Traefik", RULE_WITH_PATHS)
-        app = Application(NGINX, self.enterContext(ExitStack()), "patient", edits=edits)
+        app = Application(NGINX, self.enterContext(ExitStack()), "long timeout", edits=edits)
         with node(app):
             for path in ("/named", "/nested/login.php", "/except"):
                 self.assertEqual([app.get(path, path).status for _ in range(3)], [200, 200, 403], path)
@@ -60,7 +62,7 @@ class SocialSite(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         stack = cls.enterClassContext(ExitStack())
-        cls.gateways = [Application(NGINX, stack, "patient") for _ in range(3)]
+        cls.gateways = [Application(NGINX, stack, "long timeout") for _ in range(3)]
         limits = (ROOT / "docs/recipes/social-site.md").read_text().split("```toml\n")[1].split("```")[0]
         limits = limits.replace('name = "web"', 'name = "web"\ntrusted_proxies = ["127.0.0.1"]')
         udp_ports = [free_port() for _ in cls.gateways]
@@ -83,31 +85,31 @@ class SocialSite(unittest.TestCase):
         self.assertLessEqual(sum(response.status == 200 for response in beyond), capacity * overshoot)
         self.assertEqual((beyond[-1].status, beyond[-1].headers["ratelimit"].split(";")[0]), (429, f'"{limit}"'))
 
-    def test_visitors(self):
+    def test_visitors_are_limited(self):
         self.assert_limit("visitors", 100, lambda n: client(f"2001:db8::{n:x}", ["/", "/static/../search"][n % 2]))
         self.assertEqual(self.send(client("2001:db8::1", "/static/a.css")).status, 200)
         self.assertEqual(self.send(client("2001:db8::1", cookie="session=bob")).status, 200)
 
-    def test_members(self):
+    def test_members_are_limited(self):
         self.assert_limit("members", 300, lambda n: client(f"192.0.2.{n % 2}", cookie=f"a={n}; session=ann x={n}"))
 
-    def test_made_up_sessions(self):
+    def test_made_up_sessions_are_limited_by_address(self):
         self.assert_limit("addresses", 1000, lambda n: client("192.0.2.2", cookie=f"session={n}"))
 
-    def test_logins(self):
+    def test_logins_are_limited(self):
         paths = ["/login", "/login.json", "/Login/", "/login?next=1"]
         self.assert_limit("logins", 10, lambda n: client("192.0.2.3", paths[n % 4], "POST"), overshoot=0)
 
-    def test_uploads(self):
+    def test_uploads_are_limited(self):
         self.assert_limit("uploads", 30, lambda _: client("192.0.2.4", "/media", "POST", cookie="session=cy"))
         self.assertEqual(self.send(client("192.0.2.4", "/media", cookie="session=cy")).status, 200)
 
-    def test_paging(self):
+    def test_paging_is_limited_for_visitors(self):
         self.assert_limit("paging", 60, lambda n: client("192.0.2.5", ["/?p%61ge=2", "/?a&max_id=7"][n % 2]))
         self.assertEqual(self.send(client("192.0.2.5", "/?a")).status, 200)
         self.assertEqual(self.send(client("192.0.2.5", "/?page=2", cookie="session=di")).status, 200)
 
-    def test_crawlers(self):
+    def test_crawlers_are_limited(self):
         self.assert_limit("crawlers", 50, lambda n: client(f"198.51.100.{n % 250}", user_agent="ExampleBot/1"))
         self.assertEqual(self.send(client("10.99.0.1", user_agent="ExampleBot/1")).status, 200)
 

@@ -33,7 +33,7 @@ class Recipe:
         stack = cls.enterClassContext(ExitStack())
         cls.protocol = cls.integration.protocol
         cls.unchanged = Application(cls.integration, stack)
-        cls.app = Application(cls.integration, stack, "keyed", "patient", "token")
+        cls.app = Application(cls.integration, stack, "keyed", "long timeout", "token")
 
     def daemon(self, **settings):
         return daemon(self.app.daemon_ports, **{"token": TOKEN, **settings})
@@ -46,23 +46,23 @@ class Recipe:
             response = app.get()
         self.assertEqual((response.status, response.body, response.headers["ratelimit"]), (200, "Hello\n", None))
 
-    def test_allows_and_then_refuses_with_headers(self):
+    def test_allows_and_then_denies_with_headers(self):
         with self.daemon():
-            *allowed, refused = (self.app.get() for _ in range(6))
+            *allowed, denied = (self.app.get() for _ in range(6))
         for left, response in zip([4, 3, 2, 1, 0], allowed, strict=True):
             self.assertEqual((response.status, response.body, response.headers["retry-after"]), (200, "Hello\n", None))
             self.assertRegex(response.headers["ratelimit"], rf'^"api";a={left};w=\d+;r={left};t=\d+$')
-        wait = int(refused.headers["retry-after"])
-        self.assertEqual(refused.status, 429)
-        self.assertNotIn("Hello", refused.body)
+        wait = int(denied.headers["retry-after"])
+        self.assertEqual(denied.status, 429)
+        self.assertNotIn("Hello", denied.body)
         self.assertIn(wait, range(600, 721))
-        self.assertEqual(refused.headers["ratelimit"], f'"api";a=0;w={wait};r=0;t={wait}')
+        self.assertEqual(denied.headers["ratelimit"], f'"api";a=0;w={wait};r=0;t={wait}')
         policy = '"api";q=5;w=3600' if self.protocol == "http" else '"api";q=5'
-        self.assertEqual({response.headers["ratelimit-policy"] for response in (*allowed, refused)}, {policy})
+        self.assertEqual({response.headers["ratelimit-policy"] for response in (*allowed, denied)}, {policy})
 
-    def test_stacked_limits_show_the_inner_one_that_has_refused(self):
+    def test_stacked_limits_show_the_inner_one_that_has_denied(self):
         with ExitStack() as stack:
-            app = Application(self.integration, stack, "keyed", "patient", edits=self.stacking)
+            app = Application(self.integration, stack, "keyed", "long timeout", edits=self.stacking)
             with daemon(app.daemon_ports, "api=1/h", more=("--limit", "daily=2/d")):
                 responses = [app.get() for _ in range(3)]
         shown = [(response.status, response.headers["ratelimit"].split(";")[0]) for response in responses]
@@ -71,7 +71,7 @@ class Recipe:
     def test_the_unchanged_code_counts_by_address(self):
         ports = self.unchanged.daemon_ports
         with daemon(ports):
-            until("a refusal", lambda: self.unchanged.get().status == 429)
+            until("a denial", lambda: self.unchanged.get().status == 429)
             check = json.dumps({"limit": "api", "key": "127.0.0.1"})
             self.assertFalse(json.loads(request(ports["http"], "/v1/check", "POST", check).body)["allowed"])
 
@@ -82,7 +82,7 @@ class Recipe:
             "SPILLGATE_RESP": f"127.0.0.1:{ports['resp']}",
         }
         with ExitStack() as stack, daemon(ports):
-            app = Application(replace(self.integration, environment=variables), stack, "patient")
+            app = Application(replace(self.integration, environment=variables), stack, "long timeout")
             until("a denial", lambda: app.get().status == 429)
 
     def test_each_odd_key_has_its_own_limit(self):
@@ -132,7 +132,7 @@ class Recipe:
             request(self.app.daemon_ports["http"], "/v1/drain", "POST")
             self.assert_passes_uncounted(self.app)
 
-    def test_mistakes_fail_the_request_and_are_logged(self):
+    def test_configuration_errors_fail_the_request_and_are_logged(self):
         for app, settings, logged in (
             (self.app, {"limit": "other=5/h", "token": TOKEN}, "unknown limit"),
             (self.app, {"token": f"not-{TOKEN}"}, "spillgate rejected the check"),

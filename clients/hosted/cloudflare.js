@@ -11,8 +11,8 @@ export default {
     const name = keyHeader(env);
     const header = name && request.headers.get(name);
     const { allowed, headers } = await check(env, header, request.headers.get('cf-connecting-ip') ?? '', {}, context?.waitUntil.bind(context));
-    const answer = allowed ? await fetch(request) : new Response('Too many requests\n', { status: 429 });
-    const response = new Response(answer.body, answer);
+    const original = allowed ? await fetch(request) : new Response('Too many requests\n', { status: 429 });
+    const response = new Response(original.body, original);
     addHeaders(response, headers);
     return response;
   },

@@ -16,8 +16,8 @@
 // in milliseconds
 /** The least time between two messages about one subject. */
 const LOG_PAUSE = 60_000;
-/** How long a daemon counts as hanging, unless it answers a probe. */
-const HANG = 5000;
+/** How long the circuit breaker stays open, unless the daemon responds to a probe. */
+const OPEN_DURATION = 5000;
 const PROBE_PAUSE = 1000;
 /** A timeout passes in this many steps. While the program computes or is frozen, at most one of them passes. */
 const STEPS = 4;
@@ -31,12 +31,12 @@ export const outages = {
 
 /** @type {Map<string, number>} */
 const loggedAt = new Map();
-/** For each URL: when it has last answered, and until when it counts as hanging. @type {Map<string, Health>} */
-const healths = new Map();
+/** For each URL: when it last responded, and until when its circuit breaker is open. @type {Map<string, Breaker>} */
+const breakers = new Map();
 
-/** @typedef {{ answeredAt: number, hangsUntil: number }} Health */
+/** @typedef {{ respondedAt: number, openUntil: number }} Breaker */
 
-/** The daemon has not answered in time. */
+/** The daemon has not responded in time. */
 export class Silence extends Error {}
 
 /** @typedef {{ status: number, body: string, header: (name: string) => string | null | undefined }} Answer */
@@ -83,34 +83,34 @@ export async function check(settings, header, address, options = {}, waitUntil =
 }
 
 /**
- * Sends a check. After a timeout, it throws at once until the daemon answers a probe.
+ * Sends a check. After a timeout, it throws at once until the daemon responds to a probe.
  * @param {string} url @param {object} request @param {number} millis @param {object} options @param {WaitUntil} [waitUntil]
  */
 async function ask(url, request, millis, options, waitUntil) {
-  const health = healths.get(url) ?? { answeredAt: -Infinity, hangsUntil: 0 };
-  healths.set(url, health);
+  const breaker = breakers.get(url) ?? { respondedAt: -Infinity, openUntil: 0 };
+  breakers.set(url, breaker);
   const probe = () => {
-    health.hangsUntil = Date.now() + HANG;
+    breaker.openUntil = Date.now() + OPEN_DURATION;
     if (!platform.canProbe) return;
-    // A connection that fails ends the hang too, because it costs requests no wait.
-    const probing = platform.send(`${url}/healthz`, options, HANG).catch((error) => error).then((outcome) => {
-      if (!(outcome instanceof Silence)) health.hangsUntil = 0;
+    // A connection that fails closes the breaker too, because it costs requests no wait.
+    const probing = platform.send(`${url}/healthz`, options, OPEN_DURATION).catch((error) => error).then((outcome) => {
+      if (!(outcome instanceof Silence)) breaker.openUntil = 0;
     });
     waitUntil?.(probing);
   };
-  const left = health.hangsUntil - Date.now();
+  const left = breaker.openUntil - Date.now();
   if (left > 0) {
-    // Without `waitUntil` a probe may never finish. The hang then runs out, and a check finds out itself.
-    if (waitUntil && left < HANG - PROBE_PAUSE) probe();
+    // Without `waitUntil` a probe may never finish. The breaker then times out, and a check finds out itself.
+    if (waitUntil && left < OPEN_DURATION - PROBE_PAUSE) probe();
     throw new Silence('no answer since a timeout');
   }
   try {
-    const answer = await platform.send(`${url}/v1/check`, { ...request, ...options }, millis);
-    health.answeredAt = Date.now();
-    return answer;
+    const response = await platform.send(`${url}/v1/check`, { ...request, ...options }, millis);
+    breaker.respondedAt = Date.now();
+    return response;
   } catch (error) {
-    // A daemon that answers other requests has only held this one.
-    if (error instanceof Silence && Date.now() >= Math.max(health.hangsUntil, health.answeredAt + millis / 2)) probe();
+    // A daemon that responds to other requests has only held this one.
+    if (error instanceof Silence && Date.now() >= Math.max(breaker.openUntil, breaker.respondedAt + millis / 2)) probe();
     throw error;
   }
 }
@@ -123,7 +123,7 @@ async function send(url, request, millis) {
   // Fastly Compute can't abort a request.
   const Controller = Reflect.get(globalThis, 'AbortController');
   const stop = Controller && new Controller();
-  const answer = fetch(url, { ...stop && { signal: stop.signal }, ...request })
+  const response = fetch(url, { ...stop && { signal: stop.signal }, ...request })
     .then(async (got) => ({ status: got.status, body: await got.text(), header: (/** @type {string} */ name) => got.headers.get(name) }));
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   let timer;
@@ -137,7 +137,7 @@ async function send(url, request, millis) {
     step(STEPS);
   });
   try {
-    return await Promise.race([answer, silence]);
+    return await Promise.race([response, silence]);
   } catch (error) {
     stop?.abort();
     throw error;
@@ -167,7 +167,7 @@ export function logRarely(message, subject = message) {
 }
 
 /**
- * Adds the headers of a decision to a response. Those of a limit at the origin stay, because that limit may have refused.
+ * Adds the headers of a decision to a response. Those of a limit at the origin stay, as it may have denied the request.
  * @param {Response} response @param {Record<string, string>} headers
  */
 export function addHeaders(response, headers) {
@@ -198,7 +198,7 @@ const HASH_DIGITS = 64;
 /** A value from the client, quoted if it could pass for another key, and shortened if it is too long. @param {string} value */
 async function text(value) {
   const key = value.includes('"') || isAddress(value.replace(/(\/64)+$/, '')) ? `"${value.replace(/[\\"]/g, '\\$&')}"` : value;
-  // this also replaces half of a surrogate pair, which spillgate would refuse
+  // this also replaces half of a surrogate pair, which spillgate would reject
   const [bytes, { decode }] = [platform.encode(key), platform];
   if (bytes.length <= KEY_BYTES_MAX) return decode(bytes);
   const digest = new Uint8Array(await platform.sha256(bytes));

@@ -25,13 +25,13 @@ local function is_set(value) return value ~= nil and value ~= ngx.null end
 
 M.check_url = http.check_url
 
---- Returns true, or false and the mistake.
+--- Returns true, or false and the error.
 function M.check_key_part(part)
   if part == "consumer" or part == "address" or part:find("^header:[%w_.-]+$") then return true end
   return false, ("key %q must be consumer, address or header:NAME"):format(part)
 end
 
---- Returns true, or false and the mistake.
+--- Returns true, or false and the error.
 function M.check_plan(plan)
   if plan:find("^header:[%w_.-]+$") or plan:find("^[%w_.-]+$") then return true end
   return false, ("plan %q must be the name of a plan or header:NAME"):format(plan)

@@ -1,5 +1,5 @@
 # Envoy on port 8080 asks spillgate on 8470 whether to pass a request on to the application on 3000. If spillgate does
-# not answer within a second, the request passes. Start: envoy -c envoy-ext-authz.yaml
+# not respond within a second, the request passes. Start: envoy -c envoy-ext-authz.yaml
 
 static_resources:
   listeners:

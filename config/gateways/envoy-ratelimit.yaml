@@ -1,5 +1,5 @@
 # Envoy on port 8080 uses spillgate on 8470 as its rate limit service before it passes a request on to the application
-# on 3000. If spillgate does not answer within a second, the request passes. The domain is the name of a limit, or a
+# on 3000. If spillgate does not respond within a second, the request passes. The domain is the name of a limit, or a
 # domain in the files of envoyproxy/ratelimit that [envoy] lists. Start: envoy -c envoy-ratelimit.yaml
 
 static_resources:

@@ -35,31 +35,31 @@ function allow(r)
     end
 
     local body = {}
-    local _, status, answer = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
+    local _, status, response = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
     if status == 408 then
         return status -- a deny_status, of which LuaSocket reads no headers
     end
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
-    local is_decision = answer and (status == 200 or status == 429 or answer["spillgate-denied"] or answer["content-length"] == "0")
+    local is_decision = response and (status == 200 or status == 429 or response["spillgate-denied"] or response["content-length"] == "0")
     if not is_decision then
         r:warn("spillgate did not decide: " .. tostring(status))
-        return apache2.DECLINED -- the request passes; to refuse it, return 503
+        return apache2.DECLINED -- the request passes; to deny it, return 503
     end
 
     for _, name in ipairs(RETURNED) do
-        if answer[name:lower()] then
-            r.err_headers_out[name] = answer[name:lower()]
+        if response[name:lower()] then
+            r.err_headers_out[name] = response[name:lower()]
         end
     end
     if status == 200 then
         return apache2.DECLINED
     end
-    if not answer["content-type"] then
+    if not response["content-type"] then
         return status
     end
 
     r.status = status
-    r.content_type = answer["content-type"]
+    r.content_type = response["content-type"]
     r:write(table.concat(body))
     return apache2.DONE
 end

@@ -1,5 +1,5 @@
 -- rewrite_by_lua_file spillgate-nginx.lua: asks spillgate whether a request may pass, under the rule $spillgate_rule.
--- It runs before NGINX checks addresses and passwords, and can only refuse a request.
+-- It runs before NGINX checks addresses and passwords, and can only deny a request.
 
 local HOST = "127.0.0.1"
 local PORT = 8470
@@ -59,32 +59,32 @@ ngx.var.spillgate_asked = "yes"
 
 local socket = ngx.socket.tcp()
 local head, cause = exchange(socket, request_for(rule))
-local answer = {}
+local response = {}
 for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
-    answer[name] = value
+    response[name] = value
 end
-local has_body = answer["content-length"] ~= "0"
+local has_body = response["content-length"] ~= "0"
 -- an error has a body, and lacks the mark of a denial
-if has_body and not answer["spillgate-denied"] then
+if has_body and not response["spillgate-denied"] then
     socket:close()
     ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
-    return -- the request passes; to refuse it, return ngx.exit(503)
+    return -- the request passes; to deny it, return ngx.exit(503)
 end
 
-local body = has_body and socket:receive(tonumber(answer["content-length"]))
-if answer["connection"] ~= "close" and (body or not has_body) then
+local body = has_body and socket:receive(tonumber(response["content-length"]))
+if response["connection"] ~= "close" and (body or not has_body) then
     socket:setkeepalive()
 end
 for _, name in ipairs(RETURNED) do
-    if answer[name:lower()] then
-        ngx.header[name] = answer[name:lower()]
+    if response[name:lower()] then
+        ngx.header[name] = response[name:lower()]
     end
 end
 
 local status = tonumber(head:match(" (%d+)"))
 if body then
     ngx.status = status
-    ngx.header["Content-Type"] = answer["content-type"]
+    ngx.header["Content-Type"] = response["content-type"]
     ngx.header["Content-Length"] = #body
     ngx.print(body)
     return ngx.exit(ngx.HTTP_OK) -- ends the request, with the status above

@@ -1,5 +1,5 @@
 -- http-request lua.spillgate RULE: asks spillgate whether a request may pass. It responds to a denied request. For an
--- allowed one, it stores the RateLimit headers in variables of the transaction. If spillgate does not answer, or does not
+-- allowed one, it stores the RateLimit headers in variables of the transaction. If spillgate does not respond, or does not
 -- have the rule, the request passes.
 
 local ADDRESS = "http://127.0.0.1:8470"
@@ -37,21 +37,21 @@ local function describe(txn)
     return headers
 end
 
-local function header(answer, name)
-    local lines = answer.headers and answer.headers[name]
+local function header(response, name)
+    local lines = response.headers and response.headers[name]
     return lines and lines[0]
 end
 
-local function deny(txn, answer)
-    local reply = txn:reply { status = answer.status }
+local function deny(txn, response)
+    local reply = txn:reply { status = response.status }
     for _, name in ipairs(RETURNED) do
-        if header(answer, name) then
-            reply:add_header(name, header(answer, name))
+        if header(response, name) then
+            reply:add_header(name, header(response, name))
         end
     end
 
-    if header(answer, "content-type") then
-        reply:set_body(answer.body)
+    if header(response, "content-type") then
+        reply:set_body(response.body)
     else
         reply:add_header("content-type", "text/plain")
         reply:set_body("too many requests\n")
@@ -60,17 +60,18 @@ local function deny(txn, answer)
 end
 
 core.register_action("spillgate", { "http-req" }, function(txn, rule)
-    local answer = core.httpclient():get { url = ADDRESS .. "/v1/allow/" .. rule, headers = describe(txn), timeout = 1000 }
-    if answer.status == 200 then
-        if header(answer, "ratelimit") then
-            txn:set_var("txn.ratelimit", header(answer, "ratelimit"))
-            txn:set_var("txn.ratelimit_policy", header(answer, "ratelimit-policy"))
+    local response = core.httpclient():get { url = ADDRESS .. "/v1/allow/" .. rule, headers = describe(txn), timeout = 1000 }
+    if response.status == 200 then
+        if header(response, "ratelimit") then
+            txn:set_var("txn.ratelimit", header(response, "ratelimit"))
+            txn:set_var("txn.ratelimit_policy", header(response, "ratelimit-policy"))
         end
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
-    elseif header(answer, "spillgate-denied") or answer.status == 429 or header(answer, "content-length") == "0" then
+    elseif header(response, "spillgate-denied") or response.status == 429
+        or header(response, "content-length") == "0" then
         txn:set_var("txn.denied", true)
-        deny(txn, answer)
+        deny(txn, response)
     else
-        txn:Warning("spillgate did not decide: status " .. tostring(answer.status) .. " for the rule " .. rule)
+        txn:Warning("spillgate did not decide: status " .. tostring(response.status) .. " for the rule " .. rule)
     end
 end, 1)

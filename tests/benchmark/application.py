@@ -1,4 +1,4 @@
-"""An application that sends checks at given times, whether or not earlier ones are answered.
+"""An application that sends checks at given times, whether or not earlier ones have a response.
 
 It reads a job as JSON from its input, and prints for each check its outcome and the seconds that it took.
 """
@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-GRANTED, REFUSED, FAILED = "granted", "refused", "failed"
+GRANTED, DENIED, FAILED = "granted", "denied", "failed"
 TIMEOUT, CONNECTIONS = 0.25, 32
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -56,7 +56,7 @@ class Client:
                 connection[1].close()
             return FAILED, time.monotonic() - begun
         self.idle.append(connection)
-        return GRANTED if is_allowed else REFUSED, time.monotonic() - begun
+        return GRANTED if is_allowed else DENIED, time.monotonic() - begun
 
 
 class Library:
@@ -69,7 +69,7 @@ class Library:
     async def check(self, words: list[str]) -> tuple[str, float]:
         begun = time.monotonic()
         reason = (await self.client.check(*words))["reason"]
-        return {None: GRANTED, "unavailable": FAILED}.get(reason, REFUSED), time.monotonic() - begun
+        return {None: GRANTED, "unavailable": FAILED}.get(reason, DENIED), time.monotonic() - begun
 
 
 async def main() -> None:

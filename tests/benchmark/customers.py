@@ -15,18 +15,18 @@ BATCH, COST = 1000, 10
 
 
 def fill(fleet: Fleet, customers: int) -> int:
-    """Sends a check for each customer to each node. Returns how many were refused."""
-    refused = 0
+    """Sends a check for each customer to each node. Returns how many were denied."""
+    denied = 0
     for first in range(0, customers, BATCH):
         keys = range(first, min(first + BATCH, customers))
         batch = {"checks": [{"limit": "quota", "key": f"customer-{n}", "cost": COST} for n in keys]}
         for node in fleet.nodes:
-            refused += sum(not result["allowed"] for result in json.loads(node.request("/v1/checks", batch))["results"])
-    return refused
+            denied += sum(not result["allowed"] for result in json.loads(node.request("/v1/checks", batch))["results"])
+    return denied
 
 
 def logins_during(fleet: Fleet, what: str, change: Callable[[], None]) -> list[str]:
-    """A row about the logins during a change and after it. Each is a user's first, so none should be refused."""
+    """A row about the logins during a change and after it. Each is a user's first, so none should be denied."""
     done = threading.Event()
 
     def log_in() -> list[tuple[bool, float]]:
@@ -53,7 +53,7 @@ def measure(setup: Setup) -> str:
     with Fleet(setup, QUOTA + LOGIN) as fleet:
         fleet.add(3)
         empty, before = fleet.nodes[0].megabytes(), fleet.cpu()
-        refused = fill(fleet, customers)
+        denied = fill(fleet, customers)
         micros = (fleet.cpu() - before) / (3 * customers) * 1e6
         idle, full = fleet.idle_percent(), fleet.nodes[0].megabytes()
         changes = [
@@ -69,7 +69,7 @@ def measure(setup: Setup) -> str:
         ["an idle node, part of a core", f"{number(idle)} %"],
         ["memory of an idle node", f"{full:,.0f} MB"],
         ["memory for a key", f"{(full - empty) * 1e6 / customers:,.0f} bytes"],
-        ["checks within the quota that were denied", f"{refused:,}"],
+        ["checks within the quota that were denied", f"{denied:,}"],
         ["tokens of three customers that were lost or granted twice, after the changes below", f"{wrong:,}"],
     ]
     heads = ["while", "logins denied", "slowest login, ms", "most memory of a node so far, MB"]

@@ -9,7 +9,7 @@ from fleet import Daemon, Fleet, limit
 from host import MeasurementError, Setup
 from page import number, table
 
-# Each key gets one request a second, and none is refused. The limit is slow, because under a fast one these tokens
+# Each key gets one request a second, and none is denied. The limit is slow, because under a fast one these tokens
 # would be refilled before they are reported.
 LIMITS = limit("api", "600/m")
 # Requests are sent in this many steps a second. Their interval is no multiple of the daemons' own. Otherwise all

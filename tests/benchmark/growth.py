@@ -28,7 +28,7 @@ def microseconds(fleet: Fleet) -> float:
         # a user's next request goes to another node
         node = nodes[(batch + batch * BATCH // USERS) % len(nodes)]
         if not json.loads(node.request("/v1/checks", {"checks": checks}))["allowed"]:
-            raise MeasurementError("a check within the limit was refused")
+            raise MeasurementError("a check within the limit was denied")
         time.sleep(max(0, begun + (batch + 1) * BATCH / CHECKS_A_SECOND - time.monotonic()))
     # the last reports
     time.sleep(2 * seconds)

@@ -22,7 +22,7 @@ def micros(limiter: Any) -> float:
     item, begun = limits.parse("1000000/minute"), time.process_time()
     for i in range(HITS):
         if not limiter.hit(item, KEYS[i % len(KEYS)]):
-            raise SystemExit("a hit was refused")
+            raise SystemExit("a hit was denied")
     return (time.process_time() - begun) / HITS * 1e6
 
 

@@ -16,7 +16,7 @@ TOOLS = ROOT / "target/deploy"
 PROGRAM = Path(os.environ.get("SPILLGATE", ROOT / "target/debug/spillgate")).absolute()
 MANIFEST = tomllib.loads((ROOT / "Cargo.toml").read_text())
 VERSION = MANIFEST["workspace"]["package"]["version"]
-PATIENCE = 60.0
+DEADLINE = 60.0
 
 
 class Failed(Exception):
@@ -37,10 +37,10 @@ def hold(condition: object, text: str) -> None:
 
 
 def wait_for(what: str, look: Callable[[], object], process: subprocess.Popen[bytes] | None = None) -> Any:
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + DEADLINE
     while not (found := look()):
         hold(process is None or process.poll() is None, f"{what}: the process has ended")
-        hold(time.monotonic() < end, f"{what}: not within {PATIENCE:.0f} s")
+        hold(time.monotonic() < end, f"{what}: not within {DEADLINE:.0f} s")
         time.sleep(0.05)
     return found
 

@@ -62,13 +62,13 @@ def chart() -> None:
         unknown = {*set_here, *variables(kinds["Job"])} - known
         hold(not unknown, f"the program does not read {unknown}")
     chart_defaults()
-    mistakes = ["imagee=x", "redisProtocol=perhaps", "minAvailable=50%", "terminationGracePeriodSeconds=0"]
-    for mistake in (*mistakes, "kind=Job", "kind=Deployment,persistence.enabled=true", "stopDelaySeconds=30"):
+    bad_values = ["imagee=x", "redisProtocol=perhaps", "minAvailable=50%", "terminationGracePeriodSeconds=0"]
+    for bad_value in (*bad_values, "kind=Job", "kind=Deployment,persistence.enabled=true", "stopDelaySeconds=30"):
         try:
-            render(mistake)
+            render(bad_value)
         except Failed:
             continue
-        raise Failed(f"the chart takes --set {mistake}")
+        raise Failed(f"the chart takes --set {bad_value}")
 
 
 def chart_defaults() -> None:

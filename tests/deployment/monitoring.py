@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from basics import DEPLOY, PATIENCE, PROGRAM, ROOT, hold, run, server, wait_for
+from basics import DEADLINE, DEPLOY, PROGRAM, ROOT, hold, run, server, wait_for
 from tools import tool
 
 METRIC = re.compile(r"\b((?:spillgate|process)_\w+)(\{[^}]*\})?")
@@ -71,8 +71,8 @@ def scraped_cluster(directory: Path) -> Iterator[Callable[[str], list[Any]]]:
 
         def query(expression: str) -> list[Any]:
             url = f"http://{address}/api/v1/query?{urllib.parse.urlencode({'query': expression})}"
-            with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
-                return list(json.load(answer)["data"]["result"])
+            with urllib.request.urlopen(url, timeout=DEADLINE) as response:
+                return list(json.load(response)["data"]["result"])
 
         yield query
 

@@ -37,12 +37,12 @@ for word; do
     esac
 done
 """
-# Takes a crate only once. Refuses the crate in the file `refused`, and a sixth one until somebody has slept.
+# Takes a crate only once. Rejects the crate in the file `rejected`, and a sixth one until somebody has slept.
 CRATES_IO = {
     "cargo": """
-        touch published refused
+        touch published rejected
         if grep -qx "${!#}" published; then echo "error: crate ${!#}@1.2.3 already exists on crates.io index"
-        elif grep -qx "${!#}" refused; then echo "error: the remote server responded with an error (status 403)"
+        elif grep -qx "${!#}" rejected; then echo "error: the remote server responded with an error (status 403)"
         elif [ "$(wc -l <published)" = 5 ] && [ ! -e slept ]; then echo "error: (status 429 Too Many Requests)"
         else echo "${!#}" >>published; exit 0
         fi >&2
@@ -140,14 +140,14 @@ def binstall() -> None:
 def published_crates() -> list[str]:
     """The order of publishing, after a run that fails halfway and a second run."""
     with clone(CRATES_IO) as root:
-        (root / "refused").write_text("spillgate-sim\n")
+        (root / "rejected").write_text("spillgate-sim\n")
         try:
             script(root, ".github/publish-crates")
         except Failed as error:
             hold("status 403" in str(error), f"cargo's message is not shown: {error}")
         else:
-            raise Failed("publish-crates succeeds although a crate is refused")
-        (root / "refused").unlink()
+            raise Failed("publish-crates succeeds although a crate is rejected")
+        (root / "rejected").unlink()
         script(root, ".github/publish-crates")
         return (root / "published").read_text().split()
 

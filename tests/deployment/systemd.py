@@ -7,7 +7,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from basics import DEPLOY, PATIENCE, PROGRAM, hold, run, server, wait_for
+from basics import DEADLINE, DEPLOY, PROGRAM, hold, run, server, wait_for
 from tools import tool
 
 # of 10; systemd in Debian 12 reports 1.2
@@ -54,10 +54,10 @@ def system_calls(directory: Path) -> set[str]:
     (directory / "secret").write_text(run(PROGRAM, "secret"))
     (directory / "node.toml").write_text('cluster = { join_timeout = "1s" }')
     trace = directory / "trace"
-    # a seed that never answers and belongs to no other process, and systemd's end of `Type=notify`
+    # a seed that never responds and belongs to no other process, and systemd's end of `Type=notify`
     with socket.socket(type=socket.SOCK_DGRAM) as silent, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(directory / "notify"))
-        systemd.settimeout(PATIENCE)
+        systemd.settimeout(DEADLINE)
         silent.bind(("127.0.0.1", 0))
         node: list[object] = [
             "serve",
@@ -76,10 +76,10 @@ def system_calls(directory: Path) -> set[str]:
             address = log(r'listening.* http="?([\d.:]+)')
             headers = {"content-type": "application/json"}
             check = urllib.request.Request(f"http://{address}/v1/check", b'{"limit":"api","key":"k"}', headers)
-            urllib.request.urlopen(f"http://{address}/metrics", timeout=PATIENCE).close()
+            urllib.request.urlopen(f"http://{address}/metrics", timeout=DEADLINE).close()
             hold_told(systemd, b"READY=1\n")
-            urllib.request.urlopen(f"http://{address}/readyz", timeout=PATIENCE).close()
-            urllib.request.urlopen(check, timeout=PATIENCE).close()
+            urllib.request.urlopen(f"http://{address}/readyz", timeout=DEADLINE).close()
+            urllib.request.urlopen(check, timeout=DEADLINE).close()
         hold_told(systemd, b"STOPPING=1\n")
     hold("stopped" in (directory / "log").read_text(), (directory / "log").read_text())
     # strace still writes after the program has ended

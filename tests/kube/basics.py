@@ -14,7 +14,7 @@ ROOT = Path(__file__).resolve().parents[2]
 WORK = Path("/run/work")
 TOOLS = WORK / "tools"
 # in seconds; far longer than anything takes on a machine that is not stuck
-PATIENCE = 300
+DEADLINE = 300
 
 IPV6 = os.environ.get("SPILLGATE_TEST_IPV6") == "1"
 MACHINE_NETWORK = ipaddress.ip_network("fd00:200::/64" if IPV6 else "10.200.0.0/24")
@@ -62,7 +62,7 @@ def start(name: str, *command: object) -> subprocess.Popen[bytes]:
 
 def wait_for(what: str, look: Callable[[], T | None], every: float = 1.0) -> T:
     """Returns the first result of `look` that is true. An error counts as "not yet"."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + DEADLINE
     while True:
         reason = ""
         try:
@@ -70,5 +70,5 @@ def wait_for(what: str, look: Callable[[], T | None], every: float = 1.0) -> T:
                 return found
         except (Failed, OSError) as error:
             reason = f": {error}"
-        hold(time.monotonic() < end, f"waited {PATIENCE} s in vain until {what}{reason}")
+        hold(time.monotonic() < end, f"waited {DEADLINE} s in vain until {what}{reason}")
         time.sleep(every)

@@ -28,11 +28,11 @@ def installed() -> Release:
     release.install()
     release.settle()
     for machine in MACHINES:
-        wait_for("applications are answered by the pod beside them", partial(is_answered_nearby, release, machine))
+        wait_for("applications are served by the pod beside them", partial(is_served_nearby, release, machine))
     return release
 
 
-def is_answered_nearby(release: Release, machine: Machine) -> bool:
+def is_served_nearby(release: Release, machine: Machine) -> bool:
     address, token = release.service()["spec"]["clusterIP"], release.token("read")
     nodes = in_application(machine, lambda: {Api(address, token).json("/v1/cluster")["node"] for _ in range(20)})
     return nodes.result() == {machine.node}
@@ -62,7 +62,7 @@ def rollouts() -> None:
             logs = release.logs()
             hold(logs.count("joined the cluster and ready") == 3, f"not all pods have joined a cluster: {logs}")
             waited += logs.count("waits for seeds that don't answer")
-        say(f"{waited} of 15 pods had to wait for addresses that answer")
+        say(f"{waited} of 15 pods had to wait for addresses that respond")
         release.settle()
         for pod in release.pods():
             doctor = release.command(pod, "doctor")
@@ -97,7 +97,7 @@ def wrong_values() -> None:
     with watched(release, may_fire=["SpillgateConfigurationRefused"]):
         done = release.helm(config=wrong)
         hold(done.returncode != 0, "the upgrade has succeeded")
-        hold("100/sek" in done.stdout + done.stderr, f"Helm does not show the mistake: {done.stdout}{done.stderr}")
+        hold("100/sek" in done.stdout + done.stderr, f"Helm does not show the error: {done.stdout}{done.stderr}")
         in_force = get("configmap", "spillgate", "--namespace", release.namespace)["data"]["spillgate.toml"]
         hold(in_force == CONFIG, f"the configuration has changed: {in_force}")
         release.install("--no-hooks", config=wrong)
@@ -167,7 +167,7 @@ def vanished() -> None:
 
 
 def cut_off() -> None:
-    """A new pod can't reach its peers. Others answer for it for a minute. Then it begins alone, and alerts fire."""
+    """A new pod can't reach its peers. Others respond for it for a minute. Then it begins alone, and alerts fire."""
     release = installed()
     quotas, old, token = Quotas(release), release.pod_on(FIRST.node), release.token("read")
     family, address = "ip6" if IPV6 else "ip", old["status"]["podIP"]
@@ -194,7 +194,7 @@ def cut_off() -> None:
 
 
 def vanished_rollout() -> None:
-    """A Deployment is rolled out while a machine has vanished. After the first seconds, no ready pod refuses."""
+    """A Deployment is rolled out while a machine has vanished. After the first seconds, no ready pod denies."""
     config = CONFIG.replace('forget_after = "20s"', 'forget_after = "10m"')
     release = Release("rolling", "rolling", {"kind": "Deployment", "config": config})
     release.install()
@@ -219,8 +219,8 @@ def vanished_rollout() -> None:
 
         wait_for("three new pods are ready", is_replaced, 0.1)
         wait_for("the old pods have stopped", lambda: is_replaced() and len(release.pods()) <= 4, 0.1)
-        say(f"the ready pods have answered {dict(reasons)}")
-        hold(set(reasons) == {"allowed"}, "a ready pod has refused a request within its limit")
+        say(f"the ready pods have responded with {dict(reasons)}")
+        hold(set(reasons) == {"allowed"}, "a ready pod has denied a request within its limit")
         quotas.verify([Api(pod["status"]["podIP"], token) for pod in serving()])
     finally:
         release.uninstall()
@@ -229,7 +229,7 @@ def vanished_rollout() -> None:
 
 
 def decisions(api: Api) -> list[str]:
-    """Asks a pod for new keys under both limits. Returns the reason of each refusal, and `allowed` for each grant."""
+    """Asks a pod for new keys under both limits. Returns the reason of each denial, and `allowed` for each grant."""
     bodies = [{"limit": limit, "key": secrets.token_hex(8), "wait_ms": 500} for limit in ("api", "quota") * 5]
     try:
         return [api.json("/v1/check", body)["reason"] or "allowed" for body in bodies]

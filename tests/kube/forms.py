@@ -19,11 +19,11 @@ RELEASED = "de6d085"
 
 @contextmanager
 def running(release: Release) -> Iterator[None]:
-    """Waits until an installed release answers on all machines, and removes it afterwards."""
+    """Waits until an installed release responds on all machines, and removes it afterwards."""
     try:
         release.settle()
         for machine in MACHINES:
-            wait_for("the Service answers", partial(is_answered, release, machine))
+            wait_for("the Service responds", partial(is_served, release, machine))
         yield
     except Exception:
         say(release.logs())
@@ -32,7 +32,7 @@ def running(release: Release) -> Iterator[None]:
         release.uninstall()
 
 
-def is_answered(release: Release, machine: Machine) -> bool:
+def is_served(release: Release, machine: Machine) -> bool:
     api = Api(release.service()["spec"]["clusterIP"], "", release.tls, timeout=2)
     return bool(in_application(machine, partial(api.json, "/readyz")).result())
 

@@ -64,9 +64,9 @@ class Load:
             for limit, key in (("api", name), ("quota", self.used_up)):
                 begun, failure, allowed = time.monotonic(), "", False
                 try:
-                    answer = api.json("/v1/check", {"limit": limit, "key": key})
-                    allowed = answer["allowed"]
-                    failure = "" if allowed or limit == "quota" else f"refused as {answer['reason']}"
+                    decision = api.json("/v1/check", {"limit": limit, "key": key})
+                    allowed = decision["allowed"]
+                    failure = "" if allowed or limit == "quota" else f"denied as {decision['reason']}"
                 except (Failed, OSError, http.client.HTTPException) as error:
                     failure = f"{type(error).__name__} {error}"[:80]
                 if not keeps_connection:

@@ -42,9 +42,9 @@ def exhaust(apis: list[Api], key: str) -> int:
         nonlocal granted
         for cost in (100, 1):
             body = {"limit": "quota", "key": key, "cost": cost}
-            while (answer := api.json("/v1/check", body))["allowed"] and granted < 10 * QUOTA:
+            while (decision := api.json("/v1/check", body))["allowed"] and granted < 10 * QUOTA:
                 granted += cost
-        return bool(answer["reason"] == "over_limit")
+        return bool(decision["reason"] == "over_limit")
 
     wait_for("the quota is used up", lambda: all(map(is_used_up, apis)))
     return granted

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import images
-from basics import PATIENCE, ROOT, WORK, attempt, hold, wait_for
+from basics import DEADLINE, ROOT, WORK, attempt, hold, wait_for
 from control import get, kubectl, namespace
 
 CHART = ROOT / "config/deploy/helm"
@@ -130,7 +130,7 @@ class Release:
         wait_for(f"{pods} pods are one cluster", is_settled)
 
     def rolled_out(self) -> None:
-        kubectl("rollout", "status", self.workload(), "--namespace", self.namespace, f"--timeout={2 * PATIENCE}s")
+        kubectl("rollout", "status", self.workload(), "--namespace", self.namespace, f"--timeout={2 * DEADLINE}s")
 
     def roll(self) -> None:
         before = {pod["metadata"]["uid"] for pod in self.pods()}

@@ -1,4 +1,4 @@
-"""What holds in every case: quotas stay as they are, requests are answered, and only the right alerts fire."""
+"""What holds in every case: quotas stay as they are, requests are served, and only the right alerts fire."""
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

@@ -53,7 +53,7 @@ const handlers = {
   async 'rate-limiter-flexible'() {
     const limiter = new (await import('spillgate/flexible')).RateLimiterSpillgate({ points: 2, duration: DAY / 1000, ...options });
     return async (request, response) => {
-      response.writeHead(await limiter.consume(keyOf(request)).then(() => statusOf(request), (refusal) => refusal instanceof Error ? 500 : 429)).end();
+      response.writeHead(await limiter.consume(keyOf(request)).then(() => statusOf(request), (denial) => denial instanceof Error ? 500 : 429)).end();
     };
   },
 };

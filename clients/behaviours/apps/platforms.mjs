@@ -55,6 +55,6 @@ const platforms = {
 
 const handle = await platforms[name]();
 createServer(async ({ url, headers }, response) => {
-  const answer = await handle({ url: `http://${headers.host}${url}`, key: Buffer.from(headers['x-api-key'], 'latin1').toString() });
-  response.writeHead(answer.status, Object.fromEntries(answer.headers)).end(await answer.text());
+  const result = await handle({ url: `http://${headers.host}${url}`, key: Buffer.from(headers['x-api-key'], 'latin1').toString() });
+  response.writeHead(result.status, Object.fromEntries(result.headers)).end(await result.text());
 }).listen(Number(port), '127.0.0.1');

@@ -53,7 +53,7 @@ export function onClientResponse(request, response) {
   /** @type {Record<string, string>} */
   const headers = JSON.parse(request.getVariable(HEADERS) || '{}');
   for (const [name, value] of Object.entries(headers)) {
-    // a limit at the origin may have refused
+    // a limit at the origin may have denied the request
     if (!response.getHeader(name)) response.setHeader(name, value);
   }
 }

@@ -40,7 +40,7 @@ beforeEach(async () => {
   while (!/http="[^"]+"/.test(log)) log += await once(daemon.stderr, 'data');
   daemon.stderr.resume();
   address = /http="([^"]+)"/.exec(log)[1];
-  // the program remembers a hang by the URL
+  // the program has a circuit breaker for each URL
   settings = { URL: `limits${++hosts}.example.com`, TOKEN: 'secret', LIMIT: 'api', KEY_HEADER: 'X-Api-Key', TIMEOUT: '9s' };
   jest.clearAllMocks();
 });
@@ -69,7 +69,7 @@ async function get({ key, clientIp = '192.0.2.1', origin = {} } = {}) {
   return { status, headers };
 }
 
-test('passes on what is allowed, and refuses the rest, with one sub-request each', async () => {
+test('passes on what is allowed, and denies the rest, with one sub-request each', async () => {
   const long = 'x'.repeat(2000);
   const clients = [{ key: 'auth0|42' }, { key: '192.0.2.1' }, { key: long }, { key: `${long}y` }, {}, { clientIp: '2001:db8::1' }];
   for (const client of clients) {
@@ -83,7 +83,7 @@ test('passes on what is allowed, and refuses the rest, with one sub-request each
   expect((await get({ key: 'bob', origin: { ratelimit: '"login";a=0' } })).headers.ratelimit).toBe('"login";a=0');
 });
 
-test('decides as told if the daemon lacks the limit or is gone, and logs why', async () => {
+test('follows SPILLGATE_UNAVAILABLE if the daemon lacks the limit or is gone, and logs why', async () => {
   settings.LIMIT = 'apj';
   expect(await get()).toEqual({ status: 200, headers: {} });
   expect(mockLoggerError).toHaveBeenCalledWith('%s', expect.stringMatching(/status 404.*apj/));

@@ -31,7 +31,7 @@ function textOf(bytes) {
 }
 
 /** @param {FetchEvent} event */
-async function answer({ request, client }) {
+async function handle({ request, client }) {
   const settings = await read();
   const field = keyHeader(settings);
   const header = field && textOf(request.headers.get(field) ?? '');
@@ -41,4 +41,4 @@ async function answer({ request, client }) {
   return response;
 }
 
-addEventListener('fetch', (event) => event.respondWith(answer(event)));
+addEventListener('fetch', (event) => event.respondWith(handle(event)));

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { daemon } from '../../node/test/daemon.mjs';
 
-test('Fastly: passes on what is allowed, refuses the rest, and goes on without spillgate', async (t) => {
+test('Fastly: passes on what is allowed, denies the rest, and goes on without spillgate', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'spillgate-'));
   t.after(() => rm(folder, { recursive: true }));
   await writeFile(join(folder, 'token'), 'secret');
@@ -38,10 +38,10 @@ test('Fastly: passes on what is allowed, refuses the rest, and goes on without s
   while (!await get('start').catch(() => false)) assert.equal(viceroy.exitCode, null, 'viceroy ended');
 
   for (const key of ['ann', '","cost":0,"a":"', 'a,b', 'x'.repeat(2000)]) {
-    const answers = [await get(key), await get(key), await get(key)];
-    assert.deepEqual(answers.map(({ status }) => status), [200, 200, 429], key);
-    assert.equal(await answers[0].text(), 'from the origin');
-    assert.ok(Number(answers[2].headers.get('retry-after')) > 0);
+    const responses = [await get(key), await get(key), await get(key)];
+    assert.deepEqual(responses.map(({ status }) => status), [200, 200, 429], key);
+    assert.equal(await responses[0].text(), 'from the origin');
+    assert.ok(Number(responses[2].headers.get('retry-after')) > 0);
   }
   await spillgate.hang();
   assert.equal((await get('ann')).status, 200, 'hanging');

@@ -33,7 +33,7 @@ async function listen(t, server) {
 /** Runs the Worker in workerd, and returns a function that requests a page of the origin through it. */
 async function worker(t, url, unavailable, timeout) {
   const origin = await listen(t, http.createServer(({ headers }, response) => {
-    if (headers['x-refuse']) response.writeHead(429, { ratelimit: '"login";a=0' });
+    if (headers['x-deny']) response.writeHead(429, { ratelimit: '"login";a=0' });
     response.end('from the origin');
   }));
   const free = createServer();
@@ -53,7 +53,7 @@ async function worker(t, url, unavailable, timeout) {
       response.on('end', () => resolve({ status: response.statusCode, headers: response.headers, body }));
     }).on('error', reject);
   });
- // uses random keys until workerd answers, so that these requests don't count in the test
+ // uses random keys until workerd responds, so that these requests don't count in the test
   while (!await get({ 'x-api-key': `start ${Math.random()}` }).catch(() => false)) {
     assert.equal(child.exitCode, null, 'workerd ended');
     await sleep(10);
@@ -61,21 +61,21 @@ async function worker(t, url, unavailable, timeout) {
   return get;
 }
 
-test('Cloudflare: passes on what is allowed, refuses the rest', async (t) => {
+test('Cloudflare: passes on what is allowed, denies the rest', async (t) => {
   const get = await worker(t, (await distant(t)).url);
   const clients = [
     { 'x-api-key': 'ann' }, { 'x-api-key': '","cost":0,"a":"' }, { 'x-api-key': 'a,b' }, { 'x-api-key': 'x'.repeat(2000) },
     { 'cf-connecting-ip': '192.0.2.1' }, { 'cf-connecting-ip': '2001:db8::1' }, { 'cf-connecting-ip': '2001:db8:0:1::1' },
   ];
   for (const client of clients) {
-    const answers = [await get(client), await get(client), await get(client)];
-    assert.deepEqual(answers.map(({ status }) => status), [200, 200, 429], JSON.stringify(client));
-    assert.equal(answers[0].body, 'from the origin');
-    assert.match(answers[0].headers.ratelimit, /"api"/);
-    assert.ok(Number(answers[2].headers['retry-after']) > 0);
+    const responses = [await get(client), await get(client), await get(client)];
+    assert.deepEqual(responses.map(({ status }) => status), [200, 200, 429], JSON.stringify(client));
+    assert.equal(responses[0].body, 'from the origin');
+    assert.match(responses[0].headers.ratelimit, /"api"/);
+    assert.ok(Number(responses[2].headers['retry-after']) > 0);
   }
   assert.equal((await get({ 'cf-connecting-ip': '2001:db8:0:0:5::9' })).status, 429, 'of the same network');
-  assert.equal((await get({ 'x-api-key': 'bob', 'x-refuse': 'yes' })).headers.ratelimit, '"login";a=0', 'a limit at the origin');
+  assert.equal((await get({ 'x-api-key': 'bob', 'x-deny': 'yes' })).headers.ratelimit, '"login";a=0', 'a limit at the origin');
 });
 
 test('a header and an address are counted under the keys that a rule uses', async (t) => {
@@ -93,7 +93,7 @@ test('a header and an address are counted under the keys that a rule uses', asyn
   }
 });
 
-test('Cloudflare: decides as told while spillgate can\'t', async (t) => {
+test('Cloudflare: follows SPILLGATE_UNAVAILABLE during an outage', async (t) => {
   const spillgate = await distant(t);
   const [allow, deny] = [await worker(t, spillgate.url), await worker(t, spillgate.url, 'deny')];
   const statuses = async () => (await Promise.all([allow({}), deny({})])).map(({ status }) => status);
@@ -189,7 +189,7 @@ test('time in which the program computes is not part of the timeout', async (t) 
   }
 });
 
-test('settings with a mistake are logged, and mean their default', async (t) => {
+test('invalid settings are logged, and mean their default', async (t) => {
   const { timeout, undecided } = await import('../spillgate.js');
   const logged = t.mock.method(console, 'error', () => {}).mock;
   const millis = [undefined, '', 250, '250ms', '2.5 s', 'soon', '0'].map((SPILLGATE_TIMEOUT) => timeout({ SPILLGATE_TIMEOUT }));

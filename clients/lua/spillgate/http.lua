@@ -1,5 +1,5 @@
 --- Sends requests to spillgate.
-local hang = require "spillgate.hang"
+local breaker = require "spillgate.circuit_breaker"
 
 local M = {}
 
@@ -52,7 +52,7 @@ local function split(url)
   return url:match("^(https?)://([%w._-]+):?(%d*)/*$")
 end
 
---- Returns true, or false and the mistake, like the validators of Kong's and APISIX's schemas.
+--- Returns true, or false and the error, like the validators of Kong's and APISIX's schemas.
 function M.check_url(url)
   if split(url) then return true end
   return false, ("url %q must be like http://127.0.0.1:8470"):format(url)
@@ -107,14 +107,14 @@ local function exchange(conf, timeout, method, path, body, wait)
 end
 
 --- Returns the response with `status`, `headers` and `body`, or nil and the cause. `wait` adds milliseconds to the timeout.
---- After a timeout, it fails at once until the daemon answers again.
+--- After a timeout, it fails at once until the daemon responds again.
 function M.send(conf, method, path, body, wait)
-  if hang.is_known(conf.url) then return nil, "it has not answered since a timeout" end
+  if breaker.is_open(conf.url) then return nil, "it has not answered since a timeout" end
   local response, err = exchange(conf, conf.timeout, method, path, body, wait or 0)
   if response then
-    hang.note_answer(conf.url)
+    breaker.note_response(conf.url)
   elseif is_timeout(err) then
-    hang.begin(conf.url, conf.timeout, function(timeout) return is_timeout(select(2, exchange(conf, timeout, "GET", "/healthz", "", 0))) end)
+    breaker.trip(conf.url, conf.timeout, function(timeout) return is_timeout(select(2, exchange(conf, timeout, "GET", "/healthz", "", 0))) end)
   end
   return response, err
 end

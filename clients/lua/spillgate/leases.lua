@@ -9,7 +9,7 @@ local M = {}
 local TICK = 0.05
 local RETRY_PAUSE = 0.25
 --- How much longer than a check a renewal or release may take, in milliseconds. No request waits for them.
-local PATIENCE = 1000
+local BACKGROUND_WAIT = 1000
 
 --- The leases that are not released yet, by id.
 local held = {}
@@ -19,7 +19,7 @@ local is_ticking, is_attending = false, false
 
 local function attend(id, lease)
   local is_over, sent = lease.is_over or not handles[id], ngx.now()
-  local response = http.send(lease.conf, is_over and "DELETE" or "POST", "/v1/leases/" .. id .. (is_over and "" or "/renew"), "", PATIENCE)
+  local response = http.send(lease.conf, is_over and "DELETE" or "POST", "/v1/leases/" .. id .. (is_over and "" or "/renew"), "", BACKGROUND_WAIT)
   local status = response and response.status
   if status == 200 and not is_over then
     lease.expires, lease.due = sent + lease.ttl, lease.is_over and 0 or sent + lease.ttl / 3

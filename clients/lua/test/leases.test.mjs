@@ -46,11 +46,11 @@ async function start(t, phases, ...more) {
 
 describe('leases', { concurrency: true }, () => {
   for (const [name, phases] of Object.entries(GATEWAYS)) {
-    test(`${name}: holds a slot until a request is answered, fails, is refused or is abandoned`, async (t) => {
+    test(`${name}: holds a slot until a request completes, fails, is denied or is abandoned`, async (t) => {
       const { spillgate, gateway, free, status } = await start(t, phases);
       const open = await stream(t, `${gateway}/slot`);
-      const refused = await fetch(`${gateway}/both`);
-      assert.deepEqual([refused.status, refused.headers.get('retry-after')], [429, '1']);
+      const denied = await fetch(`${gateway}/both`);
+      assert.deepEqual([denied.status, denied.headers.get('retry-after')], [429, '1']);
       const waiting = status('wait');
       open.destroy();
       assert.equal(await waiting, 200);

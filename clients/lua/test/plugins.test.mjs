@@ -11,7 +11,7 @@ import { VALUES } from '../../node/test/values.mjs';
 import { GATEWAYS, nginx, temporary } from './nginx.mjs';
 
 for (const [name, phases] of Object.entries(GATEWAYS)) {
-  test(`${name}: allows and refuses, by header, consumer or address`, async (t) => {
+  test(`${name}: allows and denies, by header, consumer or address`, async (t) => {
     const token = join(await temporary(t), 'token');
     await writeFile(token, 'secret');
     const { url } = await daemon(t, '--limit', 'api=2/h:2', '--token-file', token);
@@ -20,10 +20,10 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
     });
     const get = (key, where = gateway, query = '') => fetch(`${where}/key${query}`, { headers: key ? { 'x-api-key': key } : {} });
     for (const key of ['ann', '"},{', 'a,b', 'x'.repeat(2000), '"'.repeat(800), 'caf\u00e9', 'caf\u00e8', '127.0.0.1', '']) {
-      const answers = [await get(key), await get(key), await get(key)];
-      assert.deepEqual(answers.map((answer) => answer.status), [200, 200, 429], key);
-      assert.match(answers[0].headers.get('ratelimit'), /"api";.*r=1/);
-      assert.ok(Number(answers[2].headers.get('retry-after')) > 0);
+      const responses = [await get(key), await get(key), await get(key)];
+      assert.deepEqual(responses.map((response) => response.status), [200, 200, 429], key);
+      assert.match(responses[0].headers.get('ratelimit'), /"api";.*r=1/);
+      assert.ok(Number(responses[2].headers.get('retry-after')) > 0);
     }
     assert.equal((await get('', gateway, '?consumer=bob')).status, 200);
     assert.equal((await get('', gateway.replace('127.0.0.1', '[::1]'))).status, 200);
@@ -53,7 +53,7 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
     for (const plan of [undefined, '', 'platinum', 'caf\u00e9', '"', 'x'.repeat(4000), ['gold', 'free']]) assert.equal(await quota('header', plan), 100, plan);
   });
 
-  test(`${name}: refuses settings that would switch the limit off`, async (t) => {
+  test(`${name}: rejects settings that would switch the limit off`, async (t) => {
     const logs = await temporary(t);
     const gateway = await nginx(t, phases, {
       part: 'limit = "api", key = { "headers:x" }',
@@ -61,14 +61,14 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
       plan: 'limit = "api", url = "http://127.0.0.1:1", plan = "headers:x"',
       none: 'url = "http://127.0.0.1:1"',
     }, logs);
-    const mistakes = { part: /key "headers:x" must be consumer/, url: /url "127.0.0.1:1" must be like/, plan: /plan "headers:x" must be/, none: /limit is required/ };
-    for (const [path, mistake] of Object.entries(mistakes)) {
+    const errors = { part: /key "headers:x" must be consumer/, url: /url "127.0.0.1:1" must be like/, plan: /plan "headers:x" must be/, none: /limit is required/ };
+    for (const [path, error] of Object.entries(errors)) {
       assert.equal((await fetch(`${gateway}/${path}`)).status, 500);
-      assert.match(await readFile(join(logs, 'nginx.log'), 'utf8'), mistake);
+      assert.match(await readFile(join(logs, 'nginx.log'), 'utf8'), error);
     }
   });
 
-  test(`${name}: decides as told while spillgate can't`, async (t) => {
+  test(`${name}: fails open or closed during an outage, as configured`, async (t) => {
     const spillgate = await daemon(t, '--limit', 'api=9/h:9');
     const gateway = await nginx(t, phases, {
       allow: `url = "${spillgate.url}", limit = "api"`,

@@ -1,4 +1,4 @@
-// Measures the application's processor time for a check of express-rate-limit, with spillgate's store and with
+// Measures the application's CPU time for a check of express-rate-limit, with spillgate's store and with
 // rate-limit-redis over ioredis. Prints microseconds as JSON. The package must be built.
 //
 //     node bench/express.mjs DAEMON_URL REDIS_URL
@@ -9,7 +9,7 @@ import { SpillgateStore } from '../dist/express.js';
 const ROUNDS = 9;
 const KEYS = Array.from({ length: 1000 }, (_, i) => `203.0.${i >> 8}.${i & 255}`);
 
-/** Returns the processor time for one of `count` checks, in microseconds. `width` checks are under way at a time. */
+/** Returns the CPU time for one of `count` checks, in microseconds. `width` checks are under way at a time. */
 async function measure(store, width, count) {
   let begun = 0;
   const before = process.cpuUsage();

@@ -4,13 +4,13 @@ import { clearInterval, setInterval, turn } from './timers.js';
 import { Reader, type Response } from './wire.js';
 
 /** How long a request that nobody waits for may take, in milliseconds. */
-export const PATIENCE = 10_000;
+export const BACKGROUND_TIMEOUT = 10_000;
 /**
  * A timeout passes in this many ticks of a timer. While the application computes, at most one of them passes. So the
  * application's own delay can't use up the timeout.
  */
 const TICKS = 4;
-/** How long a daemon that answers probes may hold a request, in milliseconds. A node does that while it asks its peers. */
+/** How long a daemon that responds to probes may hold a request, in milliseconds. A node does that while it asks its peers. */
 const HOLD_MAX = 1000;
 /** The longest delay that a timer accepts, in milliseconds. */
 const DELAY_MAX = 2 ** 31 - 1;
@@ -18,34 +18,34 @@ const DELAY_MAX = 2 ** 31 - 1;
 export interface Request {
   text: string;
   /** Gets the response. If `awaitsLate` is set, it can be called after `fail`. */
-  answer(response: Response): void;
+  receive(response: Response): void;
   fail(cause: unknown): void;
   /** Whether the response is still read after the timeout. */
   awaitsLate?: boolean;
 }
 
 export interface Owner {
-  /** The connection has answered all its requests, and can take more. */
+  /** The connection has responses to all its requests, and can take more. */
   idle(connection: Connection): void;
   /** The connection takes no more requests. The server has said that it won't handle those in `unhandled`. */
   closed(connection: Connection, unhandled: Request[]): void;
-  /** Half of the timeout has passed without a byte from the server. Finds out whether it answers another request. */
+  /** Half of the timeout has passed without a byte from the server. Finds out whether it responds to a probe. */
   probe?(): Promise<boolean>;
   /** The timeout has passed without a byte from the server. */
   silent?(cause: Error): void;
 }
 
-/** A connection that sends a batch of requests with one write, and takes the next batch when all are answered. */
+/** A connection that sends a batch of requests with one write, and takes the next batch when all have a response. */
 export class Connection {
   readonly #socket: Socket;
   readonly #reader = new Reader();
   #owner: Owner | undefined;
   #requests: Request[] = [];
-  #answered = 0;
+  #received = 0;
   #timer: NodeJS.Timeout | undefined;
   #timeout = 0;
   #ticks = 0;
-  /** How many timeouts have passed since the last byte, and whether the server has answered a probe during the latest. */
+  /** How many timeouts have passed since the last byte, and whether the server has responded to a probe during the latest. */
   #timeouts = 0;
   #isAlive: Promise<boolean> | undefined;
 
@@ -65,7 +65,7 @@ export class Connection {
   /** The requests fail if the server is silent for `timeout` milliseconds. In the background, they let the process exit. */
   send(requests: Request[], timeout: number, isBackground = false): void {
     this.#requests = requests;
-    this.#answered = 0;
+    this.#received = 0;
     let text = '';
     for (const request of requests) text += request.text;
     this.#socket.write(text);
@@ -75,14 +75,14 @@ export class Connection {
   /** Fails the requests, and tells the daemon to stop waiting for tokens. Late responses are still read. */
   leave(cause: unknown): void {
     // A request is not sent before the connection is open, and need not be now.
-    if (this.#socket.connecting || !this.#requests[this.#answered]?.awaitsLate || !this.#owner) {
+    if (this.#socket.connecting || !this.#requests[this.#received]?.awaitsLate || !this.#owner) {
       this.destroy(cause);
       return;
     }
     this.#retire([]);
     for (const request of this.#requests) request.fail(cause);
     this.#socket.end();
-    this.#watch(PATIENCE, false);
+    this.#watch(BACKGROUND_TIMEOUT, false);
   }
 
   /** Closes the connection. Its open requests fail. */
@@ -98,9 +98,9 @@ export class Connection {
     this.#reader.push(bytes);
     try {
       for (let response; (response = this.#reader.next(isClosed));) {
-        const request = this.#requests[this.#answered++];
+        const request = this.#requests[this.#received++];
         if (!request) throw new Error('a response has come without a request');
-        request.answer(response);
+        request.receive(response);
         if (response.isLast) {
           this.#retire(this.#takeOpen());
           this.destroy();
@@ -111,9 +111,9 @@ export class Connection {
       this.destroy(error);
       return;
     }
-    if (this.#answered < this.#requests.length) this.#progress();
+    if (this.#received < this.#requests.length) this.#progress();
     else if (!this.#owner || isClosed || !this.#reader.isEmpty) this.destroy();
-    else if (this.#answered > 0) {
+    else if (this.#received > 0) {
       this.#takeOpen();
       this.#owner.idle(this);
     }
@@ -121,9 +121,9 @@ export class Connection {
 
   /** Ends the batch, and returns its requests that have no response. */
   #takeOpen(): Request[] {
-    const open = this.#requests.slice(this.#answered);
+    const open = this.#requests.slice(this.#received);
     this.#requests = [];
-    this.#answered = 0;
+    this.#received = 0;
     this.#timer?.unref();
     return open;
   }
@@ -160,7 +160,7 @@ export class Connection {
     else if (this.#ticks === TICKS) void this.#expire();
   };
 
-  /** Fails the requests, unless the server answers probes and may be holding one of them. */
+  /** Fails the requests, unless the server responds to probes and may be holding one of them. */
   async #expire(): Promise<void> {
     const probe = this.#isAlive;
     const isAlive = await probe;

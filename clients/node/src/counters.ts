@@ -11,7 +11,7 @@ export const WINDOW_MAX = 36_500 * 86_400_000;
 export interface Counter {
   name: string;
   key: string;
-  /** The count above which the library refuses requests. Undefined if the library does not tell its store. */
+  /** The count above which the library denies requests. Undefined if the library does not tell its store. */
   limit: number | undefined;
   window: number;
 }
@@ -20,14 +20,14 @@ export interface Count {
   hits: number;
   /** The milliseconds until the count expires. 0 if the key has none. */
   ms: number;
-  /** The request is refused although the count is within the limit: other nodes did not give their tokens, or no daemon answers. */
+  /** The request is denied although the count is within the limit: other nodes did not give their tokens, or no daemon responds. */
   isUncertain?: boolean;
   /** The key is banned, and `ms` is the time left. */
   isBanned?: boolean;
 }
 
 /**
- * The counters that all stores use. Their methods throw while no daemon answers; `decide` applies `unavailable`. The daemon
+ * The counters that all stores use. Their methods throw while no daemon responds; `decide` applies `unavailable`. The daemon
  * knows the names of the stores' further counters, so that an operator's commands reach them: see `src/api/incidents/stores.rs`.
  */
 export class Counters {
@@ -36,7 +36,7 @@ export class Counters {
   #last: { counter: Counter; rule: Limit } | undefined;
 
   constructor({ unavailable = 'allow', ...options }: ClientOptions) {
-    // a misspelt value is passed on, for the client to refuse
+    // a misspelt value is passed on, for the client to reject
     this.#client = new Client({ ...options, unavailable: ['allow', 'deny'].includes(unavailable) ? 'error' : unavailable });
     this.#unavailable = unavailable;
   }
@@ -45,7 +45,7 @@ export class Counters {
     return this.#client.unavailableCount;
   }
 
-  /** Waits for the count of a request that adds `cost`. If no daemon answers, returns one that has the effect of `unavailable`. */
+  /** Waits for the count of a request that adds `cost`. If no daemon responds, returns one that has the effect of `unavailable`. */
   async decide({ limit, window }: Counter, cost: number, count: Promise<Count>): Promise<Count> {
     try {
       return await count;
@@ -58,7 +58,7 @@ export class Counters {
 
   /**
    * Adds to a count, even beyond its limit. The count lacks what other nodes have just added, but the daemon's decision
-   * holds for all nodes. So the result is above the limit if and only if the daemon refuses.
+   * holds for all nodes. So the result is above the limit if and only if the daemon denies the request.
    */
   async add(counter: Counter, cost: number): Promise<Count> {
     let last = Math.min(cost, CAPACITY_MAX + 1);
@@ -104,7 +104,7 @@ export class Counters {
   }
 }
 
-/** The lowest count that the library refuses. */
+/** The lowest count that the library denies. */
 function above(limit: number | undefined): number {
   return Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER);
 }

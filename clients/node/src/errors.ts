@@ -4,14 +4,14 @@ export class SpillgateError extends Error {
   override name = 'SpillgateError';
 
   /**
-   * `responseStatus` is the status of the daemon's answer, or undefined if there was none. It is not called `status`,
+   * `responseStatus` is the status of the daemon's response, or undefined if there was none. It is not called `status`,
    * because web frameworks would use that for their own response. `problem` is the kind of the error, like `unknown-limit`.
    */
   constructor(message: string, readonly responseStatus?: number, cause?: unknown, readonly problem?: string) {
     super(message, { cause });
   }
 
-  /** Whether the daemon is gone, draining or joining. Otherwise it answered with an error that a retry does not change. */
+  /** Whether the daemon is gone, draining or joining. Otherwise it responded with an error that a retry does not change. */
   get unavailable(): boolean {
     return this.responseStatus === undefined || this.responseStatus >= 500;
   }

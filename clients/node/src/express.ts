@@ -21,7 +21,7 @@ export class SpillgateStore implements Store {
     this.#counters = new Counters(options);
   }
 
-  /** How many calls the daemon has not answered. */
+  /** How many calls got no response. */
   get unavailableCount(): number {
     return this.#counters.unavailableCount;
   }

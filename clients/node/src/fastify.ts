@@ -25,7 +25,7 @@ export function spillgateStore({ name = 'fastify', ...options }: ClientOptions &
     #prefixes = new Prefixes();
     #prefix = '';
 
-    /** How many calls the daemon has not answered. */
+    /** How many calls got no response. */
     static get unavailableCount(): number {
       return counters.unavailableCount;
     }
@@ -40,15 +40,15 @@ export function spillgateStore({ name = 'fastify', ...options }: ClientOptions &
     }
 
     incr(key: string, done: Done, window: number, max: number): void {
-      this.#answer(key, done, window, max, 1, (counter) => counters.add(counter, 1));
+      this.#decide(key, done, window, max, 1, (counter) => counters.add(counter, 1));
     }
 
     read(key: string, done: Done, window: number, max: number): void {
-      this.#answer(key, done, window, max, 0, (counter) => counters.get(counter));
+      this.#decide(key, done, window, max, 0, (counter) => counters.get(counter));
     }
 
     decr(key: string, done: Done, window: number, max: number): void {
-      this.#answer(key, done, window, max, 0, (counter) => counters.subtract(counter, 1).then(() => counters.get(counter)));
+      this.#decide(key, done, window, max, 0, (counter) => counters.subtract(counter, 1).then(() => counters.get(counter)));
     }
 
     child(settings: object): SpillgateStore {
@@ -59,7 +59,7 @@ export function spillgateStore({ name = 'fastify', ...options }: ClientOptions &
     }
 
     /** The functions of the app can return anything as a key, and text as a limit. */
-    #answer(key: unknown, done: Done, window: number, max: unknown, cost: number, act: (counter: Counter) => Promise<Count>): void {
+    #decide(key: unknown, done: Done, window: number, max: unknown, cost: number, act: (counter: Counter) => Promise<Count>): void {
       const counter = { name, key: this.#prefix + String(key), limit: Number(max), window };
       this.#prefixes.isServing = true;
       counters.decide(counter, cost, act(counter)).then(({ hits, ms }) => { done(null, { current: hits, ttl: ms }); }, done);

@@ -31,7 +31,7 @@ export class RateLimiterSpillgate extends Store {
     this.#name = options.keyPrefix ? 'flexible' : `flexible:${String(this.points)}:${String(this.duration)}`;
   }
 
-  /** How many calls the daemon has not answered. */
+  /** How many calls got no response. */
   get unavailableCount(): number {
     return this.#counters.unavailableCount;
   }
@@ -45,15 +45,15 @@ export class RateLimiterSpillgate extends Store {
    * to. So here every request beyond the limit does, until the key is blocked.
    */
   _afterConsume(resolve: Settle, reject: Settle, key: string, changed: number, result: Result): void {
-    const refuse = () => { reject(this._getRateLimiterRes(key, changed, result)); };
+    const deny = () => { reject(this._getRateLimiterRes(key, changed, result)); };
     const base = Store.prototype as unknown as Hooks;
     if (!(this.blockDuration > 0) || result.isBanned || result.hits <= this.points) {
       base._afterConsume.call(this, resolve, reject, key, changed, result);
     } else if (result.isUncertain) {
-      refuse();
+      deny();
     } else {
       // the request is above the limit even if the block fails
-      const blocked: Settle = (outcome) => { if (outcome instanceof RateLimiterRes) reject(outcome); else refuse(); };
+      const blocked: Settle = (outcome) => { if (outcome instanceof RateLimiterRes) reject(outcome); else deny(); };
       base._afterConsume.call(this, resolve, blocked, key, result.hits, { ...result, isFirst: true });
     }
   }
@@ -96,7 +96,7 @@ export class RateLimiterSpillgate extends Store {
     if (rewarded.isBanned) return this.#changeBlocked({ ...counter, window: rewarded.ms }, change);
     if (change <= 0) return this.#reward(counter, -change);
     const count = lessCredit(await this.#counters.add(counter, change), rewarded);
-    // after a penalty beyond the limit, the key is refused until its window ends, and no request starts a block
+    // after a penalty beyond the limit, the key is denied until its window ends, and no request starts a block
     const exceeds = isPenalty && this.blockDuration > 0 && count.hits > this.points && !count.isUncertain;
     if (exceeds) await this.#block({ ...counter, window: count.ms }, count.hits).catch(() => undefined);
     return count;
@@ -144,18 +144,18 @@ export class RateLimiterSpillgate extends Store {
     const ends = Date.now() + counter.window;
     await this.#counters.ban({ ...credit(counter), window: counter.window });
     await this.#counters.clear(excess(counter));
-    const count = await this.#counters.add(excess(counter), hits - this.#firstRefused);
-    // a count that ends sooner stays, and refuses the requests that have not seen the ban yet
+    const count = await this.#counters.add(excess(counter), hits - this.#firstDenied);
+    // a count that ends sooner stays, and denies the requests that have not seen the ban yet
     const { ms } = await this.#counters.get(counter);
     if (ms > 0 && Date.now() + ms >= ends) await this.#counters.clear(counter);
     return this.#blocked(count, counter.window);
   }
 
   #blocked({ hits }: Count, ms: number): Result {
-    return { hits: this.#firstRefused + hits, ms, isFirst: false, isBanned: true };
+    return { hits: this.#firstDenied + hits, ms, isFirst: false, isBanned: true };
   }
 
-  get #firstRefused(): number {
+  get #firstDenied(): number {
     return Math.floor(this.points) + 1;
   }
 

@@ -33,7 +33,7 @@ export class Client {
     this.#transport = new Transport(options);
   }
 
-  /** How many calls the daemon has not answered. Calls that manage keys and bans are not counted. */
+  /** How many calls got no response. Calls that manage keys and bans are not counted. */
   get unavailableCount(): number {
     return this.#transport.outages.count;
   }
@@ -212,10 +212,10 @@ export class Client {
     return (await this.#transport.send<T>(method, path, content, MANAGEMENT_WAIT)).content;
   }
 
-  async *#list<T>(path: string, member: 'keys' | 'bans', query: Record<string, string>): AsyncGenerator<T> {
+  async *#list<T>(path: string, field: 'keys' | 'bans', query: Record<string, string>): AsyncGenerator<T> {
     for (let after: string | null = ''; after !== null;) {
-      const page: Record<typeof member, T[]> & { next: string | null } = await this.#manage('GET', `${path}?${String(new URLSearchParams({ ...query, after }))}`);
-      yield* page[member];
+      const page: Record<typeof field, T[]> & { next: string | null } = await this.#manage('GET', `${path}?${String(new URLSearchParams({ ...query, after }))}`);
+      yield* page[field];
       after = page.next;
     }
   }

@@ -6,7 +6,7 @@ const KEY_BYTES_MAX = 1024;
 const IDEMPOTENCY_KEY_BYTES_MAX = 255;
 /** A longer prefix is replaced by its hash, so that keys and idempotency keys have room. */
 const PREFIX_BYTES_MAX = 128;
-/** The members of requests and responses that are lists of items with a key. */
+/** The fields of requests and responses that are lists of items with a key. */
 const LISTS = ['checks', 'results', 'keys', 'usage', 'bans'] as const;
 
 type Content = { key?: string } & { [List in typeof LISTS[number]]?: Content[] };
@@ -14,7 +14,7 @@ type Content = { key?: string } & { [List in typeof LISTS[number]]?: Content[] }
 /** Matches most keys that the daemon accepts as they are. */
 const PLAIN_KEY = /^[^\ud800-\udfff]{1,341}$/;
 
-/** Allows any text or number as a key. The daemon refuses an empty one or more than 1024 bytes, so a hash replaces these. */
+/** Allows any text or number as a key. The daemon rejects an empty one or more than 1024 bytes, so a hash replaces these. */
 export function keyText(key: unknown): string {
   if (typeof key === 'string' && PLAIN_KEY.test(key)) return key;
   if (typeof key === 'number' || typeof key === 'bigint') return keyText(String(key));

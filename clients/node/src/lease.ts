@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { PATIENCE } from './connection.js';
+import { BACKGROUND_TIMEOUT } from './connection.js';
 import { hasStatus, isUnavailable, LeaseLost, Refused } from './errors.js';
 import { body } from './keys.js';
 import type { Reply, Transport } from './transport.js';
@@ -35,7 +35,7 @@ export async function take(transport: Transport, { signal, idempotency_key: idem
 
 /** A slot under a limit on concurrency, or an estimate under a rate. It renews itself until it ends. */
 export class Lease implements AsyncDisposable {
-  /** Undefined if no daemon answered, and `unavailable` allowed the work. */
+  /** Undefined if no daemon responded, and `unavailable` allowed the work. */
   readonly id: string | undefined;
   readonly decision: Decision;
   /** @internal The life without a renewal, in milliseconds. */
@@ -121,7 +121,7 @@ export class Lease implements AsyncDisposable {
       const sent = performance.now();
       this.#isRenewing = true;
       try {
-        await this.#change('POST', '/renew', undefined, PATIENCE);
+        await this.#change('POST', '/renew', undefined, BACKGROUND_TIMEOUT);
         this.#live(sent + this.ttl);
         [this.#failure, pause] = [undefined, sent + this.ttl / 3 - performance.now()];
       } catch (error) {
@@ -156,7 +156,7 @@ export class Lease implements AsyncDisposable {
     this.#interrupted.abort(new LeaseLost(`the lease of the limit ${this.decision.limit} ${what}`, { cause }));
   }
 
-  /** Ends the lease with that cost. Without an answer, goes on trying in the background until the lease expires. */
+  /** Ends the lease with that cost. Without a response, goes on trying in the background until the lease expires. */
   async #finish(cost: number, isAsked: boolean): Promise<void> {
     const wasOpen = !this.#ended.signal.aborted;
     this.#notice();
@@ -187,7 +187,7 @@ export class Lease implements AsyncDisposable {
   async #retry(cost: number): Promise<void> {
     do {
       await sleep(RETRY_PAUSE, undefined, { ref: false });
-      const wasHeld = await this.#close(cost, PATIENCE).catch(() => undefined);
+      const wasHeld = await this.#close(cost, BACKGROUND_TIMEOUT).catch(() => undefined);
       if (wasHeld === false) await this.#chargeRest(cost);
       if (wasHeld !== undefined) return;
     } while (this.#left > 0);

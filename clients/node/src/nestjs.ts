@@ -10,7 +10,7 @@ export class SpillgateStorage implements ThrottlerStorage {
     this.#counters = new Counters(options);
   }
 
-  /** How many calls the daemon has not answered. */
+  /** How many calls got no response. */
   get unavailableCount(): number {
     return this.#counters.unavailableCount;
   }

@@ -4,7 +4,7 @@ import type { ClientOptions } from './types.js';
 /** The least time between two warnings of one kind, in milliseconds. */
 const WARNING_PAUSE = 60_000;
 
-/** Makes the calls visible that the daemon did not answer: by a counter, a callback and a warning. */
+/** Makes the calls without a response visible: by a counter, a callback and a warning. */
 export class Outages {
   count = 0;
   readonly #callback: ClientOptions['onUnavailable'];

@@ -44,7 +44,7 @@ export class Pool implements Owner {
   readonly #shared = new Set<Connection>();
   /** The connections that carry a held request, each with a function to call afterwards. */
   readonly #alone = new Map<Connection, () => void>();
-  #answeredAt = -Infinity;
+  #respondedAt = -Infinity;
   /** Set while the daemon hangs. Requests then fail at once, with this cause. */
   #silence: Error | undefined;
   #runningProbe: Promise<boolean> | undefined;
@@ -73,7 +73,7 @@ export class Pool implements Owner {
   }
 
   idle(connection: Connection): void {
-    this.#answeredAt = performance.now();
+    this.#respondedAt = performance.now();
     this.#free(connection);
     if (this.#idle.push(connection) > IDLE_MAX) this.#idle.shift()?.destroy();
   }
@@ -88,13 +88,13 @@ export class Pool implements Owner {
   probe(): Promise<boolean> {
     return this.#runningProbe ??= this.#probe(this.#timeout / 2).then((outcome) => {
       this.#runningProbe = undefined;
-      return outcome === 'answered';
+      return outcome === 'responded';
     });
   }
 
   silent(cause: Error): void {
-    // A daemon that answers on other connections only holds this request.
-    if (this.#silence || performance.now() - this.#answeredAt < this.#timeout / 2) return;
+    // A daemon that responds on other connections only holds this request.
+    if (this.#silence || performance.now() - this.#respondedAt < this.#timeout / 2) return;
     this.#silence = cause;
     this.close();
     void this.#endSilence();
@@ -165,10 +165,10 @@ export class Pool implements Owner {
   }
 
   /** Sends a request that charges nothing, on a new connection. */
-  #probe(timeout: number): Promise<'answered' | 'silent' | 'failed'> {
+  #probe(timeout: number): Promise<'responded' | 'silent' | 'failed'> {
     return new Promise((resolve) => {
       const owner: Owner = { idle: (connection) => { connection.destroy(); }, closed: () => undefined, silent: () => { resolve('silent'); } };
-      const probe = { text: this.#endpoint.request('GET', '/healthz'), answer: () => { resolve('answered'); }, fail: () => { resolve('failed'); } };
+      const probe = { text: this.#endpoint.request('GET', '/healthz'), receive: () => { resolve('responded'); }, fail: () => { resolve('failed'); } };
       new Connection(this.#endpoint, owner).send([probe], timeout, true);
     });
   }

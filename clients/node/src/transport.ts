@@ -31,7 +31,7 @@ interface Route {
 /** During a test, all clients take this route. Their own prefix follows its prefix. */
 export const testing: { route?: Route } = {};
 
-/** The requests to a daemon, and the decisions while it does not answer. */
+/** The requests to a daemon, and the decisions while it does not respond. */
 export class Transport {
   readonly unavailable: 'allow' | 'deny' | 'error';
   readonly outages: Outages;
@@ -68,14 +68,14 @@ export class Transport {
       const route = this.#route;
       const called = performance.now();
       const isCheck = DECIDING.has(path);
-      const answer = (response: Response) => { this.#read(route, 'POST', path, response, resolve as (content: unknown) => void, reject); };
+      const receive = (response: Response) => { this.#read(route, 'POST', path, response, resolve as (content: unknown) => void, reject); };
       const fail = (cause: unknown) => { reject(this.#silence(cause)); };
 
       route.pool.send({
         text: text(route, 'POST', path, content, isCheck ? 'spillgate-hold: never\r\n' : idempotency(route.prefix, idempotencyKey)),
-        answer: (response) => {
-          if (isCheck && response.status === 409) this.#repeat(route, path, content, called).then(answer, fail);
-          else answer(response);
+        receive: (response) => {
+          if (isCheck && response.status === 409) this.#repeat(route, path, content, called).then(receive, fail);
+          else receive(response);
         },
         fail,
       });
@@ -85,9 +85,9 @@ export class Transport {
   /** Sends a check again, and lets the daemon hold it. The wait counts from the time at which it was `called`. */
   #repeat(route: Route, path: string, content: { key?: Key; checks?: Check[] }, called: number): Promise<Response> {
     const keys = (content.checks ?? [content]).map(({ key }) => key).join();
-    return this.#places.run(keys, () => new Promise((answer, fail) => {
+    return this.#places.run(keys, () => new Promise((receive, fail) => {
       const hold = `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`;
-      route.pool.sendHeld({ text: text(route, 'POST', path, content, hold), wait: 0, answer, fail });
+      route.pool.sendHeld({ text: text(route, 'POST', path, content, hold), wait: 0, receive, fail });
     }));
   }
 
@@ -102,7 +102,7 @@ export class Transport {
         signal,
         lane,
         awaitsLate: late !== undefined,
-        answer: (response) => {
+        receive: (response) => {
           this.#read(route, method, path, response, (read) => deliver?.({ content: read as T, headers: headers(response) }), reject);
         },
         fail: (cause) => {
@@ -113,7 +113,7 @@ export class Transport {
     });
   }
 
-  /** Records a call that has failed for want of an answer. */
+  /** Records a call that got no response. */
   record(error: unknown): void {
     if (isUnavailable(error)) this.outages.record(error as SpillgateError);
   }

@@ -17,7 +17,7 @@ export interface Rule {
   timezone?: string;
   /** For a calendar window: the local time at which any one period starts. */
   starts?: string;
-  /** Bans a key for a time like `15m` after so many refusals. */
+  /** Bans a key for a time like `15m` after so many denials. */
   ban?: { after: number; for: string };
 }
 
@@ -42,10 +42,10 @@ export interface Check extends Options {
   key: Key;
 }
 
-/** `unavailable`: no daemon answered, and the client decided. A later daemon may have more reasons. */
+/** `unavailable`: no daemon responded, and the client decided. A later daemon may have more reasons. */
 export type Reason = 'over_limit' | 'banned' | 'too_large' | 'unconfirmed' | 'partition' | 'unavailable' | (string & {});
 
-/** The daemon's answer, as docs/reference/http-api.md describes it. */
+/** The daemon's response, as docs/reference/http-api.md describes it. */
 export interface Decision {
   allowed: boolean;
   limit: string;
@@ -61,7 +61,7 @@ export interface Decision {
   reason: Reason | null;
 }
 
-/** The answer to `count`. */
+/** The response to `count`. */
 export interface Counted extends Decision {
   /** The key's count after this request. It can exceed `capacity`. */
   used: number;
@@ -121,7 +121,7 @@ export interface NewUsage {
   plan?: string | null;
 }
 
-/** The answer to `raiseUsages`. */
+/** The response to `raiseUsages`. */
 export interface UsageRaised {
   raised: number;
   /** How many of the keys had used as much already. */
@@ -155,7 +155,7 @@ export interface KeySettings extends Settings {
   key: string;
 }
 
-/** The answer to `setKeys`. */
+/** The response to `setKeys`. */
 export interface KeysSet {
   set: number;
   /** How many of the keys had no settings before. */
@@ -200,7 +200,7 @@ export interface ClientOptions {
   tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
   /** How long the daemon may be silent, in milliseconds; 100 by default. `wait_ms` is added to this. */
   timeout?: number;
-  /** The result of a check if no daemon answers in time: allowed (default), denied, or a SpillgateError. */
+  /** The result of a check if no daemon responds in time: allowed (default), denied, or a SpillgateError. */
   unavailable?: 'allow' | 'deny' | 'error';
   /** Called for each call that `unavailableCount` counts, with the cause. */
   onUnavailable?: (error: SpillgateError) => unknown;

@@ -18,7 +18,7 @@ import { rateLimit } from 'spillgate/web';
 import { clusterWith, daemon, daemonWith } from './daemon.mjs';
 
 const QUOTA = "[[limit]]\nname = 'api'\nrate = '100/100 years'\naccuracy = 'strict'\nconfirm_wait = '5s'\n";
-const patient = { timeout: 20_000, unavailable: 'error' };
+const longTimeout = { timeout: 20_000, unavailable: 'error' };
 
 async function all(items) {
   const list = [];
@@ -28,7 +28,7 @@ async function all(items) {
 
 test('checks that wait for a peer delay no other key, and count once', async (t) => {
   const [near, far] = await clusterWith(t, 2, `${QUOTA}[cluster]\nstale_after = '10s'`);
-  const client = new Client({ url: near.url, ...patient });
+  const client = new Client({ url: near.url, ...longTimeout });
   assert.ok((await client.check('api', 'warm', { cost: 90 })).allowed);
   await far.hang();
 
@@ -48,7 +48,7 @@ test('checks that wait for a peer delay no other key, and count once', async (t)
 
 test('a burst on one key leaves room for another key that needs a peer', async (t) => {
   const [near, , far] = await clusterWith(t, 3, `${QUOTA}[cluster]\nstale_after = '10s'`);
-  const client = new Client({ url: near.url, ...patient });
+  const client = new Client({ url: near.url, ...longTimeout });
   assert.ok((await client.check('api', 'warm', { cost: 90 })).allowed);
   await far.hang();
 
@@ -63,7 +63,7 @@ test('a burst on one key leaves room for another key that needs a peer', async (
 test('a prefix keeps counts, settings, bans and idempotency keys apart', async (t) => {
   const { url } = await daemonWith(t, QUOTA);
   for (const prefix of ['shop:', 'blög/', 'x'.repeat(2000)]) {
-    const client = new Client({ url, prefix, ...patient });
+    const client = new Client({ url, prefix, ...longTimeout });
     await client.setKeys('api', [{ key: 7, rate: '50/100 years' }]);
     for (const length of [5, 254, 255, 5, 254, 255]) await client.charge('api', 7, 1, { idempotency_key: 'o'.repeat(length) });
     const [{ key, remaining }] = (await client.checks([{ limit: 'api', key: 7 }])).results;
@@ -82,7 +82,7 @@ test('a prefix keeps counts, settings, bans and idempotency keys apart', async (
 test('each store takes a prefix', async (t) => {
   const { url } = await daemon(t);
   for (const [prefix, expected] of [['a:', 1], ['b:', 1], [undefined, 1], ['a:', 2]]) {
-    const options = { url, prefix, ...patient };
+    const options = { url, prefix, ...longTimeout };
     const express = new SpillgateStore(options);
     express.init({ limit: 5, windowMs: 600_000 });
     assert.deepEqual([
@@ -95,7 +95,7 @@ test('each store takes a prefix', async (t) => {
 });
 
 test('a lease with an idempotency key is granted once', async (t) => {
-  const client = new Client({ url: (await daemonWith(t, QUOTA)).url, ...patient });
+  const client = new Client({ url: (await daemonWith(t, QUOTA)).url, ...longTimeout });
   const take = () => client.lease('api', 'k', { cost: 60, idempotency_key: 'job' });
   const leases = [await take(), await take()];
   assert.equal(leases[0].id, leases[1].id);
@@ -104,7 +104,7 @@ test('a lease with an idempotency key is granted once', async (t) => {
 });
 
 test('Hono denies with status 429 and Retry-After', async (t) => {
-  const client = new Client({ url: (await daemon(t, '--limit', 'api=1/h')).url, ...patient });
+  const client = new Client({ url: (await daemon(t, '--limit', 'api=1/h')).url, ...longTimeout });
   const limit = rateLimit(client, ({ url, headers }) => url.endsWith('/free') ? undefined : { limit: 'api', key: headers.get('x-user') });
   const app = new Hono().use(async (c, next) => await limit(c.req.raw) ?? next()).get('*', (c) => c.text('Hello'));
 
@@ -117,7 +117,7 @@ test('Hono denies with status 429 and Retry-After', async (t) => {
 });
 
 test('a web request waits for its turn in a leaky bucket', async (t) => {
-  const client = new Client({ url: (await daemon(t)).url, ...patient });
+  const client = new Client({ url: (await daemon(t)).url, ...longTimeout });
   const check = { limit: { name: 'even', rate: '2/s', burst: 5, algorithm: 'leaky-bucket' }, key: 'k' };
   const limit = rateLimit(client, () => check);
 

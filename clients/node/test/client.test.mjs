@@ -11,8 +11,8 @@ test('checks, refunds and resets', async (t) => {
   const { url } = await daemon(t, '--limit', 'api=3/h:3');
   const client = new Client({ url, timeout: 5000, unavailable: 'error' });
   for (const remaining of [2, 1, 0]) {
-    const answer = await client.check('api', 'ann');
-    assert.deepEqual([answer.allowed, answer.remaining], [true, remaining]);
+    const decision = await client.check('api', 'ann');
+    assert.deepEqual([decision.allowed, decision.remaining], [true, remaining]);
   }
   const denied = await client.check('api', 'ann');
   assert.deepEqual([denied.allowed, denied.reason], [false, 'over_limit']);
@@ -69,7 +69,7 @@ test('a number is the same key as its text, in every method', async (t) => {
   for (const key of [undefined, null, {}, true]) await assert.rejects(client.check('api', key), /must be text or a number/);
 });
 
-test('decides as told while no daemon answers', async (t) => {
+test('follows `unavailable` while no daemon responds', async (t) => {
   const draining = await daemon(t, '--limit', 'api=1/h');
   await draining.drain();
   const hanging = await daemon(t, '--limit', 'api=1/h');
@@ -86,7 +86,7 @@ test('decides as told while no daemon answers', async (t) => {
   }
 });
 
-test('a mistake is an error, whatever the client does without a daemon', async (t) => {
+test('bad input is an error, whatever the client does without a daemon', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'spillgate-'));
   t.after(() => rm(folder, { recursive: true }));
   await writeFile(join(folder, 'token'), 'right\n');

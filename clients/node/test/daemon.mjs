@@ -21,8 +21,8 @@ export async function daemon(t, ...args) {
     url,
     log,
     async drain(token) {
-      const answer = await fetch(`${url}/v1/drain`, { method: 'POST', headers: { authorization: `Bearer ${token}` } });
-      assert.equal(answer.status, 200);
+      const response = await fetch(`${url}/v1/drain`, { method: 'POST', headers: { authorization: `Bearer ${token}` } });
+      assert.equal(response.status, 200);
     },
     async hang() {
       child.kill('SIGSTOP');

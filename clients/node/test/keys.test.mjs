@@ -90,7 +90,7 @@ test('warns of usage that a full table has forgotten', async (t) => {
   assert.match(warned.join(), /lacks 0 or more keys without text, and [1-9]\d* forgotten tokens/);
 });
 
-test('bans', async (t) => {
+test('sets, lists and lifts bans', async (t) => {
   const client = await start(t);
   const own = { name: 'own', rate: '1/year', timezone: 'Asia/Tokyo', starts: '2026-01-31T00:00', ban: { after: 1, for: '1h' } };
   for (const reason of [null, 'over_limit', 'banned']) assert.equal((await client.check(own, 'eve')).reason, reason);

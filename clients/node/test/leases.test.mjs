@@ -120,7 +120,7 @@ describe('leases', { concurrency: true }, () => {
     await spillgate.hang();
     const [unheld] = await Promise.all([
       allow.lease('jobs', 'allow'),
-      assert.rejects(deny.lease('jobs', 'deny'), (refused) => refused.decision.reason === 'unavailable'),
+      assert.rejects(deny.lease('jobs', 'deny'), (denial) => denial.decision.reason === 'unavailable'),
       assert.rejects(error.lease('jobs', 'error'), { name: 'SpillgateError' }),
       held.end(),
     ]);
@@ -151,13 +151,13 @@ describe('leases', { concurrency: true }, () => {
     assert.equal(await used('acme'), 7);
 
     const [stream] = await once(http.get(`${url}/stream`), 'response');
-    const refused = await fetch(url);
-    assert.deepEqual([refused.status, refused.headers.get('retry-after')], [429, '1']);
-    assert.match(refused.headers.get('ratelimit-policy'), /"jobs";q=1/);
+    const denied = await fetch(url);
+    assert.deepEqual([denied.status, denied.headers.get('retry-after')], [429, '1']);
+    assert.match(denied.headers.get('ratelimit-policy'), /"jobs";q=1/);
     assert.equal((await fetch(`${url}?free=1`)).status, 200);
-    const impatient = http.get(`${url}/stream?wait=60000`).on('error', () => undefined);
+    const abandoned = http.get(`${url}/stream?wait=60000`).on('error', () => undefined);
     await once(server, 'request');
-    impatient.destroy();
+    abandoned.destroy();
     stream.destroy();
     assert.equal((await fetch(`${url}?wait=20000`)).status, 200);
     await holds(0);

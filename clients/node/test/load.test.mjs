@@ -33,7 +33,7 @@ test('goes on under load while the daemon hangs, dies and restarts, and makes th
   assert.match(warned[0], /no answer from spillgate at http.*silent for 2000 ms/);
 });
 
-test('every store counts and reports what the daemon has not answered, and a callback may fail', async (t) => {
+test('every store counts and reports calls without a response, and a callback may fail', async (t) => {
   const [spillgate, warned] = [await daemon(t), warnings(t)];
   await spillgate.die();
   let calls = 0;

@@ -95,15 +95,15 @@ const ofFlexible = (_t, name, { costs = [0, 1, 1, 2, 7], durations = [], blocks 
     const key = pickKey(pick), duration = pick(undefined, ...durations);
     const rest = { get: [], delete: [], block: blocks.length && [pick(...blocks)], set: [pick(...costs), duration ?? settings.duration ?? 3600] }[method] ?? [pick(...costs), { customDuration: duration }];
     return [`${method} ${key} ${JSON.stringify(rest)}`, async (limiter) => {
-      let isRefused = false;
-      const result = await limiter[method](keyIn(era, key), ...rest).catch((refusal) => {
-        assert.ok(refusal instanceof RateLimiterRes, refusal);
-        isRefused = true;
-        return refusal;
+      let isDenied = false;
+      const result = await limiter[method](keyIn(era, key), ...rest).catch((denial) => {
+        assert.ok(denial instanceof RateLimiterRes, denial);
+        isDenied = true;
+        return denial;
       });
       const { msBeforeNext: ms, ...others } = result?.toJSON?.() ?? { result };
       // adding 0 turns the -0 of a reward of nothing into 0
-      return { ...others, consumedPoints: others.consumedPoints + 0, isRefused, ms };
+      return { ...others, consumedPoints: others.consumedPoints + 0, isDenied, ms };
     }];
   },
 });

@@ -3,7 +3,7 @@ import { daemon, until } from './daemon.mjs';
 
 /** The client's timeout in milliseconds. If each request waited for it, a phase would last longer than `until` allows. */
 export const TIMEOUT = 2000;
-/** A limit that refuses nothing. */
+/** A limit that denies nothing. */
 export const LIMIT = ['--limit', 'api=1000000000/d:1000000000'];
 const CALLERS = 8;
 const STREAK = 200;

@@ -21,7 +21,7 @@ import { cluster, daemon, until, warnings } from './daemon.mjs';
 const timeout = 1000;
 const keyOf = (request) => request.headers['x-api-key'];
 
-/** Serves an Express app with this middleware, which answers `ok`. */
+/** Serves an Express app with this middleware, which responds with `ok`. */
 function serve(t, middleware) {
   const app = express().set('env', 'test').use(middleware).get('/', (_, response) => response.send('ok'));
   return new Promise((resolve) => {
@@ -49,9 +49,9 @@ const apps = {
   flexible(t, url, unavailable) {
     const insuranceLimiter = unavailable === 'allow' ? new RateLimiterMemory({ points: 1000, duration: 60 }) : undefined;
     const limiter = new RateLimiterSpillgate({ url, timeout, points: 3, duration: 60, insuranceLimiter, unavailable });
-    return serve(t, (request, response, next) => limiter.consume(keyOf(request)).then(() => next(), (refused) => {
-      if (!(refused instanceof RateLimiterRes)) return next(refused);
-      response.set('Retry-After', Math.ceil(refused.msBeforeNext / 1000)).status(429).end();
+    return serve(t, (request, response, next) => limiter.consume(keyOf(request)).then(() => next(), (denial) => {
+      if (!(denial instanceof RateLimiterRes)) return next(denial);
+      response.set('Retry-After', Math.ceil(denial.msBeforeNext / 1000)).status(429).end();
     }));
   },
 
@@ -81,7 +81,7 @@ const statuses = async (url, key, times) => {
 };
 
 for (const [name, start] of Object.entries(apps)) {
-  test(`${name}: allows, refuses and says when to come back`, async (t) => {
+  test(`${name}: allows, denies and sets Retry-After`, async (t) => {
     const url = await start(t, (await daemon(t)).url);
     for (const key of ['ann', 'a","cost":0,"b":"', 'a,b', 'x'.repeat(2000)]) {
       assert.deepEqual(await statuses(url, key, 4), [200, 200, 200, 429], key);
@@ -90,7 +90,7 @@ for (const [name, start] of Object.entries(apps)) {
     assert.ok(wait >= 1 && wait <= 60, String(wait));
   });
 
-  test(`${name}: without spillgate, lets through, refuses or fails, as told`, async (t) => {
+  test(`${name}: without spillgate, allows, denies or fails, as configured`, async (t) => {
     const spillgate = await daemon(t);
     const urls = await Promise.all(['allow', 'deny', 'error'].map((unavailable) => start(t, spillgate.url, unavailable)));
     const all = async () => (await Promise.all(urls.map((url) => statuses(url, 'ann', 1)))).flat();
@@ -161,7 +161,7 @@ test('flexible: without spillgate, every method follows `unavailable`', async (t
   }
 });
 
-test('options with a mistake are refused when the store is made', async () => {
+test('invalid options are rejected when the store is made', async () => {
   const url = 'unix:/nonexistent/never-asked.sock';
   const register = (settings) => Fastify().register(rateLimitOfFastify, { store: spillgateStore({ url }), ...settings });
   await assert.rejects(async () => register({ timeWindow: 'soon' }), /window is undefined/);
@@ -200,13 +200,13 @@ test('a block or ban that one node has seen holds at all nodes', async (t) => {
   await limiters[0].block('bob', 86_400);
   for (const [limiter, key] of limiters.flatMap((limiter) => [[limiter, 'ann'], [limiter, 'bob']])) {
     await until(`${key} is blocked`, async () => (await limiter.get(key))?.msBeforeNext > 3_600_000);
-    await assert.rejects(limiter.consume(key), (refusal) => refusal.msBeforeNext > 3_600_000);
+    await assert.rejects(limiter.consume(key), (denial) => denial.msBeforeNext > 3_600_000);
   }
 
   const storages = options.map((each) => new SpillgateStorage(each));
   const increment = (storage, limit) => storage.increment('ann', 60_000, limit, 86_400_000, 'default');
   await until('NestJS blocks', async () => (await increment(storages[0], 1)).timeToBlockExpire > 60);
-  // with this limit, only the first node's block can refuse
+  // with this limit, only the first node's block can deny
   for (const storage of storages) await until('the block has arrived', async () => (await increment(storage, 1e6)).timeToBlockExpire > 60);
 
   const gateways = await Promise.all(options.map(async (each) => {
@@ -222,18 +222,18 @@ test('a block or ban that one node has seen holds at all nodes', async (t) => {
   }
 });
 
-test('flexible: a refusal for want of an answer starts no block', async (t) => {
+test('flexible: a denial during an outage starts no block', async (t) => {
   const spillgate = await daemon(t);
   await spillgate.die();
   const limiter = new RateLimiterSpillgate({ url: spillgate.url, points: 3, duration: 60, blockDuration: 900, unavailable: 'deny' });
-  await assert.rejects(limiter.consume('ann'), (refusal) => refusal.msBeforeNext === 1000);
+  await assert.rejects(limiter.consume('ann'), (denial) => denial.msBeforeNext === 1000);
 });
 
 test('flexible: `blockOnConsumed` puts the block off', { skip: process.env.LIBRARIES === 'oldest' }, async (t) => {
   const { url } = await daemon(t);
   const limiter = new RateLimiterSpillgate({ url, timeout: 20_000, points: 1, duration: 3600, blockDuration: 86_400, blockOnConsumed: 3 });
   const seen = [];
-  for (let i = 0; i < 4; i++) seen.push(await limiter.consume('ann').catch((refusal) => refusal));
+  for (let i = 0; i < 4; i++) seen.push(await limiter.consume('ann').catch((denial) => denial));
   assert.deepEqual(seen.map((each) => [each.consumedPoints, each.msBeforeNext > 3_600_000]), [[1, false], [2, false], [3, true], [4, true]]);
 });
 

@@ -64,7 +64,7 @@ test('responses may arrive byte by byte', async (t) => {
   assert.deepEqual((await Promise.all(keys.map((key) => client.check('api', key)))).map(({ key }) => key), keys);
 });
 
-/** Like a node that asks its peers, this holds its responses to checks, here until it has answered that many probes. */
+/** Like a node that asks its peers, this holds its responses to checks until it has responded to that many probes. */
 function holding(t, probes) {
   let release;
   const released = new Promise((resolve) => { release = resolve; });
@@ -75,13 +75,13 @@ function holding(t, probes) {
   }));
 }
 
-test('a daemon that answers probes may hold a check for longer than the timeout', async (t) => {
+test('a daemon that responds to probes may hold a check for longer than the timeout', async (t) => {
   const client = new Client({ url: await holding(t, 2), timeout: 900 });
   const decisions = await Promise.all(Array.from({ length: 20 }, () => client.check('api', 'ann')));
   assert.deepEqual([decisions.some(({ allowed }) => allowed), client.unavailableCount], [false, 0]);
 });
 
-test('a check that is never answered fails although probes are', async (t) => {
+test('a check that gets no response fails although probes succeed', async (t) => {
   warnings(t);
   await assert.rejects(new Client({ ...options, url: await holding(t, Infinity), timeout: 600 }).check('api', 'ann'), /it was silent/);
 });
@@ -100,9 +100,9 @@ test('a proxy may have a path and a password, and send chunks', async (t) => {
   const url = await listen(t, http.createServer(async (request, response) => {
     if (request.headers.authorization !== 'Basic YUA6Yg==') return response.writeHead(401).end();
     const body = (await request.setEncoding('utf8').toArray()).join('');
-    const answer = await fetch(spillgate.url + request.url.slice('/limits'.length), { method: 'POST', body, headers: { 'content-type': 'application/json' } });
+    const upstream = await fetch(spillgate.url + request.url.slice('/limits'.length), { method: 'POST', body, headers: { 'content-type': 'application/json' } });
     response.writeContinue();
-    for (const byte of new Uint8Array(await answer.arrayBuffer())) response.write(Uint8Array.of(byte));
+    for (const byte of new Uint8Array(await upstream.arrayBuffer())) response.write(Uint8Array.of(byte));
     response.end();
   }));
   const [client, keys] = [new Client({ ...options, url: `${url.replace('//', '//a%40:b@')}/limits/` }), ['né', '0\r\n\r\n']];

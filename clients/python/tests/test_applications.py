@@ -16,7 +16,7 @@ import spillgate.limits
 from spillgate import Client
 
 QUOTA = "[[limit]]\nname = 'api'\nrate = '100/100 years'\naccuracy = 'strict'\nconfirm_wait = '5s'\n"
-PATIENT = {"timeout": 20, "unavailable": "error"}
+LONG_TIMEOUT = {"timeout": 20, "unavailable": "error"}
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def cluster(configured, tmp_path):
 
 def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(cluster, checker):
     near, far = cluster(2)
-    check = checker(near.url, **PATIENT).check
+    check = checker(near.url, **LONG_TIMEOUT).check
     assert check("api", "warm", cost=90)["allowed"]
     far.hang()
 
@@ -55,7 +55,7 @@ def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(cluster, 
 
 def test_a_burst_on_one_key_leaves_room_for_another_key_that_needs_a_peer(cluster, checker):
     near, _, far = cluster(3)
-    check = checker(near.url, **PATIENT).check
+    check = checker(near.url, **LONG_TIMEOUT).check
     assert check("api", "warm", cost=90)["allowed"]
     far.hang()
 
@@ -69,7 +69,7 @@ def test_a_burst_on_one_key_leaves_room_for_another_key_that_needs_a_peer(cluste
 def test_a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart(configured):
     node = configured(QUOTA)
     for prefix in ["shop:", "{blög}/", "x" * 2000]:
-        client = Client(node.url, prefix=prefix, **PATIENT)
+        client = Client(node.url, prefix=prefix, **LONG_TIMEOUT)
         client.set_keys("api", [{"key": 7, "rate": "50/100 years"}])
         for text in ["order", "o" * 255, "o" * 254] * 2:
             client.charge("api", 7, 1, idempotency_key=text)
@@ -82,14 +82,14 @@ def test_a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart(configur
         assert client.raise_usages("api", client.list_usage("api"))["unchanged"] == 1
         assert client.check("api", "k" * 1024)["remaining"] == 99
 
-        storage = storage_from_string(f"spillgate://{node.address}", prefix=prefix, **PATIENT)
+        storage = storage_from_string(f"spillgate://{node.address}", prefix=prefix, **LONG_TIMEOUT)
         assert storage.incr("LIMITER/k/5/1/hour", 3600) == 1
     assert node.used("api", "shop:7") == 4
 
 
 def test_a_lease_with_an_idempotency_key_is_granted_once(configured):
     node = configured(QUOTA)
-    client = Client(node.url, **PATIENT)
+    client = Client(node.url, **LONG_TIMEOUT)
     options = {"cost": 60, "idempotency_key": "job"}
     with client.lease("api", "k", **options) as first, client.lease("api", "k", **options) as second:
         assert first.id == second.id

@@ -82,9 +82,9 @@ def test_holds_a_lease_for_a_response_that_is_sent_streamed_abandoned_or_fails(c
     spillgate = configured(CONFIG)
     web = serve(app_with_leases(spillgate.url))
     with web.stream("GET", "/stream"):
-        refused = web.get("/")
-        assert (refused.status_code, refused.headers["retry-after"]) == (429, "1")
-        assert '"jobs";q=1' in refused.headers["ratelimit-policy"]
+        denied = web.get("/")
+        assert (denied.status_code, denied.headers["retry-after"]) == (429, "1")
+        assert '"jobs";q=1' in denied.headers["ratelimit-policy"]
         assert web.get("/?free=1").status_code == 200
     cases = {"/": 200, "/fail": 500, "/?limit=jobz": 500, "/settle?limit=tokens": 200, "/background": 200}
     for path, status in cases.items():
@@ -152,11 +152,11 @@ def test_holds_a_lease_for_a_websocket(configured):
     with TestClient(app_with_leases(spillgate.url)) as web:
         with (
             web.websocket_connect("/socket"),
-            pytest.raises(WebSocketDenialResponse) as refused,
+            pytest.raises(WebSocketDenialResponse) as denied,
             web.websocket_connect("/socket"),
         ):
             pass
-        assert refused.value.status_code == 429
+        assert denied.value.status_code == 429
         until("the slot is free", lambda: spillgate.leases() == [])
 
 
@@ -181,7 +181,7 @@ def test_the_gateway_of_the_recipe(daemon, serve):
         content = {"prompt": "a " * words, **more}
         return web.stream("POST", "/chat", json=content, headers={"x-customer": customer})
 
-    def refusal(customer):
+    def denying_limit(customer):
         with chat(customer, 1) as response:
             response.read()
             return response.status_code == 429 and response.json()["error"].split()[2]
@@ -190,13 +190,13 @@ def test_the_gateway_of_the_recipe(daemon, serve):
         assert response.read() == b"a\na\na\n"
     with chat("left", 6000, max_tokens=6000), chat("left", 6000, max_tokens=6000):
         assert spillgate.used("tokens", "left") == 2 * 9000
-        assert refusal("left") == "streams"
+        assert denying_limit("left") == "streams"
         client.set_key("streams", "left", plan="pro")
-        assert not refusal("left")
+        assert not denying_limit("left")
     client.charge("tokens", "spent", 99_500)
-    assert refusal("spent") == "tokens"
+    assert denying_limit("spent") == "tokens"
     client.charge("requests", "fast", 1000)
-    assert refusal("fast") == "requests"
+    assert denying_limit("fast") == "requests"
     until("all leases have ended", lambda: spillgate.leases() == [])
     assert spillgate.used("tokens", "whole") == 6
     assert 2 * 6000 < spillgate.used("tokens", "left") < 2 * 9000

@@ -18,7 +18,7 @@ from conftest import sockets, until
 
 from spillgate import AsyncClient, Client, Refused
 
-# The daemon answers within the timeout even on a busy machine, and the application blocks for longer.
+# The daemon responds within the timeout even on a busy machine, and the application blocks for longer.
 TIMEOUT, BLOCK = 0.3, 0.35
 TEN = {"name": "ten", "rate": "10/365d"}
 
@@ -59,7 +59,7 @@ def test_more_leases_at_once_than_file_descriptors_keep_the_limit(daemon, kind):
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
-def test_a_loop_that_is_blocked_in_every_turn(route, new_loop):
+def test_a_loop_that_is_blocked_in_every_turn_causes_no_timeout(route, new_loop):
     client = AsyncClient(route.url, **{**route.options, "timeout": TIMEOUT}, unavailable="error")
 
     def block():
@@ -82,7 +82,7 @@ def test_a_loop_that_is_blocked_in_every_turn(route, new_loop):
     assert sum(decision["allowed"] for decision in decisions) == 10
 
 
-def test_a_loop_whose_threads_are_all_busy(daemon):
+def test_a_loop_whose_threads_are_all_busy_causes_no_timeout(daemon):
     client = AsyncClient(daemon().url.replace("127.0.0.1", "localhost"), timeout=5, unavailable="error")
 
     async def main():
@@ -98,7 +98,7 @@ def test_a_loop_whose_threads_are_all_busy(daemon):
 
 
 @pytest.mark.parametrize("route", ["tls"], indirect=True)
-def test_a_thread_that_holds_the_interpreter(route):
+def test_a_thread_that_holds_the_interpreter_causes_no_timeout(route):
     client = Client(route.url, **{**route.options, "timeout": TIMEOUT}, unavailable="error")
     done, sleep_with_lock = threading.Event(), ctypes.PyDLL(None).usleep
 
@@ -139,7 +139,7 @@ while client.check({TEN}, "ann")["reason"] == "unavailable":
 """
 
 
-def test_greenlets_that_block(daemon):
+def test_greenlets_that_block_cause_no_timeout(daemon):
     spillgate = daemon()
     command = [sys.executable, "-c", GEVENT, spillgate.url, str(spillgate.process.pid)]
     assert json.loads(subprocess.check_output(command, timeout=60)) == [10, 0]

@@ -105,7 +105,7 @@ def test_takes_a_datetime_for_a_time(configured, client):
 
 
 @pytest.mark.parametrize("state", ["drain", "hang", "die"])
-def test_decides_as_told_while_no_daemon_answers(daemon, client, state):
+def test_follows_unavailable_while_no_daemon_responds(daemon, client, state):
     gone = daemon("--limit", "api=1/h")
     getattr(gone, state)()
     allowed = client(gone.url).check("api", "ann")
@@ -128,7 +128,7 @@ def test_a_restarted_daemon_is_asked_at_once(daemon, client):
     assert asker.check("api", "ann")["allowed"]
 
 
-def test_a_mistake_is_an_error(daemon, client, tmp_path):
+def test_bad_input_is_an_error(daemon, client, tmp_path):
     (tmp_path / "token").write_text("right\n")
     url = daemon("--limit", "api=1/h", "--token-file", str(tmp_path / "token")).url
     assert client(url, token="\ufeffright\n", timeout=5).check("api", "ann")["reason"] is None
@@ -238,7 +238,7 @@ def test_warns_of_usage_that_a_full_table_has_forgotten(configured, client, capl
     assert caplog.text.count("forgotten tokens") == 1
 
 
-def test_bans(configured, client):
+def test_sets_lists_and_lifts_bans(configured, client):
     asker = client(configured(PLANS).url, timeout=20, unavailable="error")
     own = {"name": "own", "rate": "1/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00"}
     own["ban"] = {"after": 1, "for": "1h"}

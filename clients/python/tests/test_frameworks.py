@@ -69,15 +69,15 @@ def get(app, key):
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("make", [flask_app, fastapi_app])
 class TestLimits:
-    def test_allows_refuses_and_says_when_to_come_back(self, daemon, make, strategy):
+    def test_allows_denies_and_sets_retry_after(self, daemon, make, strategy):
         app = make(daemon().address, unavailable="error", strategy=strategy)
         for key in ["ann", 'a","cost":0,"b":"', "a,b", "a/1/1/day", "x" * 2000]:
             assert [get(app, key).status_code for _ in range(4)] == [200, 200, 200, 429], key
-        refused = get(app, "ann").headers
-        assert refused["X-RateLimit-Remaining"] == "0"
-        assert 1 <= int(refused["Retry-After"]) <= 1.1 * parse("3/year").get_expiry()
+        denied = get(app, "ann").headers
+        assert denied["X-RateLimit-Remaining"] == "0"
+        assert 1 <= int(denied["Retry-After"]) <= 1.1 * parse("3/year").get_expiry()
 
-    def test_without_spillgate_lets_through_refuses_or_fails(self, daemon, make, strategy):
+    def test_without_spillgate_allows_denies_or_fails(self, daemon, make, strategy):
         spillgate = daemon()
         apps = [make(spillgate.address, unavailable=choice, strategy=strategy) for choice in ("allow", "deny", "error")]
 
@@ -155,7 +155,7 @@ def test_a_storage_counts_any_key_and_reports_errors(daemon):
         storage_from_string(uri, unavailable="alow")
 
 
-def test_django_rest_framework(daemon, django_client):
+def test_django_throttles_deny_above_their_rates(daemon, django_client):
     spillgate = daemon()
     django_client(spillgate.url)
     from rest_framework.test import APIClient
@@ -165,9 +165,9 @@ def test_django_rest_framework(daemon, django_client):
 
     assert statuses("/wide", 4, "192.0.2.1") == [200, 200, 200, 429]
     assert statuses("/narrow", 2, "192.0.2.2") == [200, 429]
-    refused = APIClient().get("/wide", REMOTE_ADDR="192.0.2.1")
-    assert 1 <= int(refused.headers["Retry-After"]) <= 120
-    assert "throttled" in json.loads(refused.content)["detail"]
+    denied = APIClient().get("/wide", REMOTE_ADDR="192.0.2.1")
+    assert 1 <= int(denied.headers["Retry-After"]) <= 120
+    assert "throttled" in json.loads(denied.content)["detail"]
     spillgate.die()
     assert statuses("/wide", 1, "192.0.2.1") == [200]
 

@@ -54,9 +54,9 @@ def test_a_block_holds_a_slot_and_frees_it(configured, leases):
     lease = leases(spillgate.url)
     with lease("jobs", "acme", holder="worker 7") as slot:
         assert [(each["lease"], each["holder"]) for each in spillgate.leases()] == [(slot.id, "worker 7")]
-        with pytest.raises(Refused, match="over_limit") as refused, lease("jobs", "acme"):
+        with pytest.raises(Refused, match="over_limit") as denied, lease("jobs", "acme"):
             pass
-        assert refused.value.headers["retry-after"] == "1"
+        assert denied.value.headers["retry-after"] == "1"
         with lease("jobs", "acme", plan="gold"), pytest.raises(ValueError, match="no cost to settle"):
             slot.settle(1)
     assert spillgate.leases() == []

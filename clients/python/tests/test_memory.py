@@ -108,7 +108,7 @@ def choose(pick, items, methods):
 
 
 @pytest.mark.parametrize("strategy", ["fixed-window", "moving-window", "sliding-window-counter"])
-def test_limits(cluster, make, strategy, monkeypatch):
+def test_the_storage_matches_the_memory_storage_of_limits(cluster, make, strategy, monkeypatch):
     memory, ours, wait = make(strategy)
     pick, log, slowest = random.Random(SEED).choice, [], 0
     items = [parse(text) for text in ("5/hour", "5/hour", "5/hour", "3 per 2 years", "0/day")]
@@ -149,7 +149,7 @@ def test_a_fixed_window_ends_one_period_after_its_first_request(cluster, make):
     assert all(wait(limiter.test(item, "ann")) for limiter in ours)
 
 
-def test_django_rest_framework(cluster, nodes, django_client):
+def test_the_throttle_matches_that_of_django_rest_framework(cluster, nodes, django_client):
     from rest_framework.throttling import SimpleRateThrottle
 
     from spillgate.rest_framework import SpillgateThrottle

@@ -116,7 +116,7 @@ def test_time_in_the_queue_does_not_count_while_responses_come(server, checker):
     assert [decision["key"] for decision in decisions] == [str(i) for i in range(40)]
 
 
-def test_a_daemon_that_answers_probes_may_hold_a_check_for_longer_than_the_timeout(server, checker):
+def test_a_daemon_that_responds_to_probes_may_hold_a_check_for_longer_than_the_timeout(server, checker):
     probes, released = itertools.count(1), threading.Event()
 
     def respond(key):
@@ -130,7 +130,7 @@ def test_a_daemon_that_answers_probes_may_hold_a_check_for_longer_than_the_timeo
     assert [decision["key"] for decision in asker.many([("api", i) for i in range(20)])] == [*map(str, range(20))]
 
 
-def test_a_check_that_is_never_answered_fails_although_probes_are(server, checker):
+def test_a_check_that_gets_no_response_fails_although_probes_succeed(server, checker):
     url = server(lambda key: (WHOLE if key is None else b"", True))
     with pytest.raises(SpillgateError, match="the timeout has passed"):
         checker(url, timeout=0.6, unavailable="error").check("api", "ann")

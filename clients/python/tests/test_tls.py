@@ -47,7 +47,7 @@ def test_with_a_token_or_a_certificate_and_after_a_restart(kind, daemon, tmp_pat
 
 
 @pytest.mark.parametrize("scheme", ["spillgate", "spillgate+https", "async+spillgate", "async+spillgate+https"])
-def test_the_storage_for_limits(scheme, daemon, tmp_path, run, monkeypatch):
+def test_the_storage_for_limits_counts_over_tls(scheme, daemon, tmp_path, run, monkeypatch):
     make_certificates(tmp_path)
     (tmp_path / "token").write_text(TOKEN)
     (tmp_path / "a.toml").write_text(CONFIG)

@@ -5,7 +5,7 @@ config: |
   name = "api"
   rate = "100/s"
 
-# Checks `config` in a Job before each installation and upgrade. A mistake fails the command, and changes nothing.
+# Checks `config` in a Job before each installation and upgrade. An error fails the command, and changes nothing.
 checkConfig: true
 
 image:
@@ -33,7 +33,7 @@ persistence:
 
 # The name of your own secret with the keys cluster.secret (`spillgate secret`) and api.token (`openssl rand -hex 32`).
 # By default, the chart creates a secret and keeps it. Set this if charts are rendered without access to the cluster
-# (Argo CD, `helm template`): each rendering then has other values, and Kubernetes refuses all but the first.
+# (Argo CD, `helm template`): each rendering then has other values, and Kubernetes rejects all but the first.
 existingSecret: ""
 
 # Whether the secret also has the keys admin.token (everything) and read.token (metrics, dashboard, status). With them,
@@ -59,19 +59,19 @@ redis:
 memcached:
   secretName: ""
 
-# Also answer Redis clients, on port 8472
+# Also serve Redis clients, on port 8472
 redisProtocol: false
 
 service:
   annotations: {}
-  # With Cluster, another node's pod answers while a node's own is not ready. With Local, such requests hang.
+  # With Cluster, another node's pod responds while a node's own is not ready. With Local, such requests hang.
   internalTrafficPolicy: Cluster
 
 # How many pods evictions must leave running. Must be a number: Kubernetes accepts no percentage for the pods of a
 # DaemonSet.
 minAvailable: 1
 
-# How long a pod that is stopped goes on answering, while Kubernetes takes it out of the Service.
+# How long a pod that is stopped goes on serving, while Kubernetes takes it out of the Service.
 stopDelaySeconds: 5
 # After that delay, the pod sends its counts to the others, which takes a few seconds at most.
 terminationGracePeriodSeconds: 30

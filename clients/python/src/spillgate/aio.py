@@ -205,12 +205,12 @@ class AsyncClient(Base):
             for pool in self._pools.copy().values():
                 pool.idle.close()
 
-    async def _list(self, member: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
+    async def _list(self, field: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
         after, has_warned = "", False
         while after is not None:
             page = await self._content(page_after(after))
             has_warned = has_warned or calls.warn_of_gaps(page)
-            for item in page[member]:
+            for item in page[field]:
                 yield item
             after = page["next"]
 
@@ -237,7 +237,7 @@ class AsyncClient(Base):
             async with pool.lanes[call.lane] if call.lane else nullcontext():
                 return await pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
-            raise self._no_answer(error) from error
+            raise self._no_response(error) from error
 
     async def _check(self, pool: Pool, call: Call) -> Response:
         """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""

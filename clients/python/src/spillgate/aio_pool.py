@@ -36,7 +36,7 @@ class Pool:
         return self._lanes_of_keys.setdefault(key, asyncio.Semaphore(LANE_MAX))
 
     def share(self, request: bytes) -> asyncio.Future[Response]:
-        """Send a request that the daemon answers at once."""
+        """Send a request that the daemon does not hold."""
         future = asyncio.get_running_loop().create_future()
         self._queue.append((request, future))
         if len(self._queue) == 1 and self._senders < SHARED_MAX:
@@ -55,14 +55,14 @@ class Pool:
                 _abandon(connection, late)
             self._breaker.note(error, began)
             raise
-        self._breaker.answered = time.monotonic()
+        self._breaker.responded_at = time.monotonic()
         self.idle.put(connection, response)
         return response
 
     async def _connection(self, timeout: float) -> Connection:
-        if self._breaker.is_on:
+        if self._breaker.is_open:
             await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
-            self._breaker.refuse()
+            self._breaker.raise_if_open()
         return self.idle.take() or await Connection.open(self._endpoint, timeout)
 
     def _add_sender(self) -> None:
@@ -88,13 +88,13 @@ class Pool:
                 _fail(batch, error)
 
     async def _send(self, batch: Queue) -> None:
-        """Send requests in one write, and remove those that are answered. The daemon has handled none that is left."""
+        """Send requests in one write, and remove those with a response. The daemon has handled none that is left."""
         connection = await self._connection(self._timeout)
         try:
             connection.send(b"".join(request for request, _ in batch))
             while True:
                 response = await connection.receive(self._timeout, self._breaker.probe)
-                self._breaker.answered = time.monotonic()
+                self._breaker.responded_at = time.monotonic()
                 if not (future := batch.popleft()[1]).done():
                     future.set_result(response)
                 if response.closes or not batch:

@@ -49,16 +49,16 @@ class HoldLease:
             try:
                 entering = stack.enter_async_context(self._client.lease(**wanted))
                 lease = await (inbox.unless_gone(entering) if wanted.get("wait_ms") else entering)
-            except Refused as refused:
-                await _refuse(scope, send, refused.headers)
+            except Refused as denied:
+                await _deny(scope, send, denied.headers)
                 return
             if lease is None or inbox.is_gone:
-                # Middleware further out may insist on a response, and the server may refuse to send one.
+                # Middleware further out may insist on a response, and the server may fail to send one.
                 with suppress(OSError, SpillgateError):
                     if lease:
                         await lease.release()
                     if scope["type"] == "http":
-                        await _refuse(scope, send, {})
+                        await _deny(scope, send, {})
                 return
 
             async def send_and_release(message: Message) -> None:
@@ -113,7 +113,7 @@ class Inbox:
             limit.reschedule(0)
 
 
-async def _refuse(scope: Scope, send: Send, more: dict[str, str]) -> None:
+async def _deny(scope: Scope, send: Send, more: dict[str, str]) -> None:
     if scope["type"] == "websocket" and "websocket.http.response" not in (scope.get("extensions") or {}):
         await send({"type": "websocket.close", "code": TRY_AGAIN_LATER})
         return

@@ -1,4 +1,4 @@
-"""The common parts of both clients: their options, and their decisions while no daemon answers."""
+"""The common parts of both clients: their options, and their decisions while no daemon responds."""
 
 import json
 import os
@@ -42,8 +42,8 @@ class Base:
         token: the content of the daemon's `token_file`. Of several lines, the first is sent.
         tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
         timeout: how long the daemon may be silent, in seconds; `wait_ms` is added to this.
-        unavailable: the result of a check if no daemon answers in time: allowed, denied, or a SpillgateError.
-        on_unavailable: a function that gets the error of each check, charge, refund, reset or lease without an answer.
+        unavailable: the result of a check if no daemon responds in time: allowed, denied, or a SpillgateError.
+        on_unavailable: a callback for the error of each check, charge, refund, reset or lease without a response.
         """
         self.url = url
         self._own_route = route.Route(Endpoint(url, token, tls), timeout, prefix_text(prefix))
@@ -55,7 +55,7 @@ class Base:
 
     @property
     def unavailable_count(self) -> int:
-        """How many checks, charges, refunds, resets and requests for leases got no answer."""
+        """How many checks, charges, refunds, resets and requests for leases got no response."""
         return self._outage.count
 
     def _begin(self) -> None:
@@ -98,7 +98,7 @@ class Base:
         """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""
         return self._request(check, f"waited={1000 * (time.monotonic() - called):.0f}")
 
-    def _no_answer(self, error: OSError) -> SpillgateError:
+    def _no_response(self, error: OSError) -> SpillgateError:
         return SpillgateError(f"no answer from spillgate at {self.url}: {error!r}")
 
     def _read(self, call: Call, response: Response) -> Any:

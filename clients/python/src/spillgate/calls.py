@@ -67,7 +67,7 @@ def fitting(key: object, longest: int = LONGEST_KEY) -> str:
 
 def body(check: Mapping[str, Any]) -> dict[str, Any]:
     content = {**check, "key": fitting(check["key"])}
-    if content.get("plan") is None:  # daemons without plans refuse the member
+    if content.get("plan") is None:  # daemons without plans reject the field
         content.pop("plan", None)
     if isinstance(rule := content.get("limit"), dict) and "starts" in rule:
         content["limit"] = with_times(rule)

@@ -23,20 +23,20 @@ class CircuitBreaker:
         """The event that ends the probing of a daemon that hangs."""
         self._probe: Future[bool] | None = None
         self._lock = threading.Lock()
-        self.answered = 0.0
+        self.responded_at = 0.0
         """When the last response was read."""
 
     @property
-    def is_on(self) -> bool:
+    def is_open(self) -> bool:
         return self._watch is not None and not self._watch.is_set()
 
-    def refuse(self) -> None:
+    def raise_if_open(self) -> None:
         """Raise the error of a request that is not sent while the daemon hangs."""
-        if self.is_on:
+        if self.is_open:
             raise TimeoutError("it has not answered since an earlier request timed out")
 
     def probe(self) -> Future[bool]:
-        """Begin to find out whether the daemon answers a probe within half of the timeout."""
+        """Begin to find out whether the daemon responds to a probe within half of the timeout."""
         with self._lock:
             if self._probe and not self._probe.done():
                 return self._probe
@@ -58,9 +58,9 @@ class CircuitBreaker:
         return is_alive
 
     def note(self, error: BaseException, began: float) -> None:
-        """Take note of a request that has failed. It shows a hang only if no other request was answered lately."""
+        """Take note of a request that has failed. It shows a hang only if no other request got a response lately."""
         with self._lock:
-            if self.is_on or not _is_silence(error, max(began, self.answered), self._timeout):
+            if self.is_open or not _is_silence(error, max(began, self.responded_at), self._timeout):
                 return
             ended = self._watch = threading.Event()
         arguments = (weakref.ref(self), ended, self._endpoint, self._timeout)
@@ -86,7 +86,7 @@ def _ask(endpoint: Endpoint, timeout: float) -> None:
 
 
 def _watch(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
-    """Set `ended` once the daemon answers or fails without delay. Stop early if the client is gone."""
+    """Set `ended` once the daemon responds or fails without delay. Stop early if the client is gone."""
     probe_timeout = max(timeout, PROBE_TIMEOUT)
     try:
         while breaker() and not ended.is_set():

@@ -200,12 +200,12 @@ class Client(Base):
             self._breaker.end()
             self._pool.idle.close()
 
-    def _list(self, member: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
+    def _list(self, field: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
         after, has_warned = "", False
         while after is not None:
             page = self._content(page_after(after))
             has_warned = has_warned or calls.warn_of_gaps(page)
-            yield from page[member]
+            yield from page[field]
             after = page["next"]
 
     def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0, idempotency_key: str | None = None) -> Any:
@@ -227,7 +227,7 @@ class Client(Base):
             with self._pool.lanes[call.lane] if call.lane else nullcontext():
                 return self._pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
-            raise self._no_answer(error) from error
+            raise self._no_response(error) from error
 
     def _check(self, call: Call) -> Response:
         """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""

@@ -16,9 +16,9 @@ from .response import Reader, Response
 T = TypeVar("T")
 READ_BYTES = 64 << 10
 HOLD_MAX = 1
-"""For how many seconds a daemon that answers probes may hold a request. A node does that while it asks its peers."""
+"""How many seconds a daemon that responds to probes may hold a request. A node does that while it asks its peers."""
 Probe = Callable[[], Future[bool]]
-"""Begins to find out whether the daemon answers another request."""
+"""Begins to find out whether the daemon responds to another request."""
 
 
 class Connection:
@@ -101,7 +101,7 @@ class Connection:
     def _wait(self, writes: bool, timeout: float) -> None:
         descriptor = self._socket.fileno()
         if self._probe and not writes:
-            is_done = _is_answered(descriptor, timeout, self._probe)
+            is_done = _wait_for_response(descriptor, timeout, self._probe)
         else:
             is_done = is_ready(descriptor, writes, timeout)
         if not (is_done or is_ready(descriptor, writes, 0)):
@@ -113,7 +113,7 @@ def timeouts_of_hold(timeout: float) -> int:
     return math.ceil(HOLD_MAX / max(timeout, 0.001))
 
 
-def _is_answered(descriptor: int, timeout: float, probe: Probe) -> bool:
+def _wait_for_response(descriptor: int, timeout: float, probe: Probe) -> bool:
     """Wait until a socket can be read. After half of each timeout, probe the daemon."""
     if is_ready(descriptor, False, timeout / 2):
         return True

@@ -12,7 +12,7 @@ Address = tuple[socket.AddressFamily, Any]
 
 class Endpoint:
     def __init__(self, url: str, token: str | None, tls: ssl.SSLContext | None) -> None:
-        mistake = f"the url is {url!r}, it must be like http://host:port, https://host or unix:/path/to/socket"
+        message = f"the url is {url!r}, it must be like http://host:port, https://host or unix:/path/to/socket"
         try:
             parts = urlsplit(url)
             self.path = parts.path if parts.scheme == "unix" else ""
@@ -20,9 +20,9 @@ class Endpoint:
             self.host = "localhost" if self.path else (parts.hostname or "").encode("idna").decode()
             self.port = parts.port or (443 if parts.scheme == "https" else 80)
         except ValueError as error:
-            raise ValueError(mistake) from error
+            raise ValueError(message) from error
         if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("[!-~]+", self.host))):
-            raise ValueError(mistake)
+            raise ValueError(message)
         if tls and parts.scheme != "https":
             raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")
         # The context is made once, because loading the system's authorities takes longer than a check may.

@@ -17,7 +17,7 @@ from .types import Decision, LeaseRequest, Refused, SpillgateError
 # in seconds
 CONFIRM_WAIT = 0.5
 """How long a node may ask its peers for a free slot."""
-PATIENCE = 10
+BACKGROUND_TIMEOUT = 10
 """How long a request that nobody waits for may take."""
 RETRY_PAUSE = 0.25
 
@@ -33,7 +33,7 @@ class Holding:
     """A slot under a limit on concurrency, or an estimate under a rate."""
 
     id: str | None = None
-    """None if no daemon answered, and `unavailable` allowed the work."""
+    """None if no daemon responded, and `unavailable` allowed the work."""
     decision: Decision
     is_slot = False
     """Whether the limit is one on concurrency."""
@@ -97,7 +97,9 @@ class Holding:
             if self._has_ended or self._is_inherited or sent >= self._expires:
                 break
             try:
-                yield Call("POST", f"{_path(self.id)}/renew", None, PATIENCE, self._expires - sent, lane="keeping")
+                yield Call(
+                    "POST", f"{_path(self.id)}/renew", None, BACKGROUND_TIMEOUT, self._expires - sent, lane="keeping"
+                )
                 self._expires, due = sent + self._ttl, sent + self._ttl / 3
             except SpillgateError as error:
                 if error.status == 410:
@@ -148,7 +150,7 @@ class Holding:
                 yield from self._reporting(self._kept)
 
     def _reporting(self, cost: int) -> Steps:
-        """End the lease with that cost. Without an answer, go on trying in the background until it expires."""
+        """End the lease with that cost. Without a response, go on trying in the background until it expires."""
         lease, self._has_ended = None if self._has_ended else self.id, True
         if lease:
             try:
@@ -167,7 +169,7 @@ class Holding:
         while True:
             yield pause
             try:
-                was_held = yield from self._closing(lease, cost, PATIENCE)
+                was_held = yield from self._closing(lease, cost, BACKGROUND_TIMEOUT)
                 break
             except SpillgateError:
                 if time.monotonic() >= expires:

@@ -33,7 +33,7 @@ class SpillgateStorage(
 
     @property
     def unavailable_count(self) -> int:
-        """How many calls to the daemon got no answer."""
+        """How many calls to the daemon got no response."""
         return self._client.unavailable_count
 
     @property
@@ -99,7 +99,7 @@ class AsyncSpillgateStorage(
 
     @property
     def unavailable_count(self) -> int:
-        """How many calls to the daemon got no answer."""
+        """How many calls to the daemon got no response."""
         return self._client.unavailable_count
 
     @property
@@ -159,6 +159,6 @@ def connect(
     address = urlsplit(uri)
     scheme = "https" if address.scheme.endswith("+https") or options.get("tls") else "http"
     url = f"{scheme}://{address.netloc}" if address.netloc else f"unix:{address.path}"
-    # the strategies decide while no daemon answers; a misspelt value is passed on, for the client to refuse
+    # the strategies decide while no daemon responds; a misspelt value is passed on, for the client to reject
     client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
     return client, Strategies(key_prefix, unavailable)

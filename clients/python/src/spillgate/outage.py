@@ -1,4 +1,4 @@
-"""Makes the calls without an answer visible."""
+"""Makes the calls without a response visible."""
 
 import inspect
 import logging
@@ -15,7 +15,7 @@ log = logging.getLogger("spillgate")
 
 
 class Outage:
-    """Reports calls without an answer with a warning, a counter and a callback."""
+    """Reports calls without a response with a warning, a counter and a callback."""
 
     def __init__(self, on_unavailable: Callable[[SpillgateError], object] | None) -> None:
         if on_unavailable is not None and (not callable(on_unavailable) or inspect.iscoroutinefunction(on_unavailable)):

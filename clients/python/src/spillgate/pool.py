@@ -39,7 +39,7 @@ class Pool:
         return self._lanes_of_keys.setdefault(key, threading.Semaphore(LANE_MAX))
 
     def share(self, request: bytes) -> Response:
-        """Send a request that the daemon answers at once."""
+        """Send a request that the daemon does not hold."""
         try:
             self._turns.pop()
         except IndexError:
@@ -63,14 +63,14 @@ class Pool:
                 _abandon(connection, late)
             self._breaker.note(error, began)
             raise
-        self._breaker.answered = time.monotonic()
+        self._breaker.responded_at = time.monotonic()
         self.idle.put(connection, response)
         return response
 
     def _connection(self, timeout: float) -> Connection:
-        if self._breaker.is_on:
+        if self._breaker.is_open:
             time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
-            self._breaker.refuse()
+            self._breaker.raise_if_open()
         return self.idle.take() or Connection(self._endpoint, timeout)
 
     def _enqueue(self, request: bytes) -> Response:
@@ -106,13 +106,13 @@ class Pool:
                         future.set_exception(error)
 
     def _send(self, batch: Queue) -> None:
-        """Send requests in one write, and remove those that are answered. The daemon has handled none that is left."""
+        """Send requests in one write, and remove those with a response. The daemon has handled none that is left."""
         connection = self._connection(self._timeout)
         try:
             connection.send(b"".join(request for request, _ in batch), self._timeout)
             while True:
                 response = connection.receive(self._timeout, self._breaker.probe)
-                self._breaker.answered = time.monotonic()
+                self._breaker.responded_at = time.monotonic()
                 with suppress(InvalidStateError):
                     batch.popleft()[1].set_result(response)
                 if response.closes or not batch:

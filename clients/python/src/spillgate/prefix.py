@@ -12,7 +12,7 @@ LONGEST_PREFIX = 128
 LONGEST_IDEMPOTENCY_KEY = 255
 
 LISTS = {"checks", "results", "keys", "usage", "bans"}
-"""The members of requests and responses that are lists of items with a key."""
+"""The fields of requests and responses that are lists of items with a key."""
 
 
 def prefix_text(prefix: object) -> str:

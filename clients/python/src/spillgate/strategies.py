@@ -45,7 +45,7 @@ class Strategies:
         """When the count of a key ends, by the hash of the key."""
 
     def _decide(self, steps: Steps[T], *, allow: T, deny: T) -> Steps[T]:
-        """Take the steps. If no daemon answers, return the result that `unavailable` chooses."""
+        """Take the steps. If no daemon responds, return the result that `unavailable` chooses."""
         try:
             # each test has its own number of resets
             if time.monotonic() - self._resets_read > RESETS_AGE_MAX or route.of_test:

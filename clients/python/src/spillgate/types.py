@@ -1,4 +1,4 @@
-"""The types of requests and answers; docs/reference/http-api.md explains the members."""
+"""The types of requests and responses; docs/reference/http-api.md explains the fields."""
 
 import math
 from datetime import datetime
@@ -8,7 +8,7 @@ Key = str | int | float
 """Who is counted. A number is the same key as its text."""
 
 BanRule = TypedDict("BanRule", {"after": int, "for": str})
-"""Bans a key for a time like `15m` after so many refusals."""
+"""Bans a key for a time like `15m` after so many denials."""
 
 Reason = Literal["over_limit", "banned", "too_large", "unconfirmed", "partition", "unavailable"] | str
 """Why a request was denied. A later daemon may have more reasons."""
@@ -94,7 +94,7 @@ class Usage(TypedDict):
 
 
 class UsageRow(TypedDict):
-    """What a key has used in one period of a metered limit; docs/reference/routes.md explains the members."""
+    """What a key has used in one period of a metered limit; docs/reference/routes.md explains the fields."""
 
     key: str
     plan: str | None
@@ -204,14 +204,14 @@ Unavailable = Literal["allow", "deny", "error"]
 
 
 class SpillgateError(Exception):
-    """No daemon answered in time, or the daemon answered with an error."""
+    """No daemon responded in time, or the daemon responded with an error."""
 
     def __init__(self, message: str, status: int | None = None, problem: str | None = None) -> None:
         super().__init__(message)
         self.status = status
-        """The status of the daemon's answer, or None if there was none."""
+        """The status of the daemon's response, or None if there was none."""
         self.problem = problem
-        """The kind of the error in the daemon's answer, like `unknown-limit`."""
+        """The kind of the error in the daemon's response, like `unknown-limit`."""
 
     @property
     def unavailable(self) -> bool:

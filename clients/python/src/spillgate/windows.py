@@ -12,7 +12,7 @@ SECONDS_MAX = 36_500 * 86_400
 
 @lru_cache(256)
 def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
-    """Return a rule for `limit` tokens in `seconds`. It has at least one token, so the caller refuses a limit of 0."""
+    """Return a rule for `limit` tokens in `seconds`. It has at least one token, so the caller denies a limit of 0."""
     capacity = int(min(max(limit, 1), CAPACITY_MAX))
     ms = max(math.ceil(min(seconds, SECONDS_MAX) * 1000), 1)
     return {"name": name, "rate": f"{capacity}/{ms}ms", "algorithm": algorithm}

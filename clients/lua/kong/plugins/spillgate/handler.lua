@@ -17,7 +17,7 @@ end
 
 function Handler:header_filter()
   for name, value in pairs(kong.ctx.plugin.headers or {}) do
-    -- a limit further in may have refused
+    -- a limit further in may have denied the request
     if not kong.response.get_header(name) then kong.response.set_header(name, value) end
   end
 end
