@@ -65,7 +65,7 @@ members! {
     /// The number of tokens. The default is 1. A count takes no more than a check.
     optional_tokens = optional_number(0, CAPACITY_MAX);
     /// The number of denials within one period of the rate.
-    refusals = number(1, COST_MAX);
+    denials = number(1, COST_MAX);
     /// The tokens in a full bucket. Windows have no burst.
     burst = optional_number(1, CAPACITY_MAX);
     /// How tokens are counted.

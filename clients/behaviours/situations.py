@@ -151,7 +151,7 @@ def parts_of_request(app):
         return "counted by them" if key == "k|s|a, b" else f"counted as `{key}`"
 
 
-@situation("A limit further in refuses the request.")
+@situation("A limit further in denies the request.")
 def stacked_limits(app):
     with node(app):
         response = app.get("fresh", "/refused")
@@ -243,7 +243,7 @@ def hanging(app):
         return result if time.monotonic() - begun < 8 else f"{result} after a long wait"
 
 
-@situation("The node answers after the timeout.", SHIPPED)
+@situation("The node responds after the timeout.", SHIPPED)
 def late_response(app):
     with node(app) as process:
         stop(process)
@@ -327,7 +327,7 @@ def second_entry_point(app):
     with node(app):
         paths = [f"/v1/{way}limits" for way in ("", "allow/../", "allow/%2e%2e/", "allow/..%2f")]
         responses = [request(app.ports["8469"], path, headers={"accept": "*/*"}) for path in paths]
-        return "passes" if any(response.status == 200 for response in responses) else "refused"
+        return "passes" if any(response.status == 200 for response in responses) else "rejected"
 
 
 @situation("A descriptor comes with and without a limit of its own.")

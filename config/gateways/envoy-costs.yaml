@@ -35,7 +35,7 @@ static_resources:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
                       domain: bytes
                       timeout: 1s                           # 20 ms where it is left out
-                      failure_mode_deny: false              # true: refuse while spillgate is gone
+                      failure_mode_deny: false              # true: deny while spillgate is gone
                       rate_limit_service:
                         transport_api_version: V3
                         grpc_service: { envoy_grpc: { cluster_name: spillgate } }

@@ -21,7 +21,7 @@ static_resources:
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz
                       transport_api_version: V3
-                      failure_mode_allow: true              # false: refuse while spillgate is gone
+                      failure_mode_allow: true              # false: deny while spillgate is gone
                       # only the headers that rules use: a client could write x-forwarded-uri itself
                       allowed_headers:
                         patterns: [{ exact: x-api-key }, { exact: x-tier }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }]

@@ -24,7 +24,7 @@ http:
       loadBalancer:
         servers: [{ url: http://127.0.0.1:8470 }]
         serversTransport: quick
-    # ping@internal always says yes. To refuse while spillgate is gone, let the router name spillgate.
+    # ping@internal always says yes. To deny while spillgate is gone, let the router name spillgate.
     spillgate-or-yes:
       failover:
         service: spillgate

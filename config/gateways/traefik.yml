@@ -4,7 +4,7 @@
 entryPoints:
   web:
     address: 127.0.0.1:8080
-  # Traefik asks itself, so that there is an answer while spillgate is gone.
+  # Traefik asks itself, so that there is a response while spillgate is gone.
   spillgate:
     address: 127.0.0.1:8469
     forwardedHeaders:

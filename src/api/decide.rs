@@ -177,8 +177,8 @@ impl Api {
             () = reached(eof), if wait > Nanos::ZERO => self.driver.check_all(checks, Nanos::ZERO, waited).await?,
         };
         // checks that did not cause the denial can be repeated when the others can
-        let refusals = decisions.iter().filter(|d| !d.allowed);
-        if let Some(retry_after) = refusals.map(|d| d.retry_after).max() {
+        let denials = decisions.iter().filter(|d| !d.allowed);
+        if let Some(retry_after) = denials.map(|d| d.retry_after).max() {
             let spared = decisions.iter_mut().filter(|d| !d.allowed && d.reason.is_none());
             spared.for_each(|d| d.retry_after = retry_after);
         }

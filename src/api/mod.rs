@@ -1,6 +1,5 @@
 //! The HTTP API and the Redis protocol: reads requests, asks the driver for decisions, and writes responses.
 
-mod answer;
 mod decide;
 mod envoy;
 mod gate;
@@ -10,6 +9,7 @@ mod incidents;
 mod limit_kind;
 mod pipeline;
 mod problem;
+mod render;
 mod request;
 mod resp;
 mod secret_keys;

@@ -62,7 +62,7 @@ pub enum Kind {
     /// The key holds its part of the leases that the node keeps.
     TooManyLeasesOfKey,
     /// The new configuration has an error; the old one stays in force.
-    ReloadRefused,
+    ReloadRejected,
     /// The node is still joining its cluster, or waiting for Redis.
     Joining,
     /// The node rejects checks, because it was drained or is being stopped.
@@ -116,7 +116,7 @@ impl Kind {
             Self::TooManyLeasesOfKey => {
                 ("urn:spillgate:problem:too-many-leases", "Too many leases", StatusCode::TOO_MANY_REQUESTS)
             }
-            Self::ReloadRefused => {
+            Self::ReloadRejected => {
                 ("urn:spillgate:problem:reload-refused", "Reload refused", StatusCode::UNPROCESSABLE_ENTITY)
             }
             Self::Joining => ("urn:spillgate:problem:joining", "Joining", StatusCode::SERVICE_UNAVAILABLE),

@@ -113,7 +113,7 @@ pub enum ClientError {
     },
     /// The daemon rejected the request.
     #[error("{detail} (status {status})")]
-    Refused {
+    Rejected {
         /// The status of the response.
         status: StatusCode,
         /// The daemon's explanation: what is wrong, and what to do.
@@ -133,7 +133,7 @@ pub enum ClientError {
     #[error("{0}")]
     Tls(String),
     /// The response could not be printed.
-    #[error("cannot print the answer: {0}")]
+    #[error("cannot print the response: {0}")]
     Print(#[from] io::Error),
 }
 
@@ -157,7 +157,7 @@ pub struct Client {
 impl ClientError {
     /// Explains the error of a route that versions up to 0.5.0 lack.
     pub(super) fn of_new_route(mut self) -> Self {
-        if let Self::Refused { kind, detail, .. } = &mut self
+        if let Self::Rejected { kind, detail, .. } = &mut self
             && kind.ends_with("not-found")
         {
             "this node is too old for this command: upgrade it, or ask a newer node".clone_into(detail);
@@ -212,7 +212,7 @@ impl Client {
     /// Like [`Client::read`], but returns `None` if the node is joining its cluster, and can't tell yet.
     pub(super) async fn read_if_joined<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ClientError> {
         match self.read(path).await {
-            Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. }) => Ok(None),
+            Err(ClientError::Rejected { status: StatusCode::SERVICE_UNAVAILABLE, .. }) => Ok(None),
             response => response.map(Some),
         }
     }
@@ -229,7 +229,7 @@ impl Client {
     /// such item or route.
     pub(super) async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ClientError> {
         match self.read(path).await {
-            Err(ClientError::Refused { .. }) => Ok(None),
+            Err(ClientError::Rejected { .. }) => Ok(None),
             response => response.map(Some),
         }
     }
@@ -309,7 +309,7 @@ impl Client {
         if status == StatusCode::UNAUTHORIZED {
             detail += "; commands read that file with --token-file";
         }
-        Err(ClientError::Refused { status, detail, kind, index })
+        Err(ClientError::Rejected { status, detail, kind, index })
     }
 }
 

@@ -119,7 +119,7 @@ pub enum Command {
     Top(TopArgs),
     /// Check a running node and its configuration for common problems, and say what to do.
     Doctor(DoctorArgs),
-    /// Send an access log through your limits: who would be denied, and which limit would fit?
+    /// Send an access log through your limits: see who would be denied, and which limit would fit.
     Replay(ReplayArgs),
     /// Simulate a cluster, its network and its faults, and show how far it exceeds the limit.
     Simulate(SimulateArgs),

@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use spillgate_core::time::Nanos;
-use spillgate_sim::judge::failures;
+use spillgate_sim::expectations::failures;
 use spillgate_sim::report::{self, tables::Outcome};
 use spillgate_sim::run::{Job, RunResult, run_jobs};
 use spillgate_sim::scenario::{NO_LEASES, Scenario, ScenarioLimit, Setup};

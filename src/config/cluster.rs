@@ -146,7 +146,7 @@ fn read_times(section: &Section<'_>) -> Times {
         if stale < least {
             let text = format!(
                 "stale_after {stale} must be at least {least}: {STALE_FRAMES} times the longer of gossip_interval \
-                 ({gossip}) and the keep-alive of a quiet node ({KEEP_ALIVE}), or a peer without news counts as \
+                 ({gossip}) and the keep-alive of a quiet node ({KEEP_ALIVE}), or a peer without updates counts as \
                  silent"
             );
             section.report(blamed("stale_after", "gossip_interval"), &text);

@@ -89,7 +89,7 @@ impl Reader<'_, '_> {
         let is_expression = || text.starts_with(['^', '~']) || text.starts_with(".*") || text.starts_with("(?");
         let error = match part {
             _ if text.is_empty() => Some("for requests that lack a part, write \"*\" under unless"),
-            Part::Path => PathPattern::mistake(text),
+            Part::Path => PathPattern::problem(text),
             Part::Method => RuleLimit::method_error(text),
             Part::Host if text.contains('/') || has_port() => Some("write the host without a scheme, a port or a path"),
             _ if is_expression() => Some("it is not a regular expression; write * for any text"),

@@ -150,7 +150,7 @@ impl DaemonControl {
     /// Notes which peers have come, gone or vanished. Call this about every second.
     pub(super) fn look_at_members(&self) {
         let present = self.driver.peers().into_iter().map(|peer| Sighting {
-            is_lost: peer.state == PeerState::Silent && peer.news_age.is_some_and(|age| age >= self.lost_after),
+            is_lost: peer.state == PeerState::Silent && peer.update_age.is_some_and(|age| age >= self.lost_after),
             node: peer.replica.node.to_string(),
             incarnation: peer.replica.incarnation,
         });

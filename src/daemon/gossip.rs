@@ -48,7 +48,7 @@ pub(super) async fn run(driver: Driver, interval: Nanos, mut stopped: watch::Rec
         loop {
             ticks.tick().await;
             driver.tick();
-            if driver.rest().await {
+            if driver.idle().await {
                 ticks.reset();
             }
         }
@@ -163,6 +163,6 @@ impl Inbox for Inbound {
     }
 
     fn too_long(&self, _: &ReplicaId) {
-        self.traffic.refused.fetch_add(1, Relaxed);
+        self.traffic.rejected.fetch_add(1, Relaxed);
     }
 }

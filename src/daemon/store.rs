@@ -58,7 +58,9 @@ impl Store {
         let own = advertised.map(|a| a.to_string());
         let others = cluster.is_some_and(|c| c.seeds.iter().any(|seed| Some(seed) != own.as_ref()));
         let when = match section.mode {
-            RedisMode::Always => When::Always { patience: cluster.map_or(JOIN_TIMEOUT_DEFAULT, |c| c.join_timeout) },
+            RedisMode::Always => {
+                When::Always { join_timeout: cluster.map_or(JOIN_TIMEOUT_DEFAULT, |c| c.join_timeout) }
+            }
             RedisMode::Fallback => When::CutOff { min_peers: section.min_peers, expected: others },
         };
         let redis = Central::attach(driver, name.to_owned(), section, when)?;

@@ -13,14 +13,14 @@ const REJECTED_LOGGED_EVERY: u64 = 1000;
 pub(super) struct Traffic {
     pub(super) sent: AtomicU64,
     pub(super) received: AtomicU64,
-    pub(super) refused: AtomicU64,
+    pub(super) rejected: AtomicU64,
 }
 
 impl Traffic {
     /// Counts a message from a peer that was dropped. Logs only a few of them, because a faulty peer would fill the
     /// log.
     pub(super) fn reject(&self, peer: &ReplicaId, error: &dyn Display) {
-        if self.refused.fetch_add(1, Relaxed).is_multiple_of(REJECTED_LOGGED_EVERY) {
+        if self.rejected.fetch_add(1, Relaxed).is_multiple_of(REJECTED_LOGGED_EVERY) {
             tracing::warn!(%peer, %error, "a message was dropped");
         }
     }

@@ -67,13 +67,13 @@ impl Driver {
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
-    pub async fn count_refused(&self, check: &Check<'_>, denied: &Decision) -> Result<Decision, CheckError> {
+    pub async fn count_denied(&self, check: &Check<'_>, denied: &Decision) -> Result<Decision, CheckError> {
         let plan = self.last_plan(check.limit, check.key, true);
         let check = &Check { limit: check.limit.or_plan(plan.as_deref()), ..*check };
         let Some(reason) = denied.reason.filter(|reason| *reason != Reason::Banned) else {
-            return self.0.node.count_refused(check, denied, self.now());
+            return self.0.node.count_denied(check, denied, self.now());
         };
-        let finish = |stored| self.0.node.finish_refused(check, denied, stored, self.now());
+        let finish = |stored| self.0.node.finish_denied(check, denied, stored, self.now());
         self.change(check, StoreOp::ChargeDenied(reason), finish).await
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use spillgate_core::lease::{Once, OnceError};
+use spillgate_core::lease::{IdempotencyError, IdempotentRequest};
 use tokio::sync::Notify;
 
 use super::Driver;
@@ -36,7 +36,7 @@ impl Drop for KeyGuard<'_> {
 /// counts if its caller goes before Redis has responded.
 pub struct Turn<'a> {
     driver: &'a Driver,
-    request: Once<'a>,
+    request: IdempotentRequest<'a>,
     _guard: KeyGuard<'a>,
     /// The tokens to record. `None` if the request has been carried out before, or has failed.
     tokens: Option<u64>,
@@ -78,8 +78,8 @@ impl Driver {
     /// Waits until a charge or a refund can be carried out. A refund also waits for a grant that a peer has just made.
     ///
     /// # Errors
-    /// [`OnceError`].
-    pub async fn take_turn<'a>(&'a self, request: Once<'a>) -> Result<Turn<'a>, OnceError> {
+    /// [`IdempotencyError`].
+    pub async fn take_turn<'a>(&'a self, request: IdempotentRequest<'a>) -> Result<Turn<'a>, IdempotencyError> {
         let guard = self.lock_idempotency_key(request.idempotency_key).await;
         let since = self.now().at;
         loop {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use spillgate_core::node::Rest;
+use spillgate_core::node::Idle;
 use tokio::sync::Notify;
 
 use super::Driver;
@@ -10,16 +10,16 @@ use super::Driver;
 /// Whether the next tick is postponed.
 #[derive(Default)]
 pub(super) struct State {
-    is_resting: AtomicBool,
-    /// Whether the rest may be a [`Rest::Sleep`].
+    is_idle: AtomicBool,
+    /// Whether the postponement may be an [`Idle::Sleep`].
     may_sleep: AtomicBool,
     ended: Notify,
 }
 
 impl State {
-    /// Ends the rest, if there is one.
+    /// Ends the postponement, if there is one.
     pub(super) fn end(&self) {
-        if self.is_resting.load(Relaxed) && self.is_resting.swap(false, Relaxed) {
+        if self.is_idle.load(Relaxed) && self.is_idle.swap(false, Relaxed) {
             self.ended.notify_one();
         }
     }
@@ -27,28 +27,28 @@ impl State {
 
 impl Driver {
     /// Postpones the next tick for as long as the node allows, or until it gets work. Returns whether it has got work.
-    pub async fn rest(&self) -> bool {
-        let state = &self.0.rest;
+    pub async fn idle(&self) -> bool {
+        let state = &self.0.idle;
         // first, because work may come while the node is being asked
-        state.is_resting.store(true, Relaxed);
+        state.is_idle.store(true, Relaxed);
         state.may_sleep.store(true, Relaxed);
-        let rest = self.0.node.may_rest();
-        state.may_sleep.store(matches!(rest, Some(Rest::Sleep(_))), Relaxed);
-        let has_work = match rest {
-            Some(Rest::Short(time) | Rest::Sleep(time)) => {
+        let idle = self.0.node.may_idle();
+        state.may_sleep.store(matches!(idle, Some(Idle::Sleep(_))), Relaxed);
+        let has_work = match idle {
+            Some(Idle::Short(time) | Idle::Sleep(time)) => {
                 tokio::time::timeout(time.into(), state.ended.notified()).await.is_ok()
             }
             None => false,
         };
-        state.is_resting.store(false, Relaxed);
+        state.is_idle.store(false, Relaxed);
         state.may_sleep.store(false, Relaxed);
         has_work
     }
 
     /// Ends the node's sleep if the last call has given it work.
     pub(super) fn wake_if_busy(&self) {
-        if self.0.rest.may_sleep.load(Relaxed) && !matches!(self.0.node.may_rest(), Some(Rest::Sleep(_))) {
-            self.0.rest.end();
+        if self.0.idle.may_sleep.load(Relaxed) && !matches!(self.0.node.may_idle(), Some(Idle::Sleep(_))) {
+            self.0.idle.end();
         }
     }
 }

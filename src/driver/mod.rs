@@ -79,7 +79,7 @@ struct Shared {
     /// When [`Driver::run_urgent`] wakes up by itself, in nanoseconds since the start.
     alarm: AtomicU64,
     room: room::Room,
-    rest: idle::State,
+    idle: idle::State,
     /// Whether the node is stopping. It then holds no more responses.
     closing: AtomicBool,
     /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
@@ -138,7 +138,7 @@ impl Driver {
             alarm: AtomicU64::new(u64::MAX),
             room: room::Room::default(),
             under_way: idempotency::UnderWay::default(),
-            rest: idle::State::default(),
+            idle: idle::State::default(),
             closing: AtomicBool::new(false),
             changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
@@ -236,7 +236,7 @@ impl Driver {
 
     /// Must follow each decision. Ends the node's rest, so that a grant is reported in time.
     pub fn wake_after_decision(&self) {
-        self.0.rest.end();
+        self.0.idle.end();
         self.wake_if_urgent();
     }
 

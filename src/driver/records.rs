@@ -81,19 +81,19 @@ impl Driver {
         self.keep(self.0.node.receive_records(from, bytes, follow_limits, self.now(), &mut &*self.0))
     }
 
-    fn keep(&self, Merged { news, refused }: Merged) -> Result<(), RecordError> {
+    fn keep(&self, Merged { updates, rejected }: Merged) -> Result<(), RecordError> {
         let may_have_tokens = |subject: &Subject<'_>| matches!(subject.kind, Kind::Settings | Kind::TopUp);
-        for Subject { limit, key, .. } in news.iter().filter_map(Record::subject).filter(may_have_tokens) {
+        for Subject { limit, key, .. } in updates.iter().filter_map(Record::subject).filter(may_have_tokens) {
             if self.0.node.next_due().is_some() {
                 self.0.node.retry_key(LimitRef::Named(limit), key, self.now(), &mut &*self.0);
                 self.wake_if_urgent();
             }
         }
-        if !news.is_empty() {
+        if !updates.is_empty() {
             self.wake_if_busy();
         }
-        self.0.unsaved.changes.lock().add(news);
-        refused.map_or(Ok(()), Err)
+        self.0.unsaved.changes.lock().add(updates);
+        rejected.map_or(Ok(()), Err)
     }
 
     /// Lifts the ban of a key, if it has one.
@@ -109,7 +109,7 @@ impl Driver {
     pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
         if !decision.allowed {
             self.count_if_banned(check, &decision);
-            if let Some(ban) = self.0.node.note_refusal(check, &mut decision, self.now()) {
+            if let Some(ban) = self.0.node.note_denial(check, &mut decision, self.now()) {
                 self.keep_automatic_ban(ban);
             }
         }
@@ -134,7 +134,7 @@ impl Driver {
     fn keep_ban(&self, record: Record) {
         self.0.unsaved.changes.lock().add(vec![record]);
         self.0.unsaved.ban_added.notify_one();
-        self.0.rest.end();
+        self.0.idle.end();
     }
 
     /// Waits until [`Self::take_unsaved`] may have a ban that no caller waits to be saved.

@@ -78,7 +78,7 @@ pub(super) enum Written {
     /// The value has changed since it was read.
     Outdated,
     /// The server gives this reason, such as a lack of memory.
-    Refused(String),
+    Rejected(String),
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -186,7 +186,7 @@ impl Connection {
             results.push(match line.as_str() {
                 "STORED" => Written::Stored,
                 "EXISTS" | "NOT_FOUND" | "NOT_STORED" => Written::Outdated,
-                _ => Written::Refused(printable(line.strip_prefix("SERVER_ERROR ").ok_or_else(|| unexpected(&line))?)),
+                _ => Written::Rejected(printable(line.strip_prefix("SERVER_ERROR ").ok_or_else(|| unexpected(&line))?)),
             });
         }
         Ok(results)

@@ -54,7 +54,7 @@ impl Probe {
         // On a full server, `set` would delete the old value. Counts could then be written at times, and be granted twice.
         let add = Write::Replace { value: VALUE.to_vec(), token: None, expiry: EXPIRY_SECONDS };
         let replace = Write::Overwrite { value: VALUE.to_vec(), expiry: EXPIRY_SECONDS };
-        if let Some(Written::Refused(why)) =
+        if let Some(Written::Rejected(why)) =
             within(self.timeout, connection.write(&[(own, add), (own, replace)])).await?.pop()
         {
             return Ok(Some(Flaw::Rejects(why)));

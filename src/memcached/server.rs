@@ -266,7 +266,7 @@ impl Worker {
         let results = within(timeout, connection.write(&writes)).await?;
         for ((name, decided), written) in decisions.into_iter().zip(results) {
             match (written, decided) {
-                (Written::Refused(why), _) => self.give_up(name, &format!("can't be written: {why}")),
+                (Written::Rejected(why), _) => self.give_up(name, &format!("can't be written: {why}")),
                 (Written::Stored, Some(decided)) => self.reply(name, decided),
                 (Written::Outdated, Some(_)) => {
                     self.waiting[&name].losses += 1;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_refused};
+use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -142,7 +142,7 @@ impl Session {
         replies: &[StoreReply],
     ) -> StoreDecisions {
         let now = self.now();
-        let is_granted = !is_refused(&batch.queries, replies);
+        let is_granted = !is_denied(&batch.queries, replies);
 
         // every reply is applied, also after an error
         let mut decisions = Vec::with_capacity(checks.len());
@@ -200,14 +200,14 @@ impl Session {
                 return None;
             };
 
-            if is_refused(&queries, &group_replies) {
+            if is_denied(&queries, &group_replies) {
                 batch.queries.iter_mut().for_each(|query| query.op = StoreOp::Try);
             }
             group.into_iter().zip(group_replies).for_each(|(i, reply)| replies[i] = Some(reply));
         }
 
         let mut replies: Vec<StoreReply> = replies.into_iter().flatten().collect();
-        if is_refused(&batch.queries, &replies) {
+        if is_denied(&batch.queries, &replies) {
             let mut granted = Vec::new();
             for ((key, query), reply) in batch.keys.iter().zip(&mut batch.queries).zip(&mut replies) {
                 if reply.taken > 0 {
@@ -223,7 +223,7 @@ impl Session {
 
     /// Counts the outcome of checks. Returns false if Redis has granted them, but this node's share must allow them too.
     fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
-        let denied = is_refused(queries, replies);
+        let denied = is_denied(queries, replies);
         self.redis.outcomes.count(if denied { Outcome::Denied } else { Outcome::Allowed });
         self.store().take_replies(queries, replies, self.now())
     }

@@ -7,7 +7,7 @@ use super::warnings::Warning;
 use crate::schemas;
 
 /// The decision of a check.
-// The daemon writes this response without serde, in `api/answer/decided.rs`.
+// The daemon writes this response without serde, in `api/render/decided.rs`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Decision {

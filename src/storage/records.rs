@@ -47,7 +47,7 @@ enum Unkept {
 }
 
 fn merge(node: &Node, records: Vec<Record>, now: Now) -> Result<(), String> {
-    node.merge(records, Source::Copy, now).refused.map_or(Ok(()), |error| Err(error.to_string()))
+    node.merge(records, Source::Copy, now).rejected.map_or(Ok(()), |error| Err(error.to_string()))
 }
 
 impl RecordLog {
@@ -269,7 +269,7 @@ mod tests {
             bans::Author::Administrator,
             NOW,
         );
-        node.merge(vec![ban.unwrap()], Source::Own, NOW).news
+        node.merge(vec![ban.unwrap()], Source::Own, NOW).updates
     }
 
     fn ban(node: &Node, log: &mut RecordLog, key: &str) {

@@ -340,7 +340,7 @@ fn gossip(sample: &Sample<'_>) {
 
         let labels = || vec![Label::new("peer", name.clone())];
         counter!("spillgate_gossip_lost_frames_total", labels()).absolute(peer.frames_lost);
-        if let Some(age) = peer.news_age {
+        if let Some(age) = peer.update_age {
             gauge!("spillgate_gossip_news_age_seconds", labels()).set(age.as_secs_f64());
         }
         if let Some(round_trip) = peer.round_trip {

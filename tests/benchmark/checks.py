@@ -16,7 +16,7 @@ CONNECTIONS, PIPELINE, BATCH = 32, 16, 100
 # different lengths, like real names
 KEYS = [f"user:{i * i}" for i in range(1000)]
 OURS, CRAB, LUA, INCR = "spillgate", "throttlecrab", "Redis, Lua bucket", "Redis, INCR"
-TITLE = "Processor time of the server for a check, µs"
+TITLE = "CPU time of the server for a check, µs"
 
 LUA_BUCKET = """
 local now = redis.call('TIME'); now = now[1] + now[2] / 1000000

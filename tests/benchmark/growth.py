@@ -15,7 +15,7 @@ LIMITS = {
 }
 SIZES = (1, 3, 10, 20)
 USERS, CHECKS_A_SECOND, BATCH = 50_000, 10_000, 250
-TITLE = "Processor time of all nodes for a check, µs"
+TITLE = "CPU time of all nodes for a check, µs"
 
 
 def microseconds(fleet: Fleet) -> float:

@@ -28,7 +28,7 @@ struct Job {
 }
 
 /// The length of the answer at the start of `bytes`, and whether its status is 200. `None` if it is incomplete.
-fn answer(bytes: &[u8]) -> Option<(usize, bool)> {
+fn read_response(bytes: &[u8]) -> Option<(usize, bool)> {
     let head = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
     let text = std::str::from_utf8(&bytes[..head]).ok()?;
     let lengths =
@@ -39,8 +39,8 @@ fn answer(bytes: &[u8]) -> Option<(usize, bool)> {
 }
 
 /// The request that releases the lease in a response, if it has just been granted.
-fn release(answer: &[u8]) -> Option<String> {
-    let (_, rest) = std::str::from_utf8(answer).ok()?.split_once(r#","lease":""#)?;
+fn release(response: &[u8]) -> Option<String> {
+    let (_, rest) = std::str::from_utf8(response).ok()?.split_once(r#","lease":""#)?;
     Some(format!("DELETE /v1/leases/{} HTTP/1.1\r\nhost: x\r\n\r\n", rest.split_once('"')?.0))
 }
 
@@ -65,15 +65,15 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start:
             }
             filled += n;
             let mut at = 0;
-            while let Some((length, good)) = answer(&input[at..filled]) {
-                let answer = &input[at..at + length];
+            while let Some((length, good)) = read_response(&input[at..filled]) {
+                let response = &input[at..at + length];
                 at += length;
-                if let Some(release) = job.takes_leases.then(|| release(answer)).flatten() {
+                if let Some(release) = job.takes_leases.then(|| release(response)).flatten() {
                     out.push_str(&release);
                     continue;
                 }
-                // a refused lease has status 200, too
-                let is_good = good && (!job.takes_leases || answer.windows(10).any(|text| text == b"\"released\""));
+                // a denied lease has status 200, too
+                let is_good = good && (!job.takes_leases || response.windows(10).any(|text| text == b"\"released\""));
                 *(if is_good { &mut tally.good } else { &mut tally.bad }) += 1;
                 pending -= 1;
             }

@@ -12,3 +12,4 @@ mod reality;
 mod redis;
 mod releases;
 mod security;
+mod seeds;

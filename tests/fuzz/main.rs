@@ -147,8 +147,8 @@ fn messages_of_envoy() {
 }
 
 #[test]
-fn plain_requests() {
-    let seen = run("plain", ROUNDS_TEXT);
+fn fast_path_requests() {
+    let seen = run("fast_path", ROUNDS_TEXT);
     for outcome in ["rest", "/v1/check 9 whole", "/v1/checks 9 whole", "/v1/check 9 /v1/check 9 whole"] {
         assert!(seen.contains(outcome), "{outcome} was not seen: {seen:?}");
     }

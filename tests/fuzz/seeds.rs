@@ -104,7 +104,7 @@ fn status(cluster: u64, stage: Stage, state: RunState) -> Item {
     let nodes = vec![listed("a", state), listed("b", RunState::Member), listed("c", RunState::Ended)];
     let (run, table) = (first_run(7), Some(TableId { cluster, members: 2 }));
     let (ended, ancestors) = (digest(), vec![(5, 6)]);
-    let status = Status { run, table, stage, recount: 1, patience: 1000, ended, ancestors, ..Status::default() };
+    let status = Status { run, table, stage, recount: 1, closing_timeout: 1000, ended, ancestors, ..Status::default() };
     Item::Status(Some(Listing { nodes, round: 0 }), Box::new(status))
 }
 

@@ -49,7 +49,7 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("change", change),
     ("http", http),
     ("envoy", envoy),
-    ("plain", plain),
+    ("fast_path", fast_path),
     ("gateway", gateway),
     ("resp", resp),
 ];
@@ -240,7 +240,7 @@ pub fn http(bytes: &[u8]) -> String {
         let request = request.body(Body::from(body.to_vec())).expect("a request");
 
         let answered = async {
-            let response = http.clone().answer(request, Remote::default()).await;
+            let response = http.clone().respond(request, Remote::default()).await;
             let status = response.status();
             let answer = axum::body::to_bytes(Body::new(response.into_body()), 4 << 20).await.expect("an answer");
             (status, answer)
@@ -272,7 +272,7 @@ pub fn envoy(message: &[u8]) -> String {
         let request = request.version(Version::HTTP_2).header(header::CONTENT_TYPE, "application/grpc");
         let request = request.body(Body::from(body)).expect("a request");
         let answered = async {
-            tokio::time::timeout(Duration::from_secs(20), http.clone().answer(request, Remote::default())).await
+            tokio::time::timeout(Duration::from_secs(20), http.clone().respond(request, Remote::default())).await
         };
         let answer = runtime.block_on(answered).expect("in time");
         assert_eq!(answer.status(), StatusCode::OK);
@@ -287,7 +287,7 @@ pub fn envoy(message: &[u8]) -> String {
 
 /// Everything that a client of HTTP/1.1 sends. If the fast path accepts a request as complete, hyper must read
 /// the same.
-pub fn plain(bytes: &[u8]) -> String {
+pub fn fast_path(bytes: &[u8]) -> String {
     let (mut read, mut left) = (Vec::new(), bytes);
     let mut reader = Reader::default();
     while let Some((length, path, body)) = reader.read(left) {

@@ -1,8 +1,8 @@
 //! Five daemons under load, with the faults of [`chaos`].
 
-use spillgate_harness::{chaos, seeds};
+use spillgate_harness::chaos;
 
 #[test]
 fn random_faults_break_no_promise_of_five_daemons() {
-    seeds::run(1, 1..2, async |seed| chaos::run(seed, false).await);
+    spillgate_seeds::run_at_once(1, 1..2, |seed| chaos::block_on(chaos::run(seed, false)));
 }

@@ -68,7 +68,7 @@ fn crowd() -> Vec<Planned> {
 }
 
 /// Compares a real run with its prediction, and describes all differences.
-fn judge(what: &str, accuracy: &str, twin: &Twin, phases: &[f64]) -> Vec<String> {
+fn disagreements(what: &str, accuracy: &str, twin: &Twin, phases: &[f64]) -> Vec<String> {
     let comparison = twin.compare(accuracy, phases);
     let late = twin.late(|_| Duration::ZERO);
     println!("{what}, {accuracy}, answers at most {:.1} ms late:\n{comparison}", late * 1000.0);
@@ -84,11 +84,11 @@ fn judge(what: &str, accuracy: &str, twin: &Twin, phases: &[f64]) -> Vec<String>
     // under gossip, the surge also gets the tokens that are granted while messages are late
     let spent = if accuracy == "gossip" { CROWD * (HANDLING + late) } else { 0.0 };
     let points = AGREED + BUSY * late;
-    let refused = points + BUSY * late;
+    let denied = points + BUSY * late;
     // A node that asks its peers reports the first reason that it finds, which depends on chance. For the same
     // requests, the simulator's seeds report `over_limit` for 0.6 to 12 %.
-    let reasons = if accuracy == "gossip" { refused } else { f64::INFINITY };
-    let tolerance = Tolerance { overshoot: explained + spent, utilisation: points, refused, reasons };
+    let reasons = if accuracy == "gossip" { denied } else { f64::INFINITY };
+    let tolerance = Tolerance { overshoot: explained + spent, utilisation: points, denied, reasons };
     comparison.disagreements(&tolerance)
 }
 
@@ -102,9 +102,9 @@ async fn three(accuracy: &str) {
         relay.set_all(path);
         let daemons = meet_behind(&mut relay, &["a", "b", "c"], &limit(accuracy)).await;
         warm(&daemons).await;
-        let answers = offer(&daemons, &crowd(), Instant::now()).await;
-        let twin = Twin::new(&scenario(3, &path), answers);
-        disagreed = judge("three daemons", accuracy, &twin, &[1.0, 1.2, 3.5]);
+        let responses = offer(&daemons, &crowd(), Instant::now()).await;
+        let twin = Twin::new(&scenario(3, &path), responses);
+        disagreed = disagreements("three daemons", accuracy, &twin, &[1.0, 1.2, 3.5]);
         if disagreed.is_empty() {
             return;
         }
@@ -134,16 +134,16 @@ async fn five(accuracy: &str) {
             relay.heal();
             (cut, start.elapsed() - cut)
         };
-        let (answers, (cut, lasted)) = tokio::join!(offer(&daemons, &planned, start), cutting);
+        let (responses, (cut, lasted)) = tokio::join!(offer(&daemons, &planned, start), cutting);
 
         let partition = format!(
             "[[event]]\nat = '{}ns'\nkind = 'partition'\nsides = [['n1', 'n2'], ['n3', 'n4', 'n5']]\nfor = '{}ns'\n",
             cut.as_nanos(),
             lasted.as_nanos()
         );
-        let twin = Twin::new(&(scenario(5, &path) + &partition), answers);
+        let twin = Twin::new(&(scenario(5, &path) + &partition), responses);
         // the phases: connected, split, reconnecting, connected again
-        disagreed = judge("five daemons", accuracy, &twin, &[1.0, 3.0, 4.0, 5.0]);
+        disagreed = disagreements("five daemons", accuracy, &twin, &[1.0, 3.0, 4.0, 5.0]);
         if disagreed.is_empty() {
             return;
         }

@@ -17,7 +17,7 @@ pub(crate) const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
 /// Intervals and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// The time between two calls of `Node::tick`, unless `Node::may_rest` allows a longer one.
+    /// The time between two calls of `Node::tick`, unless `Node::may_idle` allows a longer one.
     pub interval: Nanos,
     /// A peer counts as silent after this long without a response, or after five round trips if that is longer.
     pub stale_after: Nanos,

@@ -63,7 +63,7 @@ pub struct PeerView {
     ///
     /// In a large cluster, idle links carry few messages. There, only the time for which the peer has owed a response
     /// counts.
-    pub news_age: Option<Nanos>,
+    pub update_age: Option<Nanos>,
     /// The wall clock of the peer's machine minus this machine's, in seconds. `None` before the first estimate.
     pub clock_offset: Option<f64>,
     /// Messages sent to the peer.

@@ -72,9 +72,9 @@ fn a_program_that_was_written_for_the_first_release_gets_the_same_decisions() {
     let node = node(bucket_and_window(5));
     let decide = |limit, cost, now| node.check(&check(limit, cost), now, Attempt::First);
     assert_eq!((0..8).filter(|_| decide(API, 1, NOW).expect("valid").allowed).count(), 5);
-    let refused = decide(API, 1, NOW).expect("valid");
-    assert_eq!((refused.reason, refused.retry_after), (Some(Reason::OverLimit), Nanos::from_millis(100)));
-    let later = Now::at(Nanos::SECOND.plus(refused.retry_after));
+    let denied = decide(API, 1, NOW).expect("valid");
+    assert_eq!((denied.reason, denied.retry_after), (Some(Reason::OverLimit), Nanos::from_millis(100)));
+    let later = Now::at(Nanos::SECOND.plus(denied.retry_after));
     assert!(decide(API, 1, later).expect("valid").allowed);
     assert!(matches!(decide(LimitRef::Named("none"), 1, later), Err(CheckError::UnknownLimit(_))));
 

@@ -95,7 +95,7 @@ impl PathPattern {
 
     /// Why the pattern `text` can't match the requests that it is meant for, and what to write instead.
     #[must_use]
-    pub fn mistake(text: &str) -> Option<&'static str> {
+    pub fn problem(text: &str) -> Option<&'static str> {
         let is_placeholder = |segment: &str| segment.starts_with(':') || segment.contains(['{', '<']);
         if text.contains(['?', '#']) {
             Some("paths are compared without their query; remove the ? or # and what follows")
@@ -228,7 +228,7 @@ mod tests {
             ("/", &["", "/", "/a/.."], &["/a"]),
         ] {
             let matches = |uri: &str| PathPattern::new(pattern).matches(&Path::of(uri.as_bytes()));
-            assert_eq!(PathPattern::mistake(pattern), None, "{pattern}");
+            assert_eq!(PathPattern::problem(pattern), None, "{pattern}");
             good.iter().for_each(|uri| assert!(matches(uri), "{pattern} {uri}"));
             bad.iter().for_each(|uri| assert!(!matches(uri), "{pattern} {uri}"));
         }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
-use crate::http1::{Answer, request};
+use crate::http1::{Response, request};
 
 pub const QUOTA: &str = r#"
 [[limit]]
@@ -14,7 +14,8 @@ plan = [{ name = "gold", rate = "5000/100 years" }, { name = "short", rate = "10
 pub const SETTINGS: &str = "/v1/limits/api/keys/k";
 
 pub fn with_id(route: &str, id: &str, cost: u64) -> Vec<u8> {
-    let (headers, body) = ([("content-type", "application/json"), ("idempotency-key", id)], tokens(cost).to_string());
+    let headers = [("content-type", "application/json"), ("idempotency-key", id)];
+    let body = tokens(cost).to_string();
     request("POST", &format!("/v1/{route}"), &headers, body.as_bytes())
 }
 
@@ -22,8 +23,8 @@ pub fn tokens(cost: u64) -> Value {
     json!({"limit": "api", "key": "k", "cost": cost})
 }
 
-pub async fn send(daemon: &Daemon, request: Vec<u8>) -> Answer {
+pub async fn send(daemon: &Daemon, request: Vec<u8>) -> Response {
     let mut connection = daemon.connect().await;
     connection.send(request).await;
-    connection.answer().await
+    connection.response().await
 }

@@ -41,8 +41,10 @@ impl Browser {
         command.arg(format!("--user-data-dir={}", profile.path().display())).args(flags);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
-        let (input, output) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
-        let (page, events) = (String::new(), Vec::new());
+        let input = child.stdin.take().unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let page = String::new();
+        let events = Vec::new();
         let mut browser = Self { child, input, output, number: 0, page, events, _profile: profile };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"})).await;
         let attach = json!({"targetId": target["targetId"], "flatten": true});

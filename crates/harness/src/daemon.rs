@@ -152,7 +152,9 @@ impl Daemon {
             if let Some(fields) = find(&log, "listening") {
                 let address = |field: &str| fields[field].as_str().and_then(|a| a.parse().ok());
                 let name = setup.name.clone();
-                let (http, resp, cluster) = (address("http").unwrap(), address("resp"), address("cluster"));
+                let http = address("http").unwrap();
+                let resp = address("resp");
+                let cluster = address("cluster");
                 let directory = directory.clone();
                 return Ok(Self { name, http, resp, cluster, setup, directory, child, log, reading });
             }
@@ -254,7 +256,7 @@ impl Daemon {
     /// Sends a check to a node that may be starting. Returns `null` if the node says that it is unavailable.
     pub async fn try_check(&self, body: Value) -> Value {
         match self.post("/v1/check", body).await {
-            Err(ClientError::Refused { kind, .. }) if kind.ends_with(":unavailable") => Value::Null,
+            Err(ClientError::Rejected { kind, .. }) if kind.ends_with(":unavailable") => Value::Null,
             response => response.unwrap_or_else(|e| panic!("check at {}: {e}", self.name)),
         }
     }

@@ -52,7 +52,7 @@ async fn contradictions(daemon: &Daemon, facts: &[Fact]) -> Vec<String> {
     connection.send(requests.collect::<Vec<u8>>()).await;
     let mut wrong = Vec::new();
     for Fact { method, path, body, expected } in facts {
-        let got = connection.answer().await.json();
+        let got = connection.response().await.json();
         if !includes(&got, expected) {
             wrong.push(format!("{}: {method} {path} {body}\n  expected {expected}\n  got      {got}", daemon.name));
         }

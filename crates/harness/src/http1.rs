@@ -13,14 +13,14 @@ use crate::daemon::{DEADLINE, Daemon};
 
 /// A response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     /// In their original order, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// The value of the header with this name. Panics if there are two.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut values = self.headers.iter().filter(|(n, _)| n == name).map(|(_, v)| v.as_str());
@@ -103,7 +103,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
 
     async fn read(&mut self) -> usize {
         let mut buffer = [0; 16 << 10];
-        let read = timeout(DEADLINE, self.stream.read(&mut buffer)).await.expect("no answer in time");
+        let read = timeout(DEADLINE, self.stream.read(&mut buffer)).await.expect("no response in time");
         // a reset also ends the connection
         let n = read.unwrap_or(0);
         self.seen.extend_from_slice(&buffer[..n]);
@@ -111,7 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
     }
 
     /// The next response, or `None` if the connection ends before it starts.
-    pub async fn answer_or_end(&mut self) -> Option<Answer> {
+    pub async fn response_or_end(&mut self) -> Option<Response> {
         let head_end = loop {
             match self.seen.windows(4).position(|w| w == b"\r\n\r\n") {
                 Some(at) => break at + 4,
@@ -131,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
             .map(|line| line.split_once(": ").unwrap_or_else(|| panic!("{line:?} is no header")))
             .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
             .collect();
-        let mut response = Answer { status: status.parse().unwrap(), headers, body: Vec::new() };
+        let mut response = Response { status: status.parse().unwrap(), headers, body: Vec::new() };
         assert_eq!(response.header("transfer-encoding"), None, "answers are known before they are sent");
 
         let length = response.header("content-length").map_or(0, |n| n.parse().unwrap());
@@ -143,24 +143,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1<S> {
     }
 
     /// The next response.
-    pub async fn answer(&mut self) -> Answer {
-        self.answer_or_end().await.expect("closed without an answer")
+    pub async fn response(&mut self) -> Response {
+        self.response_or_end().await.expect("closed without an answer")
     }
 
     /// Waits until the daemon closes the connection. Panics if it sends more before.
     pub async fn assert_end(&mut self) {
-        let more = self.answer_or_end().await;
+        let more = self.response_or_end().await;
         assert!(more.is_none(), "there is more: {more:?}");
     }
 
     /// Sends a request and reads the response.
-    pub async fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    pub async fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
         self.send(request(method, path, headers, body)).await;
-        self.answer().await
+        self.response().await
     }
 
     /// Sends a `POST` request with JSON.
-    pub async fn post(&mut self, path: &str, body: impl AsRef<[u8]>) -> Answer {
+    pub async fn post(&mut self, path: &str, body: impl AsRef<[u8]>) -> Response {
         self.ask("POST", path, &[("content-type", "application/json")], body.as_ref()).await
     }
 }
@@ -185,12 +185,12 @@ pub fn check_bytes(key: &str) -> Vec<u8> {
 
 impl Daemon {
     /// Sends a request with a JSON body, or without a body for `null`.
-    pub async fn send(&self, method: &str, path: &str, body: Value) -> Answer {
+    pub async fn send(&self, method: &str, path: &str, body: Value) -> Response {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         self.connect().await.ask(method, path, &[], body.as_bytes()).await
     }
 
-    pub async fn allow(&self, method: &str, asked: &str, headers: &[(&str, &str)]) -> Answer {
+    pub async fn allow(&self, method: &str, asked: &str, headers: &[(&str, &str)]) -> Response {
         self.connect().await.ask(method, &format!("/v1/allow/{asked}"), headers, b"").await
     }
 
@@ -205,12 +205,12 @@ impl Daemon {
     }
 
     /// Sends a `POST` request with JSON on a new connection.
-    pub async fn post_raw(&self, path: &str, body: impl AsRef<[u8]>) -> Answer {
+    pub async fn post_raw(&self, path: &str, body: impl AsRef<[u8]>) -> Response {
         self.connect().await.post(path, body).await
     }
 
     /// Sends a `GET` request on a new connection.
-    pub async fn get_raw(&self, path: &str) -> Answer {
+    pub async fn get_raw(&self, path: &str) -> Response {
         self.connect().await.ask("GET", path, &[], b"").await
     }
 }

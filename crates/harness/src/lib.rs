@@ -23,7 +23,6 @@ pub mod reality;
 pub mod redis_node;
 pub mod redis_server;
 pub mod relay;
-pub mod seeds;
 pub mod signals;
 pub mod terminal;
 pub mod world;

@@ -38,7 +38,8 @@ impl Mount {
     /// Replaces these files, all in one step.
     pub fn change(&mut self, files: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) {
         self.versions += 1;
-        let (version, data) = (format!("..{}", self.versions), self.directory.join("..data"));
+        let version = format!("..{}", self.versions);
+        let data = self.directory.join("..data");
         let new = self.directory.join(&version);
         fs::create_dir_all(&new).unwrap();
         for old in fs::read_dir(&data).into_iter().flatten().map(Result::unwrap) {

@@ -78,7 +78,8 @@ pub async fn spend(daemon: &Daemon, key: &str, tokens: u64) {
     while granted < tokens {
         granted += u64::from(take_one(daemon, key).await["allowed"] == true);
         if Instant::now() >= deadline {
-            let (key, cluster) = (daemon.get(&format!("/v1/keys/api/{key}")).await, daemon.get("/v1/cluster").await);
+            let key = daemon.get(&format!("/v1/keys/api/{key}")).await;
+            let cluster = daemon.get("/v1/cluster").await;
             panic!("{} granted only {granted} of {tokens}: {key:#} {cluster:#}", daemon.name);
         }
     }
@@ -99,7 +100,9 @@ pub async fn at_rest(daemons: &[Daemon], key: &str) {
 pub async fn exhaust(daemons: &[Daemon], key: &str) -> u64 {
     let mut spending = JoinSet::new();
     for daemon in daemons {
-        let (client, name, key) = (daemon.client(), daemon.name.clone(), key.to_owned());
+        let client = daemon.client();
+        let name = daemon.name.clone();
+        let key = key.to_owned();
         spending.spawn(async move {
             let body = json!({"limit": "api", "key": key, "wait_ms": DRAIN_WAIT_MS});
             let wait = Duration::from_millis(DRAIN_WAIT_MS);
@@ -129,7 +132,8 @@ pub async fn all_see(daemons: &[Daemon], key: &str, tokens: f64) {
 
 /// A node that waits for a seed which never responds. The relay must be kept.
 pub async fn joining_with(limits: &str) -> (Daemon, Relay) {
-    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
+    let mut relay = Relay::new(1);
+    let directory = Arc::new(TempDir::new().unwrap());
     let mut setups = behind(&mut relay, &directory, &["a", "b"], limits).await;
     setups.truncate(1);
     (start_behind(&relay, &directory, setups).await.remove(0), relay)

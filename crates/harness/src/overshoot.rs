@@ -1,6 +1,6 @@
 //! Measures by how much the nodes have exceeded a limit.
 
-use spillgate::cli::demo::measure::Answer;
+use spillgate::cli::demo::measure::Sample;
 
 /// The smallest overshoot, in tokens, that is consistent with these responses.
 ///
@@ -8,7 +8,7 @@ use spillgate::cli::demo::measure::Answer;
 /// to every time span that contains both, even if a busy machine delayed one of the messages. Spans that contain only
 /// one of them don't count it. If a span has more tokens than `burst + rate * span`, the limit was certainly exceeded.
 /// The count needs no allowance for errors of measurement.
-pub fn certain_overshoot(responses: &[Answer], rate: f64, burst: f64) -> f64 {
+pub fn certain_overshoot(responses: &[Sample], rate: f64, burst: f64) -> f64 {
     let mut granted: Vec<(f64, f64)> = responses
         .iter()
         .filter(|response| response.allowed)

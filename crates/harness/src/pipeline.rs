@@ -17,7 +17,7 @@ pub fn post(path: &str, body: &Value) -> Vec<u8> {
 pub async fn bodies(connection: &mut Http1<TcpStream>, n: usize) -> Vec<Value> {
     let mut bodies = Vec::new();
     for _ in 0..n {
-        let response = connection.answer().await;
+        let response = connection.response().await;
         assert_eq!(response.status, 200, "{}", response.text());
         bodies.push(response.json());
     }

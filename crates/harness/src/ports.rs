@@ -16,7 +16,8 @@ pub fn free_port() -> u16 {
     let is_free = |port: &u16| {
         // The socket does not listen. A process that another test is starting may hold a copy of it for a moment, and
         // a listening copy would block the port.
-        let (address, socket) = (SocketAddr::from(([127, 0, 0, 1], *port)), TcpSocket::new_v4().unwrap());
+        let address = SocketAddr::from(([127, 0, 0, 1], *port));
+        let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         TRIED.lock().unwrap().insert(*port) && socket.bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };

@@ -144,7 +144,8 @@ impl Relay {
 
     /// Forwards the datagrams that `socket` receives for `node`.
     fn listen(&mut self, node: &str, socket: Arc<UdpSocket>) {
-        let (shared, node) = (self.shared.clone(), node.to_owned());
+        let shared = self.shared.clone();
+        let node = node.to_owned();
         self.tasks.spawn(async move {
             let mut buffer = vec![0; 65_536];
             loop {
@@ -240,7 +241,8 @@ impl Shared {
             record.push(Datagram { from: name.clone(), to: to.to_owned(), bytes: bytes.clone() });
         }
         let direction = network.direction(self.seed, &name, to);
-        let (number, late) = (direction.fates.offered, direction.decide());
+        let number = direction.fates.offered;
+        let late = direction.decide();
         let Some(own) = network.nodes[to].own else { return };
         for late in late {
             let flight =

@@ -117,6 +117,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let interval = rest.first().map_or(Ok(INTERVAL), |interval| interval.parse())?;
             measure((name, nodes.parse()?, rate.parse()?, seconds.parse()?, interval))
         }
-        _ => Err("give nothing, or: strategy nodes rate seconds [milliseconds between rounds of news]".into()),
+        _ => Err("give nothing, or: strategy nodes rate seconds [milliseconds between rounds of gossip]".into()),
     }
 }

@@ -254,7 +254,7 @@ impl Cluster {
 
     /// Lists each node and peer for which membership has updates, with a random delay. `of` is the only node that has
     /// changed; `None` means that any of them may have.
-    pub fn pending_news(&mut self, of: Option<Endpoint>, links: &Links) -> Vec<(Endpoint, Endpoint, Nanos)> {
+    pub fn pending_updates(&mut self, of: Option<Endpoint>, links: &Links) -> Vec<(Endpoint, Endpoint, Nanos)> {
         let mut looks = Vec::new();
         for node in 0..self.nodes.len() {
             for peer in 0..self.nodes.len() {

@@ -331,7 +331,7 @@ pub enum Observation<'a> {
         reach: Option<Reach>,
     },
     /// A node has denied a request, and has had no share of its own since the request arrived.
-    RefusedWithoutShare {
+    DeniedWithoutShare {
         /// The denial.
         decided: &'a Decided,
         /// Whether the node has been ready at some time since the request arrived.

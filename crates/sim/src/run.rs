@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
-use crate::checker::{self, Checker, Judged, Violation};
+use crate::checker::{self, Checker, RuleCoverage, Violation};
 use crate::cluster::Status;
 use crate::measure::Measures;
 use crate::names::DecidedBy;
@@ -44,8 +44,8 @@ pub struct RunResult {
     /// What the checkers found.
     pub violations: Vec<Violation>,
     /// How much the checkers have checked, by each of their rules.
-    #[serde(default)]
-    pub judged: Vec<Judged>,
+    #[serde(default, rename = "judged")]
+    pub checked: Vec<RuleCoverage>,
 }
 
 /// What watches a run, besides its measures.
@@ -182,7 +182,7 @@ pub(crate) fn run_prepared<S: Strategy>(
         events,
         measures: measure.finish(),
         violations,
-        judged: checkers.iter().flat_map(|c| c.tallies().into_iter().map(|tally| tally.result(c.name()))).collect(),
+        checked: checkers.iter().flat_map(|c| c.tallies().into_iter().map(|tally| tally.result(c.name()))).collect(),
     }
 }
 

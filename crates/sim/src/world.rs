@@ -252,12 +252,12 @@ impl<'s, M: Clone> World<'s, M> {
         }
         self.observe(&Observation::Decided(&decided));
         if !verdict.allowed {
-            self.refused(&decided);
+            self.note_denial(&decided);
         }
     }
 
     /// Schedules the client's next attempt, if it makes one.
-    fn refused(&mut self, decided: &Decided) {
+    fn note_denial(&mut self, decided: &Decided) {
         let request = decided.request;
         let scenario = self.stage.scenario;
         let Some(retry) = scenario.workloads[usize::from(request.workload)].retry else { return };
@@ -356,7 +356,7 @@ impl<'s, M: Clone> World<'s, M> {
     /// Schedules the membership updates after a change of nodes or links. `of` is the only node that changed.
     fn membership_changed(&mut self, of: Option<Endpoint>) {
         self.stage.cluster.connect(&self.stage.links);
-        for (node, peer, after) in self.stage.cluster.pending_news(of, &self.stage.links) {
+        for (node, peer, after) in self.stage.cluster.pending_updates(of, &self.stage.links) {
             self.queue.push(self.stage.now.plus(after), Event::Look(node, peer));
         }
     }

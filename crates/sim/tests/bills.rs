@@ -47,11 +47,11 @@ fn violations(results: &[RunResult]) -> Vec<String> {
 fn the_first_seeds_lose_no_token_and_have_enough_checker_coverage() {
     let results = run_swarm(REQUESTS, 0, &Vec::from_iter(0..30));
     assert_eq!(violations(&results), [""; 0]);
-    let judged: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
+    let checked: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
     println!("{}", coverage_table(&results));
-    assert_eq!(Vec::from_iter(judged.iter().map(|one| one.rule)), FLOORS.map(|(rule, _)| rule));
-    for (one, (rule, [runs, cases])) in judged.iter().zip(FLOORS) {
-        assert!(one.runs.percent() >= runs && one.cases.percent() >= cases, "too little is judged by \"{rule}\"");
+    assert_eq!(Vec::from_iter(checked.iter().map(|one| one.rule)), FLOORS.map(|(rule, _)| rule));
+    for (one, (rule, [runs, cases])) in checked.iter().zip(FLOORS) {
+        assert!(one.runs.percent() >= runs && one.cases.percent() >= cases, "too little is checked by \"{rule}\"");
     }
 }
 
@@ -108,12 +108,12 @@ fn a_cell_counts_once_although_its_node_has_merged_two_counts() {
 fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
     let results = run_with_redis(&Vec::from_iter(0..40));
     assert_eq!(violations(&results), [""; 0]);
-    let (judged, table) = (coverage(&results), coverage_table(&results));
+    let (checked, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     for (rule, runs) in [("no token is lost", 97.0), ("Redis lacks no token", 24.0), ("Redis has no other token", 4.0)]
     {
-        let one = judged.iter().find(|one| one.rule == rule).expect("the checker has that rule");
-        assert!(one.runs.percent() >= runs, "too little is judged by \"{rule}\"\n{table}");
+        let one = checked.iter().find(|one| one.rule == rule).expect("the checker has that rule");
+        assert!(one.runs.percent() >= runs, "too little is checked by \"{rule}\"\n{table}");
     }
 }
 

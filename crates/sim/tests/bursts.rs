@@ -1,6 +1,6 @@
 //! Tests workloads whose requests come together, and the measure of wrong denials.
 
-use spillgate_sim::measure::{Measures, WrongRefusals};
+use spillgate_sim::measure::{Measures, WrongDenials};
 use spillgate_sim::run::run;
 use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
@@ -21,12 +21,12 @@ fn measure(workloads: &[&str], strategy: &str) -> Measures {
 #[test]
 fn only_denials_of_keys_within_their_limit_count_as_wrong() {
     let users = ["key = 'light'\nrate = '2/s'", "key = 'busy'\nrate = '8/s'", "key = 'greedy'\nrate = '11/s'"];
-    let of_halves = WrongRefusals { requests: 3, requests_within_limit: 10, keys: 1, keys_within_limit: 2 };
+    let of_halves = WrongDenials { requests: 3, requests_within_limit: 10, keys: 1, keys_within_limit: 2 };
     let measures = measure(&users, "static");
     assert_eq!((measures.wrong_refusals, measures.limits[0].wrong_refusals), (of_halves, of_halves));
     assert_eq!(measures.value("wrong_refusals_percent"), Some(30.0));
     assert_eq!(measures.value("wrongly_refused_keys_percent"), Some(50.0));
-    assert_eq!(measure(&users, "strict").wrong_refusals, WrongRefusals { requests: 0, keys: 0, ..of_halves });
+    assert_eq!(measure(&users, "strict").wrong_refusals, WrongDenials { requests: 0, keys: 0, ..of_halves });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use spillgate_sim::judge::failures;
+use spillgate_sim::expectations::failures;
 use spillgate_sim::run::{run, run_all};
 use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;

@@ -32,9 +32,9 @@ fn count(result: &RunResult, reason: &str) -> u64 {
 
 /// All decisions of a run.
 #[derive(Default)]
-struct Answers(Vec<Decided>);
+struct Decisions(Vec<Decided>);
 
-impl Observer for &mut Answers {
+impl Observer for &mut Decisions {
     fn observe(&mut self, seen: &Observation<'_>) {
         if let Observation::Decided(decided) = seen {
             self.0.push(**decided);
@@ -42,18 +42,18 @@ impl Observer for &mut Answers {
     }
 }
 
-fn answers(text: &str, strategy: &str) -> Vec<Decided> {
+fn decisions(text: &str, strategy: &str) -> Vec<Decided> {
     let strategy = strategy::find(strategy).expect("it exists");
-    let (scenario, mut answers) = (scenario(text), Answers::default());
-    let options = Options { checkers: Vec::new(), observers: vec![Box::new(&mut answers)] };
+    let (scenario, mut decisions) = (scenario(text), Decisions::default());
+    let options = Options { checkers: Vec::new(), observers: vec![Box::new(&mut decisions)] };
     let _ = run_watched(&scenario, strategy, 1, options);
-    answers.0
+    decisions.0
 }
 
 /// The tokens admitted a second, from second `from` to `until`, at the nodes that `at` selects.
-fn admitted(answers: &[Decided], from: u64, until: u64, at: impl Fn(usize) -> bool) -> f64 {
+fn admitted(decisions: &[Decided], from: u64, until: u64, at: impl Fn(usize) -> bool) -> f64 {
     let (start, end) = (Nanos::from_secs(from), Nanos::from_secs(until));
-    let within = answers.iter().filter(|d| d.verdict.allowed && d.at >= start && d.at < end && at(d.request.node));
+    let within = decisions.iter().filter(|d| d.verdict.allowed && d.at >= start && d.at < end && at(d.request.node));
     within.map(|d| d.request.cost as f64).sum::<f64>() / (until - from) as f64
 }
 
@@ -110,8 +110,8 @@ fn central_is_the_oracle_a_round_trip_later() {
     // responses reach the clients in the order of the grants, all with the same delay
     assert!(overshoot(&central) < 1e-6, "{}", overshoot(&central));
     assert!((utilisation(&central) - 1.0).abs() < 0.01, "{}", utilisation(&central));
-    let answers = answers(SURGE, "central");
-    assert!(answers.iter().all(|d| d.waited() == Nanos::from_millis(40)));
+    let decisions = decisions(SURGE, "central");
+    assert!(decisions.iter().all(|d| d.waited() == Nanos::from_millis(40)));
 }
 
 #[test]
@@ -168,11 +168,11 @@ fn window_counters_overshoot_by_the_counts_in_flight() {
 #[test]
 fn demand_shares_hold_the_rate_when_steady() {
     for text in [EVEN, SKEWED] {
-        let rate = admitted(&answers(text, "demand-share"), 5, 10, |_| true);
+        let rate = admitted(&decisions(text, "demand-share"), 5, 10, |_| true);
         assert!((980.0..1005.0).contains(&rate), "{rate}");
     }
     // rateguard's README says 0.96 R if all demand is on one of five nodes, and about 0.3 R in the first second
-    let one = answers(ONE_NODE, "demand-share");
+    let one = decisions(ONE_NODE, "demand-share");
     let (rate, first) = (admitted(&one, 5, 10, |_| true), admitted(&one, 0, 1, |_| true));
     assert!((950.0..970.0).contains(&rate), "{rate}");
     assert!((100.0..500.0).contains(&first), "{first}");
@@ -184,7 +184,7 @@ fn demand_shares_hold_the_rate_when_steady() {
 fn demand_shares_admit_on_both_sides_of_a_long_partition() {
     let text = EVEN.replace("'10s'", "'34s'")
         + "\n[[event]]\nat = '5s'\nkind = 'partition'\nsides = [['n1', 'n2', 'n3'], ['n4', 'n5']]\nfor = '25s'\n";
-    let all = answers(&text, "demand-share");
+    let all = decisions(&text, "demand-share");
     let (held, split) = (admitted(&all, 7, 14, |_| true), admitted(&all, 24, 30, |_| true));
     assert!((950.0..1010.0).contains(&held), "{held}");
     assert!((1750.0..1850.0).contains(&split), "{split}");
@@ -230,7 +230,7 @@ fn asynchronous_owners_overshoot_by_the_excess_of_their_reporting_interval() {
 
 #[test]
 fn a_global_token_bucket_starves_the_smaller_side() {
-    let all = answers(SEVEN_TO_THREE, "global-token-bucket");
+    let all = decisions(SEVEN_TO_THREE, "global-token-bucket");
     let (large, small) = (admitted(&all, 5, 15, |n| n == 0), admitted(&all, 5, 15, |n| n == 1));
     // the nodes ask for 1050 and 450: the larger one gets what the smaller one leaves, and the smaller one nothing
     assert!((500.0..620.0).contains(&large), "{large}");
@@ -239,7 +239,7 @@ fn a_global_token_bucket_starves_the_smaller_side() {
 
 #[test]
 fn global_random_drop_holds_the_rate_and_spikes_before_it_knows() {
-    let all = answers(SEVEN_TO_THREE, "global-random-drop");
+    let all = decisions(SEVEN_TO_THREE, "global-random-drop");
     let rate = admitted(&all, 5, 15, |_| true);
     assert!((950.0..1050.0).contains(&rate), "{rate}");
     let first = admitted(&all, 0, 1, |_| true);
@@ -250,7 +250,7 @@ fn global_random_drop_holds_the_rate_and_spikes_before_it_knows() {
 
 #[test]
 fn flow_proportional_share_divides_by_demand_and_holds_the_rate() {
-    let all = answers(SEVEN_TO_THREE, "flow-proportional-share");
+    let all = decisions(SEVEN_TO_THREE, "flow-proportional-share");
     let (large, small) = (admitted(&all, 5, 15, |n| n == 0), admitted(&all, 5, 15, |n| n == 1));
     assert!((960.0..1020.0).contains(&(large + small)), "{large} + {small}");
     assert!((large / (large + small) - 0.7).abs() < 0.03, "{large} and {small}");
@@ -335,12 +335,12 @@ kind = 'partition'
 sides = [['n1', 'n2', 'n3', 'n4', 'n5'], ['n6', 'n7', 'n8', 'n9', 'n10']]
 for = '6s'
 ";
-    let answers = answers(text, "strict");
-    let rate = admitted(&answers, 4, 10, |_| true);
+    let decisions = decisions(text, "strict");
+    let rate = admitted(&decisions, 4, 10, |_| true);
     assert!(rate >= 930.0, "{rate}");
 
     // the halves may also use what the bucket has held at the split
-    let tokens = 10.0 * admitted(&answers, 0, 10, |_| true);
+    let tokens = 10.0 * admitted(&decisions, 0, 10, |_| true);
     assert!(tokens <= 1000.0 + 10.0 * 1000.0, "{tokens}");
 }
 
@@ -400,7 +400,7 @@ fn a_small_limit_among_nodes_far_apart_is_used() {
 #[test]
 fn a_node_with_few_requests_gets_tokens_of_a_small_strict_limit() {
     let text = far_apart!("load = 1.5\nnodes = 'n1'\n[[workload]]\nload = 0.02\nnodes = 'n2'");
-    let answers = answers(text, "strict");
-    let share = admitted(&answers, 2, 10, |node| node == 1) / 20.0;
+    let decisions = decisions(text, "strict");
+    let share = admitted(&decisions, 2, 10, |node| node == 1) / 20.0;
     assert!(share >= 0.5, "{share}");
 }

@@ -57,9 +57,9 @@ fn the_first_seeds_break_no_invariant_and_have_enough_checker_coverage() {
     let rules: Vec<_> = coverage.iter().map(|one| (one.checker, one.rule)).collect();
     assert_eq!(rules, FLOORS.map(|(checker, rule, _)| (checker, rule)), "each rule needs a floor");
     for (one, (checker, rule, floors)) in coverage.iter().zip(FLOORS) {
-        let judged = [one.runs, one.time, one.cases].map(|part| part.percent());
-        let is_enough = judged.iter().zip(floors).all(|(judged, floor)| *judged >= floor);
-        assert!(is_enough, "{checker} judges less than {floors:?} by the rule \"{rule}\"");
+        let checked = [one.runs, one.time, one.cases].map(|part| part.percent());
+        let is_enough = checked.iter().zip(floors).all(|(checked, floor)| *checked >= floor);
+        assert!(is_enough, "{checker} checks less than {floors:?} by the rule \"{rule}\"");
     }
 }
 
@@ -84,8 +84,8 @@ fn random_scenarios_break_no_promise() {
 fn the_first_user_swarms_have_enough_checker_coverage() {
     let results = run_without_violations(&load("swarm-users"), &Vec::from_iter(0..40), 2);
     let coverage = coverage(&results);
-    let judged = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");
-    assert!(judged.cases.percent() >= 26.0, "{}", coverage_table(&results));
+    let checked = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");
+    assert!(checked.cases.percent() >= 26.0, "{}", coverage_table(&results));
 }
 
 #[test]

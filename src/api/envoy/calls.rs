@@ -29,7 +29,7 @@ struct HealthCheckResponse {
 }
 
 /// Handles a gRPC call.
-pub async fn answer<B>(api: &Api, remote: Remote, request: Request<B>) -> Response<Body>
+pub async fn respond<B>(api: &Api, remote: Remote, request: Request<B>) -> Response<Body>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,

@@ -52,16 +52,16 @@ pub fn of_problem(problem: Problem) -> Failure {
     (code, problem.detail)
 }
 
-/// Handles a call: decodes the message in `bytes`, and encodes the one that `answer` returns.
+/// Handles a call: decodes the message in `bytes`, and encodes the one that `respond` returns.
 pub async fn call<Q: Message + Default, A: Message>(
     bytes: &[u8],
-    answer: impl AsyncFnOnce(Q) -> Result<A, Failure>,
+    respond: impl AsyncFnOnce(Q) -> Result<A, Failure>,
 ) -> Result<Response<Body>, Failure> {
-    let answer = answer(read(bytes)?).await?;
-    let mut message = BytesMut::with_capacity(PREFIX_BYTES + answer.encoded_len());
+    let respond = respond(read(bytes)?).await?;
+    let mut message = BytesMut::with_capacity(PREFIX_BYTES + respond.encoded_len());
     message.put_u8(0);
-    message.put_u32(u32::try_from(answer.encoded_len()).unwrap_or(u32::MAX));
-    answer.encode(&mut message).map_err(|e| (Code::Unavailable, e.to_string()))?;
+    message.put_u32(u32::try_from(respond.encoded_len()).unwrap_or(u32::MAX));
+    respond.encode(&mut message).map_err(|e| (Code::Unavailable, e.to_string()))?;
     let trailers = HeaderMap::from_iter([("grpc-status".parse().expect("a name"), HeaderValue::from_static("0"))]);
     let body = Full::new(message.freeze()).with_trailers(async { Some(Ok(trailers)) });
     let mut response = Response::new(Body::new(body));

@@ -7,7 +7,7 @@ use spillgate_core::decision::{Decision, LimitRef};
 use super::find::{MatchedDescriptor, MatchedRule};
 use super::message::{DescriptorStatus, Header, OVER_LIMIT};
 use crate::api::Api;
-use crate::api::answer::{self, Answer, LimitKind};
+use crate::api::render::{self, Decided, LimitKind};
 use crate::api::request::Mode;
 
 /// The headers that the response to a check has. A rule of a file has its `policy` as its name. Dry runs are left
@@ -18,7 +18,7 @@ pub(super) fn policy(
     decisions: &[Option<Decision>],
     is_over: bool,
 ) -> Vec<Header> {
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     let mut windowed = Vec::new();
     for (asked, decision) in asked.iter().zip(decisions) {
         let (MatchedRule::Limit(limit), Some(decision)) = (&asked.met, decision) else { continue };
@@ -29,15 +29,15 @@ pub(super) fn policy(
         }
         let shown = asked.policy.as_deref().map_or(limit, LimitRef::Named);
         windowed.extend((kind == LimitKind::Window).then(|| shown.name()));
-        answers.push(Answer { limit: shown, key: &asked.key, decision });
+        results.push(Decided { limit: shown, key: &asked.key, decision });
     }
 
     let mut headers = HeaderMap::new();
-    if !answers.is_empty() {
+    if !results.is_empty() {
         let mode = if is_over { Mode::All } else { Mode::Each };
         let kind_of =
             |shown: LimitRef<'_>| if windowed.contains(&shown.name()) { LimitKind::Window } else { LimitKind::Bucket };
-        answer::describe_all(&mut headers, &answers, mode, kind_of);
+        render::describe_all(&mut headers, &results, mode, kind_of);
     }
     if !is_over {
         headers.remove(RETRY_AFTER);

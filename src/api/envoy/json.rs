@@ -14,7 +14,7 @@ use super::message::{
 use super::should_rate_limit;
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::rights::Rights;
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 
 /// The names of the units, by their numbers.
 const UNITS: [&str; 8] = ["UNKNOWN", "SECOND", "MINUTE", "HOUR", "DAY", "MONTH", "YEAR", "WEEK"];
@@ -62,7 +62,7 @@ struct OverrideJson {
 ///
 /// # Errors
 /// The body is not a valid request, or the node is unavailable.
-pub async fn answer(api: &Api, rights: Rights, body: &[u8]) -> Result<Response<Body>, Problem> {
+pub async fn respond(api: &Api, rights: Rights, body: &[u8]) -> Result<Response<Body>, Problem> {
     api.reject_if_draining()?;
     let request = serde_json::from_slice(body).map_err(|error| error.to_string()).and_then(request);
     let request = request.map_err(|why| Problem::new(Kind::Malformed, why.chars().take(500).collect::<String>()))?;
@@ -74,7 +74,7 @@ pub async fn answer(api: &Api, rights: Rights, body: &[u8]) -> Result<Response<B
         };
         Problem::new(kind, why)
     })?;
-    let mut response = answer::json(&response(&decided));
+    let mut response = render::json(&response(&decided));
     if decided.overall_code == OVER_LIMIT {
         *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
     }

@@ -146,7 +146,7 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
     let is_firm = |one: &MatchedDescriptor| one.quota.is_none() && !one.gives_back;
     let firm = asked.iter().zip(&readings).map(|(one, reading)| match reading {
         _ if !is_firm(one) => None,
-        Some(Reading { refusal: Some(_), .. }) => Some(denied_check()),
+        Some(Reading { denial: Some(_), .. }) => Some(denied_check()),
         _ => check(one, one.hits.min(COST_MAX)),
     });
     ask(api, firm.collect(), Mode::All, &mut decisions).await?;
@@ -195,7 +195,9 @@ async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<
         if !one.has_cost || one.gives_back {
             continue;
         }
-        let (Some(check), Some(decision)) = (check(one, 0), decision) else { continue };
+        let Some(check) = check(one, 0) else { continue };
+        let Some(decision) = decision else { continue };
+
         // a dry run allows what it has not charged
         let is_charged = decision.allowed && decision.reason.is_none();
         let cost = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });

@@ -33,7 +33,7 @@ pub(super) struct Reading {
     /// The time until the window ends, or until the key's ban does.
     reset_after: Nanos,
     /// Why the count denies the hits, if it does.
-    pub refusal: Option<Reason>,
+    pub denial: Option<Reason>,
 }
 
 /// A check that is always denied. It stands in for a descriptor that its [`RuleCount`] denies. So the request's other
@@ -76,12 +76,12 @@ impl RuleCount {
             && usage.rule.spec().enforce
         {
             let reset_after = Nanos::from_millis(until).since(Nanos(now.wall));
-            return Ok(Reading { remaining: 0, reset_after, refusal: Some(Reason::Banned) });
+            return Ok(Reading { remaining: 0, reset_after, denial: Some(Reason::Banned) });
         }
         Ok(Reading {
             remaining: self.own_capacity.saturating_sub(usage.used),
             reset_after: Nanos(usage.resets_at.unwrap_or_default()).since(Nanos(now.wall)),
-            refusal: (!self.is_off && usage.used.saturating_add(hits) > self.own_capacity).then_some(Reason::OverLimit),
+            denial: (!self.is_off && usage.used.saturating_add(hits) > self.own_capacity).then_some(Reason::OverLimit),
         })
     }
 
@@ -94,9 +94,9 @@ impl RuleCount {
         }
 
         let remaining = reading.remaining.saturating_sub(taken);
-        if reading.refusal.is_some() {
+        if reading.denial.is_some() {
             own.allowed = false;
-            own.reason = reading.refusal;
+            own.reason = reading.denial;
             own.retry_after = reading.reset_after;
             own.capacity = self.own_capacity;
             own.window = self.window;

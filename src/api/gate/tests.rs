@@ -164,7 +164,7 @@ async fn a_request_is_unavailable_and_changes_nothing_until_the_node_has_what_it
 #[tokio::test]
 async fn every_route_and_command_has_a_row() {
     let request = Request::get("/openapi.json").header("host", "localhost").body(Body::empty()).unwrap();
-    let response = Http::new(api(Readiness::Ready, None, 1)).answer(request, Remote::default()).await;
+    let response = Http::new(api(Readiness::Ready, None, 1)).respond(request, Remote::default()).await;
     let document: Value = serde_json::from_slice(&response.into_body().collect().await.unwrap().to_bytes()).unwrap();
     for (path, item) in
         document["paths"].as_object().unwrap().iter().filter(|(path, _)| !path.starts_with("/v1/allow/"))

@@ -16,12 +16,12 @@ use spillgate_gateways::IpNet;
 use utoipa::ToSchema;
 
 use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
-use super::{Answered, Shared, audit, run_blocking};
+use super::{HandlerResult, Shared, audit, run_blocking};
 use crate::api::incidents::{Freshness, network_bans};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::responses::{Ban, BansPage, Warning};
 
 const ONLY_RULES: &str = "only rules for gateways deny a network, and any other key must have exactly this text";
@@ -77,16 +77,16 @@ fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Autho
 }
 
 /// Applies bans at all nodes. The response describes the last one.
-async fn apply(api: &Api, records: Vec<Record>, warnings: Vec<Warning>) -> Answered {
+async fn apply(api: &Api, records: Vec<Record>, warnings: Vec<Warning>) -> HandlerResult {
     let shown = records.last().and_then(|record| Ban::of(record, api.driver.now()));
     api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))?;
 
     let persistent = Some(save(api).await?);
-    Ok(answer::json(&shown.map(|shown| Ban { persistent, warnings, ..shown })))
+    Ok(render::json(&shown.map(|shown| Ban { persistent, warnings, ..shown })))
 }
 
 /// Bans a network, beside the `exact` key with its text. That may be an application's key, or a rule's.
-async fn ban_network(api: &Api, limit: &str, network: IpNet, exact: Record) -> Answered {
+async fn ban_network(api: &Api, limit: &str, network: IpNet, exact: Record) -> HandlerResult {
     let ends = exact.value().ok().and_then(|value| value.ends);
     let network = network.to_string();
     let record =
@@ -120,7 +120,7 @@ pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<bool, Problem> 
 /// that requests define.
 #[utoipa::path(put, path = "/v1/bans/{limit}/{*key}", operation_id = "set_ban", request_body = BanBody,
     responses((status = 200, body = Ban), (status = 404), (status = 503)))]
-pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let body: BanBody = request::read(&body, r#"{"for":"1h"}"#)?;
@@ -151,7 +151,7 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
 /// An application's access token is enough for this route. For a configured limit, use `PUT /v1/bans/{limit}/{key}`.
 #[utoipa::path(post, path = "/v1/ban", operation_id = "set_inline_ban", request_body = request::BanBody<'_>,
     responses((status = 200, body = Ban), (status = 404), (status = 503)))]
-pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered {
+pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let (target, time) = request::ban(&body)?;
     if !matches!(target.limit, Limit::Inline(_)) {
@@ -173,7 +173,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
 /// The name may be that of a configured limit, or of a limit that requests define.
 #[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban",
     responses((status = 204), (status = 404), (status = 503)))]
-pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     api.reject_if_draining()?;
     let inline = request::any_rule(&limit);
@@ -190,9 +190,9 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
 /// Lists the keys that are banned.
 #[utoipa::path(get, path = "/v1/bans", operation_id = "list_bans", params(PageQuery),
     responses((status = 200, body = BansPage), (status = 404), (status = 503)))]
-pub async fn list(State(api): Shared, uri: Uri) -> Answered {
+pub async fn list(State(api): Shared, uri: Uri) -> HandlerResult {
     let page = parameters::page(&uri, KEYS_MAX)?;
-    run_blocking(move || Ok(answer::json(&page_of(&api, &page)?))).await?
+    run_blocking(move || Ok(render::json(&page_of(&api, &page)?))).await?
 }
 
 /// The bans of configured limits come first. `next` names the last ban of the page, so it stays valid when bans end. It is

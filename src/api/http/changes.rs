@@ -5,17 +5,17 @@ use axum::extract::{Extension, State};
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
 use spillgate_core::decision::{self, Decision, LimitRef};
-use spillgate_core::lease::Once;
+use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::CAPACITY_MAX;
 
 use super::audit::{Routine, Subject};
 use super::idempotency::{Headers, idempotency_key, replayed_if};
-use super::{Answered, Shared, bans};
+use super::{HandlerResult, Shared, bans};
 use crate::api::Api;
-use crate::api::answer::{self, Answer};
 use crate::api::gate::Operation;
 use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
+use crate::api::render::{self, Decided};
 use crate::api::request::{self, Limit, Target};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
@@ -31,14 +31,17 @@ async fn take_turn<'a>(
 ) -> Result<Option<Turn<'a>>, Problem> {
     let Some(idempotency_key) = idempotency_key else { return Ok(None) };
     api.admit(Operation::Lease)?;
-    let turn = api.driver.take_turn(Once { idempotency_key, limit: limit.as_ref(), key, cost: *cost, is_refund }).await;
+    let turn = api
+        .driver
+        .take_turn(IdempotentRequest { idempotency_key, limit: limit.as_ref(), key, cost: *cost, is_refund })
+        .await;
     Ok(Some(turn?))
 }
 
 /// Takes the whole cost of work that is done, even if the key has fewer tokens left.
 #[utoipa::path(post, path = "/v1/charge", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = responses::Decision), (status = 404), (status = 503)))]
-pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
+pub async fn charge(State(api): Shared, request: Request<Body>) -> HandlerResult {
     let id = idempotency_key(request.headers());
     let body = body::read(request).await?;
     let id = id?;
@@ -54,8 +57,8 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
     }
     let (decision, left) = charged.map_err(|error| api.problem(&error))?;
 
-    let answer = Answer { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
-    Ok(replayed_if(done.is_some(), answer::charged(answer, left, |limit| api.kind_of(limit)).map(Body::from)))
+    let decided = Decided { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
+    Ok(replayed_if(done.is_some(), render::charged(decided, left, |limit| api.kind_of(limit)).map(Body::from)))
 }
 
 /// Gives tokens back to a key.
@@ -63,7 +66,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
 /// Under a limit with `protect_usage`, this needs an administrator's access token.
 #[utoipa::path(post, path = "/v1/refund", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
-pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
+pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> HandlerResult {
     let id = idempotency_key(request.headers());
     let body = body::read(request).await?;
     let id = id?;
@@ -74,7 +77,7 @@ pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, re
     if is_metered { Ok(Subject::note(limit, &target.key, response.into_response())) } else { response }
 }
 
-async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> Answered {
+async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> HandlerResult {
     let limit = target.limit.as_ref();
     let key = &target.key;
     api.reject_if_protected(limit, rights)?;
@@ -101,7 +104,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
 /// Under a limit with `protect_usage`, this needs an administrator's access token.
 #[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
-pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
+pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
 
@@ -158,7 +161,7 @@ async fn fill(
 
 /// The response to a refund or a reset. The journal of changes reads `refunded` from its extensions.
 fn respond(limit: LimitRef<'_>, key: &str, refunded: decision::Refunded, warnings: Vec<Warning>) -> Response {
-    let mut response = answer::refunded(limit.name(), key, refunded, warnings);
+    let mut response = render::refunded(limit.name(), key, refunded, warnings);
     response.extensions_mut().insert(refunded);
     response
 }

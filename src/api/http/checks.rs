@@ -10,14 +10,14 @@ use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Answered, Shared};
+use super::{HandlerResult, Shared};
 use crate::api::Api;
-use crate::api::answer::{self, Answer};
 use crate::api::decide::FirstResult;
 use crate::api::gate::Operation;
 use crate::api::hold::Hold;
 use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
+use crate::api::render::{self, Decided};
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
@@ -26,7 +26,7 @@ use crate::responses;
 
 /// The decisions of a batch, in the order of its checks.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it only describes what `answer::many` writes")]
+#[expect(dead_code, reason = "it only describes what `render::many` writes")]
 struct Decisions {
     /// Whether all checks are allowed.
     allowed: bool,
@@ -36,7 +36,7 @@ struct Decisions {
 
 /// A decision, and the count of its key.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it only describes what `answer::counted` writes")]
+#[expect(dead_code, reason = "it only describes what `render::counted` writes")]
 struct DecisionAndCount {
     #[serde(flatten)]
     decision: responses::Decision,
@@ -58,8 +58,8 @@ struct Headers {
 /// Handles the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
 pub async fn one(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let (wanted, decision) = decide(api, body, hold, None, eof).await?;
-    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::one(answer, |limit| api.kind_of(limit)))
+    let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(render::one(decided, |limit| api.kind_of(limit)))
 }
 
 /// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
@@ -105,18 +105,18 @@ pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Resu
     let mut decisions =
         api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
     require_decisions(&mut decisions, batch.mode)?;
-    let answers = asked.iter().zip(&decisions);
-    answers.clone().for_each(|(check, decision)| api.record(check, decision));
+    let results = asked.iter().zip(&decisions);
+    results.clone().for_each(|(check, decision)| api.record(check, decision));
 
-    let answers: Vec<_> =
-        answers.map(|(asked, decision)| Answer { limit: asked.limit, key: asked.key, decision }).collect();
-    Ok(answer::many(&answers, batch.mode, |limit| api.kind_of(limit)))
+    let results: Vec<_> =
+        results.map(|(asked, decision)| Decided { limit: asked.limit, key: asked.key, decision }).collect();
+    Ok(render::many(&results, batch.mode, |limit| api.kind_of(limit)))
 }
 
 /// Decides one check.
 #[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>, params(Headers),
     responses((status = 200, body = responses::Decision), (status = 404), (status = 409), (status = 503)))]
-pub async fn check(State(api): Shared, request: Request<Body>) -> Answered {
+pub async fn check(State(api): Shared, request: Request<Body>) -> HandlerResult {
     let hold = Hold::of(request.headers());
     let body = body::read(request).await?;
     one(&api, &body, hold, None).await.map(|r| r.map(Body::from))
@@ -125,7 +125,7 @@ pub async fn check(State(api): Shared, request: Request<Body>) -> Answered {
 /// Decides several checks.
 #[utoipa::path(post, path = "/v1/checks", request_body = request::BatchBody<'_>, params(Headers),
     responses((status = 200, body = Decisions), (status = 404), (status = 409), (status = 503)))]
-pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered {
+pub async fn check_batch(State(api): Shared, request: Request<Body>) -> HandlerResult {
     let hold = Hold::of(request.headers());
     let body = body::read(request).await?;
     many(&api, &body, hold, None).await.map(|r| r.map(Body::from))
@@ -134,7 +134,7 @@ pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered
 /// Decides a check, and counts its cost even if it is denied, unless the key is banned.
 #[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = DecisionAndCount), (status = 404), (status = 409), (status = 503)))]
-pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
+pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult {
     // the fast path's reader has parsed the header already
     let hold = request.extensions().get().copied().unwrap_or_else(|| Hold::of(request.headers()));
     let body = body::read(request).await?;
@@ -142,10 +142,10 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
     let mut decision = api.finish(&wanted, api.begin_with(&wanted, hold)?, None).await?;
     if decision.reason.is_some() && cost > 0 {
-        decision = api.driver.count_refused(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
+        decision = api.driver.count_denied(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
     }
     let decision = api.conclude_count(&wanted.check(), decision);
 
-    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::counted(answer, |limit| api.kind_of(limit)).map(Body::from))
+    let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(render::counted(decided, |limit| api.kind_of(limit)).map(Body::from))
 }

@@ -46,7 +46,7 @@ const FILES: [(&str, &str, &str); 20] = [
 #[utoipa::path(get, path = "/", operation_id = "get_dashboard",
     responses((status = 200, body = String, content_type = "text/html")))]
 pub async fn page() -> Response {
-    answer(HTML, include_str!("dashboard/index.html"))
+    respond(HTML, include_str!("dashboard/index.html"))
 }
 
 /// Returns a file that the dashboard loads.
@@ -55,10 +55,10 @@ pub async fn page() -> Response {
 pub async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     let file = FILES.iter().find(|(known, ..)| *known == name);
     let (_, kind, text) = file.ok_or_else(|| Problem::new(Kind::NotFound, "the dashboard has no such file"))?;
-    Ok(answer(kind, text))
+    Ok(respond(kind, text))
 }
 
-fn answer(kind: &'static str, text: &'static str) -> Response {
+fn respond(kind: &'static str, text: &'static str) -> Response {
     let mut response = Response::new(Body::from(text));
     for (name, value) in [
         (CONTENT_TYPE, kind),

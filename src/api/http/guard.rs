@@ -96,8 +96,8 @@ mod tests {
         })));
         let api = api(Readiness::Ready, Some("s3cret"), HELD_MAX);
         let guarded = Router::new().route("/", post(async || "in")).route_layer(from_fn_with_state(api, guard));
-        let answer = guarded.oneshot(Request::post("/").body(body).unwrap()).await.unwrap();
-        assert_eq!(answer.status(), 401);
+        let response = guarded.oneshot(Request::post("/").body(body).unwrap()).await.unwrap();
+        assert_eq!(response.status(), 401);
         assert!(sent.load(Relaxed));
     }
 }

@@ -1,7 +1,7 @@
 //! The header `Idempotency-Key`, with which a charge, a refund or a lease counts once.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
-use spillgate_core::lease::OnceError;
+use spillgate_core::lease::IdempotencyError;
 use utoipa::IntoParams;
 
 use crate::api::problem::{Kind, Problem};
@@ -38,11 +38,11 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
     Ok(Some(text.to_owned()))
 }
 
-impl From<OnceError> for Problem {
-    fn from(error: OnceError) -> Self {
+impl From<IdempotencyError> for Problem {
+    fn from(error: IdempotencyError) -> Self {
         let kind = match error {
-            OnceError::OtherRequest => Kind::IdempotencyKeyReused,
-            OnceError::Unavailable => Kind::Unavailable,
+            IdempotencyError::OtherRequest => Kind::IdempotencyKeyReused,
+            IdempotencyError::Unavailable => Kind::Unavailable,
         };
         Self::new(kind, error.to_string())
     }

@@ -12,11 +12,11 @@ use spillgate_core::limit::parse_instant;
 use spillgate_core::rate::parse_duration;
 use utoipa::IntoParams;
 
-use super::{Answered, Shared, parameters};
+use super::{HandlerResult, Shared, parameters};
 use crate::api::incidents::{Freshness, Query, network_bans};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{checked_key, invalid, shorten};
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::journal::{Found, KEPT_FOR, NETWORK_BANNED, Search};
 use crate::responses::{ChangeRow, Changes, Denials, InlineLimit, InlineLimits};
 use crate::schemas;
@@ -64,7 +64,7 @@ fn read<T: DeserializeOwned>(uri: &Uri, example: &str) -> Result<T, Problem> {
 /// Lists the denials of all nodes in the last hour.
 #[utoipa::path(get, path = "/v1/denials", operation_id = "list_denials", params(DenialsQuery),
     responses((status = 200, body = Denials), (status = 503)))]
-pub async fn denials(State(api): Shared, uri: Uri) -> Answered {
+pub async fn denials(State(api): Shared, uri: Uri) -> HandlerResult {
     let query: DenialsQuery = read(&uri, "?key=acme&limit=api&since=20m")?;
     let freshness = if query.cached == Some(true) { Freshness::Cached } else { Freshness::Now };
     let search = search_of(&api, query)?;
@@ -83,7 +83,7 @@ pub async fn denials(State(api): Shared, uri: Uri) -> Answered {
         key.secret |= network_bans::named_by(&key.key).is_none() && mask(&mut key.key);
     }
 
-    Ok(answer::json(&Denials {
+    Ok(render::json(&Denials {
         denials: found.rows,
         truncated: found.is_truncated,
         most_denied: found.most_denied.into_iter().map(|(_, key)| key).collect(),
@@ -125,7 +125,7 @@ fn mask(key: &mut String) -> bool {
 /// Lists the latest changes at all nodes.
 #[utoipa::path(get, path = "/v1/changes", operation_id = "list_changes", params(ChangesQuery),
     responses((status = 200, body = Changes), (status = 503)))]
-pub async fn changes(State(api): Shared, uri: Uri) -> Answered {
+pub async fn changes(State(api): Shared, uri: Uri) -> HandlerResult {
     let ChangesQuery { n } = read(&uri, "?n=20")?;
     let n = n.map_or(Ok(CHANGES_DEFAULT), |n| parameters::number(&n, ROWS_MAX))?;
 
@@ -146,13 +146,13 @@ pub async fn changes(State(api): Shared, uri: Uri) -> Answered {
     for key in of_secrets.filter_map(|row| row.key.as_mut()).filter(|key| network_bans::named_by(key).is_none()) {
         mask(key);
     }
-    Ok(answer::json(&Changes { changes, truncated: by_kind.values().any(|rows| *rows > n), coverage }))
+    Ok(render::json(&Changes { changes, truncated: by_kind.values().any(|rows| *rows > n), coverage }))
 }
 
 /// Lists the limits that requests define, with their checks at all nodes.
 #[utoipa::path(get, path = "/v1/inline-limits", operation_id = "list_inline_limits",
     responses((status = 200, body = InlineLimits), (status = 503)))]
-pub async fn inline_limits(State(api): Shared) -> Answered {
+pub async fn inline_limits(State(api): Shared) -> HandlerResult {
     let (parts, coverage) = api.ask_all::<Vec<_>>(&Query::InlineLimits, Freshness::Cached).await;
-    Ok(answer::json(&InlineLimits { limits: InlineLimit::join(parts.into_iter().flatten()), coverage }))
+    Ok(render::json(&InlineLimits { limits: InlineLimit::join(parts.into_iter().flatten()), coverage }))
 }

@@ -19,12 +19,12 @@ use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
 use super::audit::Imported;
 use super::parameters::{self, KEYS_MAX, PageQuery, PathResult};
-use super::{Answered, Shared, run_blocking};
+use super::{HandlerResult, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::config::capital_m::CapitalM;
 use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
@@ -115,7 +115,7 @@ impl responses::KeySettings {
 #[utoipa::path(put, path = "/v1/limits/{name}/keys/{*key}", operation_id = "set_key_settings",
     request_body = SettingsBody,
     responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
-pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let change = change_of(&key, &body)?;
@@ -133,7 +133,7 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
 #[utoipa::path(patch, path = "/v1/limits/{name}/keys/{*key}", operation_id = "update_key_settings",
     request_body = SettingsBody,
     responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
-pub async fn update(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+pub async fn update(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> HandlerResult {
     /// Of two updates that have read the same settings, one would be lost.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let body = body::read(request).await?;
@@ -188,7 +188,7 @@ fn set_one(
     change: KeyChange,
     named: Option<&[Setting]>,
     mut warnings: Vec<Warning>,
-) -> Answered {
+) -> HandlerResult {
     let key = change.key.clone();
     let mut changes = [change];
     warnings.extend(review(api, limit, &mut changes).into_iter().map(|one| Warning {
@@ -211,7 +211,7 @@ fn set_one(
 
     let persistent = Some(apply(api, records)?);
     log(limit, &warnings);
-    Ok(answer::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
+    Ok(render::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
 }
 
 /// Warns if a change moves the periods of a key only because it leaves out the key's `starts` or `timezone`.
@@ -235,14 +235,14 @@ fn dropped_calendar(api: &Api, limit: &str, KeyChange { key, settings, .. }: &Ke
 /// Replaces the settings of many keys on all nodes, all or none.
 #[utoipa::path(post, path = "/v1/limits/{name}/keys", operation_id = "set_many_key_settings", request_body = ManyBody,
     responses((status = 200, body = KeysSet), (status = 404), (status = 503)))]
-pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
+pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
     let result = run_blocking(move || set_all(&api, &limit, &body)).await??;
 
     let is_dry_run = result.persistent.is_none();
     let keys = if is_dry_run { 0 } else { result.set + result.removed.unwrap_or(0) };
-    Ok(Imported(keys).note(answer::json(&result)))
+    Ok(Imported(keys).note(render::json(&result)))
 }
 
 fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
@@ -340,10 +340,10 @@ fn find(api: &Api, limit: &str, key: &str) -> Option<records::Value> {
 /// Settings are kept when their limit is deleted, and apply again if it returns.
 #[utoipa::path(get, path = "/v1/limits/{name}/keys/{*key}", operation_id = "get_key_settings",
     responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
-pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     if let Some(value) = find(&api, &limit, &key) {
-        return Ok(answer::json(&responses::KeySettings::new(&key, &value)));
+        return Ok(render::json(&responses::KeySettings::new(&key, &value)));
     }
     api.reject_unknown(&limit)?;
     let subject = Subject { kind: RecordKind::Settings, limit: &limit, key: &key };
@@ -356,7 +356,7 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
 /// Removes the settings of a key on all nodes.
 #[utoipa::path(delete, path = "/v1/limits/{name}/keys/{*key}", operation_id = "delete_key_settings",
     responses((status = 204), (status = 404), (status = 503)))]
-pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     if find(&api, &limit, &key).is_none() {
         api.reject_unknown(&limit)?;
@@ -377,7 +377,7 @@ pub async fn list(
     Extension(rights): Extension<Rights>,
     limit: PathResult<String>,
     uri: Uri,
-) -> Answered {
+) -> HandlerResult {
     let limit = parameters::limit(limit)?;
     let page = parameters::page(&uri, KEYS_MAX)?;
     run_blocking(move || -> Result<Response<Body>, Problem> {
@@ -391,7 +391,7 @@ pub async fn list(
         rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
         let keys: Vec<_> = records.iter().take(page.n).filter_map(responses::KeySettings::of).collect();
         let next = if records.len() > page.n { keys.last().map(|last| last.key.clone()) } else { None };
-        Ok(answer::json(&KeysPage { keys, next }))
+        Ok(render::json(&KeysPage { keys, next }))
     })
     .await?
 }

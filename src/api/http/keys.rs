@@ -4,15 +4,15 @@ use axum::extract::State;
 use axum::http::Uri;
 
 use super::parameters::{self, PathResult, TopQuery};
-use super::{Answered, Shared, run_blocking, view};
-use crate::api::answer;
+use super::{HandlerResult, Shared, run_blocking, view};
 use crate::api::incidents::{Freshness, Query};
+use crate::api::render;
 use crate::journal::ClientCounts;
 use crate::responses::{Key, Top};
 
 /// Returns the state of a key on this node. While Redis decides, the usage is the one in Redis.
 #[utoipa::path(get, path = "/v1/keys/{limit}/{*key}", responses((status = 200, body = Key), (status = 404), (status = 503)))]
-pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     let found = api.resolve(&limit, &key, Freshness::Cached).await?;
     let found = found.as_ref();
@@ -32,18 +32,18 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
     let mut warnings = api.resolved_key_warnings(found, &key);
     warnings.splice(..0, api.banned_network_warning(&limit, &key));
     warnings.extend(api.companion_warning(found, &key));
-    Ok(answer::json(&view::with_usage(Key { waiting, warnings, ..state }, &usage)))
+    Ok(render::json(&view::with_usage(Key { waiting, warnings, ..state }, &usage)))
 }
 
 /// Lists the busiest keys of this node, and the busiest networks and user agents of all nodes.
 #[utoipa::path(get, path = "/v1/top", params(TopQuery), responses((status = 200, body = Top), (status = 503)))]
-pub async fn list_busiest_keys(State(api): Shared, uri: Uri) -> Answered {
+pub async fn list_busiest_keys(State(api): Shared, uri: Uri) -> HandlerResult {
     let (by, n) = parameters::top(&uri)?;
     let (parts, _) = api.ask_all(&Query::Clients, Freshness::Cached).await;
 
     run_blocking(move || {
         let clients = ClientCounts::sum(parts);
-        answer::json(&Top {
+        render::json(&Top {
             networks: clients.networks(n),
             user_agents: clients.user_agents(n),
             ..view::top(&api, by, n)

@@ -14,10 +14,10 @@ use super::idempotency::{Headers, idempotency_key, replayed_if};
 use super::parameters::{self, PathResult};
 use super::{Shared, run_blocking};
 use crate::api::Api;
-use crate::api::answer::{self, Answer};
 use crate::api::decide::reached;
 use crate::api::gate::Operation;
 use crate::api::problem::{Kind, Problem};
+use crate::api::render::{self, Decided};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
@@ -36,12 +36,12 @@ const LONG_WAIT: Nanos = Nanos::SECOND;
 /// How often a waiting request looks whether a peer has granted its retry.
 const LOOK_EVERY: Nanos = Nanos::from_millis(100);
 
-type Answered = Result<Response<Bytes>, Problem>;
+type HandlerResult = Result<Response<Bytes>, Problem>;
 type Routed = Result<Response<Body>, Problem>;
 
 /// A decision, and the lease if the request is allowed.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it only describes what `answer::leased` writes")]
+#[expect(dead_code, reason = "it only describes what `render::leased` writes")]
 struct DecisionAndLease {
     #[serde(flatten)]
     decision: Decision,
@@ -71,7 +71,7 @@ const fn millis(time: Nanos) -> u64 {
 }
 
 /// Handles the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
-pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Option<&Eof>) -> Answered {
+pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Option<&Eof>) -> HandlerResult {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
     api.reject_if_draining()?;
 
@@ -122,8 +122,8 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
 
     let lease = api.driver.node().lease(request.terms.id, api.driver.now());
     let lease = if decision.allowed { lease } else { None };
-    let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };
-    Ok(answer::leased(answer, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.kind_of(limit)))
+    let decided = Decided { limit: request.check.limit, key: &wanted.key, decision: &decision };
+    Ok(render::leased(decided, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.kind_of(limit)))
 }
 
 /// Decides the check of a lease under a rate. A denial does not count toward a ban yet.
@@ -154,7 +154,7 @@ async fn granted_elsewhere(api: &Api, request: &LeaseRequest<'_>) {
 }
 
 /// Handles a request whose lease has been granted before. The lease is renewed, so that its holder has the whole time.
-async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>) -> Answered {
+async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>) -> HandlerResult {
     let lease = api.driver.change_lease(terms.id, Change::Renew, false).await.map_err(|e| problem(api, &e))?;
     let peek = Check { cost: 0, ..*check };
     let mut decision = api.check_open(peek, Nanos::ZERO, None, None).await.map_err(|e| api.problem(&e))?;
@@ -163,16 +163,16 @@ async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>)
     decision.cost = check.cost;
     decision.retry_after = Nanos::ZERO;
     decision.delay = lease.delay;
-    let answer = Answer { limit: check.limit, key: check.key, decision: &decision };
-    Ok(replayed_if(true, answer::leased(answer, Some((lease.id, lease.ttl)), |limit| api.kind_of(limit))))
+    let decided = Decided { limit: check.limit, key: check.key, decision: &decision };
+    Ok(replayed_if(true, render::leased(decided, Some((lease.id, lease.ttl)), |limit| api.kind_of(limit))))
 }
 
 /// Renews, releases or settles the lease with that id.
-pub async fn change(api: &Api, id: LeaseId, change: Change) -> Answered {
+pub async fn change(api: &Api, id: LeaseId, change: Change) -> HandlerResult {
     api.admit_lease(id)?;
     let permit = api.permit();
     let lease = api.driver.change_lease(id, change, permit.is_some()).await.map_err(|e| problem(api, &e))?;
-    Ok(answer::whole(&lease_json(api, &lease)))
+    Ok(render::whole(&lease_json(api, &lease)))
 }
 
 /// The id of a lease in a path.
@@ -272,7 +272,7 @@ fn held(api: &Api, uri: &Uri) -> Routed {
     let n = n.map_or(Ok(LISTED_DEFAULT), |n| parameters::number(&n, LISTED_MAX))?;
     let key = key.map(|key| checked_key(key.into())).transpose()?;
     let leases = api.driver.node().leases(limit.as_deref(), key.as_deref(), api.driver.now());
-    Ok(answer::json(&Leases {
+    Ok(render::json(&Leases {
         leases: leases.iter().take(n).map(|lease| lease_json(api, lease)).collect(),
         total: leases.len(),
     }))

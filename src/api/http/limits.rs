@@ -12,10 +12,10 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Algorithm, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, Limit};
 
 use super::parameters::{self, ByQuery, PathResult};
-use super::{Answered, Shared, run_blocking, view};
+use super::{HandlerResult, Shared, run_blocking, view};
 use crate::api::Api;
-use crate::api::answer;
 use crate::api::problem::{Kind, Problem};
+use crate::api::render;
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::config::capital_m::CapitalM;
@@ -33,7 +33,7 @@ pub async fn list_limits(State(api): Shared, Extension(rights): Extension<Rights
     if !rights.allow(Need::Admin) {
         view::hide_secret_keys(&mut limits, &api);
     }
-    answer::json(&limits)
+    render::json(&limits)
 }
 
 /// Sets a limit on all nodes, until it is deleted.
@@ -42,7 +42,7 @@ pub async fn list_limits(State(api): Shared, Extension(rights): Extension<Rights
 #[utoipa::path(put, path = "/v1/limits/{name}", params(ByQuery),
     request_body = ref("#/components/schemas/ConfiguredLimit"),
     responses((status = 200, body = SetLimit), (status = 503)))]
-pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
+pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> HandlerResult {
     let uri = request.uri().clone();
     let body = body::read(request).await?;
     let name = parameters::limit(name)?;
@@ -60,13 +60,13 @@ pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Re
     if api.is_off(LimitRef::Named(&name)) {
         result.warnings.push(Warning::unreached(format!("the limit is switched off: see `spillgate limit on {name}`")));
     }
-    Ok(answer::json(&result))
+    Ok(render::json(&result))
 }
 
 /// Deletes a limit that was set through the API.
 #[utoipa::path(delete, path = "/v1/limits/{name}", params(ByQuery),
     responses((status = 200, body = DeletedLimit), (status = 404), (status = 503)))]
-pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answered {
+pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) -> HandlerResult {
     let name = parameters::limit(name)?;
     let by = parameters::author(&uri)?;
     run_blocking(move || delete(&api, &name, by.as_deref())).await?
@@ -146,7 +146,7 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
     match limit {
         limit if deleted => {
-            Ok(answer::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings: orphans_of(api, name) }))
+            Ok(render::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings: orphans_of(api, name) }))
         }
         Some(_) => {
             let detail = format!("limit {name:?} was not set over the API: delete it from the configuration file");
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Overrides, limit_of_json};
 
-    fn refused(body: &str) -> Problem {
+    fn rejected(body: &str) -> Problem {
         super::read("api", body.as_bytes()).unwrap_err()
     }
 
@@ -346,7 +346,7 @@ mod tests {
             (r#"{"rate":"5/s","name":"other"}"#, Kind::InvalidValue, "name \"other\" must be \"api\""),
             (r#"{"rate":"5/s","overrides":{"key":"vip"}}"#, Kind::InvalidValue, "overrides must be a list"),
         ] {
-            let problem = refused(body);
+            let problem = rejected(body);
             assert!(problem.kind == kind && problem.detail.contains(part), "{body}: {problem:?}");
         }
         let read = super::read("api", br#"{"name":"api","rate":"5/s","burst":null}"#).unwrap();

@@ -53,7 +53,7 @@ use crate::api::hold::Hold;
 pub use self::connection::Reader;
 
 type Shared = State<Arc<Api>>;
-type Answered = Result<Response<Body>, Problem>;
+type HandlerResult = Result<Response<Body>, Problem>;
 
 /// The HTTP API: a router, and faster paths for the most frequent requests.
 pub struct Http {
@@ -70,7 +70,7 @@ impl Http {
     /// Handles one request that leaves the fast path (see `connection/fast_path`). Routing and middleware cost as much as a
     /// whole check, so this method recognizes the two check requests by their path. The router gets them only if the
     /// method or the token is wrong. Responses to checks are not streamed.
-    pub async fn answer<B>(
+    pub async fn respond<B>(
         self: Arc<Self>,
         mut request: Request<B>,
         remote: Remote,
@@ -84,9 +84,16 @@ impl Http {
         {
             let authority = request.uri().authority().map(|authority| authority.as_str());
             let eof = request.extensions().get::<Eof>();
-            let response =
-                allow::answer(&self.api, remote, request.method(), request.headers(), authority, asked.as_bytes(), eof)
-                    .await;
+            let response = allow::respond(
+                &self.api,
+                remote,
+                request.method(),
+                request.headers(),
+                authority,
+                asked.as_bytes(),
+                eof,
+            )
+            .await;
             let mut response = response.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {
                 discard_beside(request, &mut response);
@@ -100,7 +107,7 @@ impl Http {
             return problem.whole().map(|body| Either::Left(Full::new(body)));
         }
         if grpc::is_spoken(&request) {
-            return calls::answer(&self.api, remote, request).await.map(Either::Right);
+            return calls::respond(&self.api, remote, request).await.map(Either::Right);
         }
 
         let known = self.api.access.of_request(remote, request.headers()).allow(Need::Application);
@@ -134,9 +141,9 @@ impl Http {
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let answer = move |request: Request<_>| {
+        let respond = move |request: Request<_>| {
             let closes = request.version() < Version::HTTP_2;
-            let response = self.clone().answer(request, remote);
+            let response = self.clone().respond(request, remote);
             async move {
                 let mut response = response.await;
                 if closes {
@@ -145,7 +152,7 @@ impl Http {
                 response
             }
         };
-        connection::serve(answer, None, stream, shutdown, timeouts).await;
+        connection::serve(respond, None, stream, shutdown, timeouts).await;
     }
 
     fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
@@ -159,12 +166,12 @@ impl Http {
 /// Discards a request's body while the response is on its way. The body may never arrive: some gateways forward the
 /// `Content-Length` of a body that they keep. The server could then not tell the next request from the body, so it
 /// closes the connection after the response.
-fn discard_beside<B, A>(request: Request<B>, answer: &mut Response<A>)
+fn discard_beside<B, A>(request: Request<B>, response: &mut Response<A>)
 where
     B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
 {
     if request.version() < Version::HTTP_2 {
-        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let (parts, body) = request.into_parts();
     tokio::spawn(async move { body::discard_body(&parts.headers, body).await });
@@ -182,8 +189,8 @@ impl Protocol for Arc<Http> {
             return Box::pin(self.serve_spare(stream, remote, shutdown, timeouts)).await;
         }
         let handlers = connection::Handlers { api: &self.api, router: &self.router, remote };
-        let answer = |request| self.clone().answer(request, remote);
-        connection::serve(answer, Some(&handlers), stream, shutdown, timeouts).await;
+        let respond = |request| self.clone().respond(request, remote);
+        connection::serve(respond, Some(&handlers), stream, shutdown, timeouts).await;
     }
 }
 

@@ -38,7 +38,7 @@ const OPTIONAL: [(&str, &str); 18] = [
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
-#[openapi(paths(allow::answer), components(schemas(Problem)))]
+#[openapi(paths(allow::respond), components(schemas(Problem)))]
 struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.

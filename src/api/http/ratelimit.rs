@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use utoipa::ToSchema;
 
-use super::{Answered, Shared, run_blocking, status};
+use super::{HandlerResult, Shared, run_blocking, status};
 use crate::api::envoy::json;
 use crate::api::problem::Problem;
 use crate::api::server::body;
@@ -12,7 +12,7 @@ use crate::api::server::rights::Rights;
 
 /// Envoy's message `RateLimitRequest`. Only its required members are listed.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it only describes what `json::answer` reads")]
+#[expect(dead_code, reason = "it only describes what `json::respond` reads")]
 struct RateLimitRequest {
     /// The domain of the descriptors.
     domain: String,
@@ -23,7 +23,7 @@ struct RateLimitRequest {
 /// Envoy's message `RateLimitResponse`. Only its required member is listed.
 #[derive(ToSchema)]
 #[schema(rename_all = "camelCase")]
-#[expect(dead_code, reason = "it only describes what `json::answer` writes")]
+#[expect(dead_code, reason = "it only describes what `json::respond` writes")]
 struct RateLimitResponse {
     /// `OK` or `OVER_LIMIT`.
     overall_code: String,
@@ -35,8 +35,12 @@ struct RateLimitResponse {
 #[utoipa::path(post, path = "/json", request_body = RateLimitRequest, responses((status = 503),
     (status = 200, body = RateLimitResponse, description = "Allowed."),
     (status = 429, body = RateLimitResponse, description = "Over the limit.")))]
-pub async fn should_rate_limit(State(api): Shared, Extension(rights): Extension<Rights>, mut body: Body) -> Answered {
-    json::answer(&api, rights, &body::read_any(&mut body).await?).await
+pub async fn should_rate_limit(
+    State(api): Shared,
+    Extension(rights): Extension<Rights>,
+    mut body: Body,
+) -> HandlerResult {
+    json::respond(&api, rights, &body::read_any(&mut body).await?).await
 }
 
 /// Lists the rules in the files of envoyproxy/ratelimit, one a line.

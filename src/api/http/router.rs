@@ -19,7 +19,7 @@ use super::{
 };
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 
 static DOCUMENT: LazyLock<Value> = LazyLock::new(|| openapi::document(all_routes().into_openapi()));
 
@@ -87,7 +87,7 @@ fn changing_routes() -> OpenApiRouter<Arc<Api>> {
 /// Returns this description, as OpenAPI 3.1.
 #[utoipa::path(get, path = "/openapi.json", responses((status = 200, body = Object)))]
 async fn get_openapi() -> Response<Body> {
-    answer::json(&*DOCUMENT)
+    render::json(&*DOCUMENT)
 }
 
 /// Adds the check of rights to the routes, and the errors for unknown routes and methods.
@@ -185,7 +185,7 @@ mod tests {
     #[tokio::test]
     async fn a_key_in_the_path_is_decoded_and_may_hold_slashes() {
         let echo = |path: PathResult<(String, String)>| async {
-            parameters::limit_and_key(path).map(|(limit, key)| answer::json(&[limit, key]))
+            parameters::limit_and_key(path).map(|(limit, key)| render::json(&[limit, key]))
         };
         let router = Router::new().route("/v1/keys/{limit}/{*key}", get(echo)).fallback(no_route);
         for (uri, key) in [

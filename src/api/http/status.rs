@@ -10,11 +10,11 @@ use axum::response::IntoResponse as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Answered, Shared, cluster, history, parameters, run_blocking, view};
+use super::{HandlerResult, Shared, cluster, history, parameters, run_blocking, view};
 use crate::api::decide::draining;
 use crate::api::incidents::{Freshness, Query};
 use crate::api::problem::{Kind, Problem};
-use crate::api::{Api, Readiness, answer};
+use crate::api::{Api, Readiness, render};
 use crate::diagnosis::{self, Facts, Findings};
 use crate::responses::{Cluster, History};
 use crate::telemetry::history::INTERVALS_MAX;
@@ -22,23 +22,23 @@ use crate::telemetry::history::INTERVALS_MAX;
 /// Returns this node and its peers.
 #[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster",
     responses((status = 200, body = Cluster), (status = 503)))]
-pub async fn cluster(State(api): Shared) -> Answered {
-    run_blocking(move || answer::json(&cluster_of(&api))).await
+pub async fn cluster(State(api): Shared) -> HandlerResult {
+    run_blocking(move || render::json(&cluster_of(&api))).await
 }
 
 /// Returns what the limits granted and denied in the last minutes.
 #[utoipa::path(get, path = "/v1/history", operation_id = "get_history", params(parameters::HistoryQuery),
     responses((status = 200, body = History), (status = 503)))]
-pub async fn history(State(api): Shared, uri: Uri) -> Answered {
+pub async fn history(State(api): Shared, uri: Uri) -> HandlerResult {
     let intervals = api.control.history().last(parameters::history(&uri)?);
     let keys = run_blocking(move || keys_by_limit(&api)).await?;
-    Ok(answer::json(&history::history(&intervals, &keys)))
+    Ok(render::json(&history::history(&intervals, &keys)))
 }
 
 /// Returns what `spillgate doctor` finds at this node, and the problems in the requests and files of its peers.
 #[utoipa::path(get, path = "/v1/doctor", operation_id = "get_findings",
     responses((status = 200, body = Findings<'_>), (status = 503)))]
-pub async fn doctor(State(api): Shared) -> Answered {
+pub async fn doctor(State(api): Shared) -> HandlerResult {
     let (found, coverage) = api.ask_peers(&Query::Findings, Freshness::Cached).await;
     let of_peers = coverage.nodes.into_iter().map(|covered| covered.node).zip(found);
 
@@ -51,7 +51,7 @@ pub async fn doctor(State(api): Shared) -> Answered {
     run_blocking(move || {
         let mut checks = diagnosis::checks(&facts());
         checks.extend(diagnosis::other_nodes(&checks, of_peers));
-        answer::json(&Findings::of(&checks))
+        render::json(&Findings::of(&checks))
     })
     .await
 }
@@ -66,14 +66,14 @@ struct Rules {
 
 /// Returns the rules for gateways that are in force at this node.
 #[utoipa::path(get, path = "/v1/rules", operation_id = "list_rules", responses((status = 200, body = Rules), (status = 503)))]
-pub async fn rules(State(api): Shared) -> Answered {
+pub async fn rules(State(api): Shared) -> HandlerResult {
     run_blocking(move || {
         let gateways = api.control.gateways();
         let rules = gateways
             .rules
             .iter()
             .map(|(name, rule)| (name.clone(), rule.describe(|limit| api.is_marked_secret(limit))));
-        answer::json(&Rules { rules: rules.collect() })
+        render::json(&Rules { rules: rules.collect() })
     })
     .await
 }
@@ -101,10 +101,10 @@ struct Reloaded {
 
 /// Reads the configuration again.
 #[utoipa::path(post, path = "/v1/reload", responses((status = 200, body = Reloaded), (status = 422), (status = 503)))]
-pub async fn reload(State(api): Shared) -> Answered {
+pub async fn reload(State(api): Shared) -> HandlerResult {
     let changes = run_blocking(move || api.control.reload()).await?;
-    let changes = changes.map_err(|e| Problem::new(Kind::ReloadRefused, format!("nothing was changed: {e}")))?;
-    Ok(answer::json(&Reloaded { reloaded: true, changes }))
+    let changes = changes.map_err(|e| Problem::new(Kind::ReloadRejected, format!("nothing was changed: {e}")))?;
+    Ok(render::json(&Reloaded { reloaded: true, changes }))
 }
 
 /// The state of the node.
@@ -118,28 +118,28 @@ struct Status {
 #[utoipa::path(post, path = "/v1/drain", responses((status = 200, body = Status)))]
 pub async fn drain(State(api): Shared) -> Response<Body> {
     api.control.drain();
-    answer::json(&Status { status: api.control.readiness().as_str() })
+    render::json(&Status { status: api.control.readiness().as_str() })
 }
 
 /// Ends a drain, unless the node is being stopped.
 #[utoipa::path(delete, path = "/v1/drain", responses((status = 200, body = Status)))]
 pub async fn end_drain(State(api): Shared) -> Response<Body> {
     api.control.end_drain();
-    answer::json(&Status { status: api.control.readiness().as_str() })
+    render::json(&Status { status: api.control.readiness().as_str() })
 }
 
 /// Answers 200 while the process runs.
 #[utoipa::path(get, path = "/healthz", responses((status = 200, body = Status)))]
 pub async fn healthz() -> Response<Body> {
-    answer::json(&Status { status: "ok" })
+    render::json(&Status { status: "ok" })
 }
 
 /// Answers 200 when the node should get traffic.
 #[utoipa::path(get, path = "/readyz", responses((status = 200, body = Status), (status = 503)))]
-pub async fn readyz(State(api): Shared) -> Answered {
+pub async fn readyz(State(api): Shared) -> HandlerResult {
     match api.control.readiness() {
         Readiness::Ready if api.control.is_leaving() => Err(Problem::new(Kind::Draining, "this node stops soon")),
-        Readiness::Ready => Ok(answer::json(&Status { status: Readiness::Ready.as_str() })),
+        Readiness::Ready => Ok(render::json(&Status { status: Readiness::Ready.as_str() })),
         Readiness::Joining => Err(Problem::new(
             Kind::Joining,
             "this node is joining its cluster, can't reach all of it, or is waiting for Redis",
@@ -151,7 +151,7 @@ pub async fn readyz(State(api): Shared) -> Answered {
 /// Returns the Prometheus metrics.
 #[utoipa::path(get, path = "/metrics", operation_id = "get_metrics",
     responses((status = 200, body = String), (status = 503)))]
-pub async fn metrics(State(api): Shared) -> Answered {
+pub async fn metrics(State(api): Shared) -> HandlerResult {
     let text = run_blocking(move || api.control.metrics()).await?;
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     Ok(([(CONTENT_TYPE, kind)], text).into_response())

@@ -12,12 +12,12 @@ use spillgate_core::records::{Record, Source};
 use utoipa::ToSchema;
 
 use super::parameters::{self, ByQuery, PathResult};
-use super::{Answered, Shared, run_blocking};
+use super::{HandlerResult, Shared, run_blocking};
 use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::responses::{Switched, Warning};
 
 /// For how long a limit is switched off.
@@ -35,7 +35,7 @@ struct OffBody {
 /// Counts and bills go on, and the bans of administrators stay in force. The limit may be one that requests define.
 #[utoipa::path(put, path = "/v1/limits/{name}/off", operation_id = "switch_off", params(ByQuery), request_body = OffBody,
     responses((status = 200, body = Switched), (status = 404), (status = 503)))]
-pub async fn off(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
+pub async fn off(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> HandlerResult {
     let uri = request.uri().clone();
     let body = body::read(request).await?;
     let name = parameters::limit(name)?;
@@ -52,13 +52,13 @@ pub async fn off(State(api): Shared, name: PathResult<String>, request: Request<
     if !is_inline {
         warnings.extend(api.namesake_warning(&name).await);
     }
-    Ok(answer::json(&Switched { limit: name, off: true, until: until.map(format_instant), persistent, warnings }))
+    Ok(render::json(&Switched { limit: name, off: true, until: until.map(format_instant), persistent, warnings }))
 }
 
 /// Switches a limit on again, on all nodes.
 #[utoipa::path(delete, path = "/v1/limits/{name}/off", operation_id = "switch_on", params(ByQuery),
     responses((status = 200, body = Switched), (status = 404), (status = 503)))]
-pub async fn on(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answered {
+pub async fn on(State(api): Shared, name: PathResult<String>, uri: Uri) -> HandlerResult {
     let name = parameters::limit(name)?;
     parameters::author(&uri)?;
 
@@ -74,7 +74,7 @@ pub async fn on(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answe
         warnings
             .push(Warning::unreached(format!("limit {name:?} still denies nothing, because it has enforce = false")));
     }
-    Ok(answer::json(&Switched { limit: name, off: false, until: None, persistent, warnings }))
+    Ok(render::json(&Switched { limit: name, off: false, until: None, persistent, warnings }))
 }
 
 /// Applies switches at all nodes. Returns whether they are saved on this node's disk.

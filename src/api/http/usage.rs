@@ -15,11 +15,11 @@ use utoipa::openapi::{ArrayBuilder, Ref};
 use super::audit::Imported;
 use super::key_settings::apply;
 use super::parameters::{self, KEYS_MAX, PathResult, strip_top_up};
-use super::{Answered, Shared, run_blocking};
+use super::{HandlerResult, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, checked_key, invalid};
 use crate::api::server::body;
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::responses::{UsagePeriods, UsageRaised, UsageRow};
 use crate::schemas;
 
@@ -164,16 +164,16 @@ impl Api {
         result.map(|()| raised)
     }
 
-    fn running_row(&self, limit: &str, key: String, plan: Option<&str>) -> Answered {
+    fn running_row(&self, limit: &str, key: String, plan: Option<&str>) -> HandlerResult {
         let row = self.driver.node().metering().running(limit, &key, plan, self.driver.now());
-        Ok(answer::json(&UsageRow::new(key, &row.map_err(|error| self.usage_problem(&error))?)))
+        Ok(render::json(&UsageRow::new(key, &row.map_err(|error| self.usage_problem(&error))?)))
     }
 }
 
 /// Returns the usage of a key in its running and its ended periods.
 #[utoipa::path(get, path = "/v1/usage/{name}/{*key}", operation_id = "get_usage",
     responses((status = 200, body = UsagePeriods), (status = 404), (status = 409), (status = 503)))]
-pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     run_blocking(move || {
         api.reject_without_table()?;
@@ -181,7 +181,7 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
         if rows.is_empty() {
             api.reject_unmetered(&limit)?;
         }
-        Ok(answer::json(&UsagePeriods { usage: rows.iter().map(|row| UsageRow::new(key.clone(), row)).collect() }))
+        Ok(render::json(&UsagePeriods { usage: rows.iter().map(|row| UsageRow::new(key.clone(), row)).collect() }))
     })
     .await?
 }
@@ -191,7 +191,11 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
 /// It is safe to repeat this request, at any node.
 #[utoipa::path(put, path = "/v1/usage/{name}/{*key}", operation_id = "raise_usage", request_body = UsedBody,
     responses((status = 200, body = UsageRow), (status = 404), (status = 409), (status = 503)))]
-pub async fn raise(State(api): Shared, mut path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+pub async fn raise(
+    State(api): Shared,
+    mut path: PathResult<(String, String)>,
+    request: Request<Body>,
+) -> HandlerResult {
     let uri = request.uri().clone();
     let body = body::read(request).await?;
     let is_top_up = path.as_mut().is_ok_and(|path| strip_top_up(&uri, &mut path.1));
@@ -215,11 +219,11 @@ pub async fn raise(State(api): Shared, mut path: PathResult<(String, String)>, r
 /// If one key is invalid, none is changed. It is safe to repeat this request, at any node.
 #[utoipa::path(post, path = "/v1/usage/{name}", operation_id = "raise_many_usages", request_body = ManyBody,
     responses((status = 200, body = UsageRaised), (status = 404), (status = 409), (status = 503)))]
-pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
+pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
     let result = run_blocking(move || raise_all(&api, &limit, &body)).await??;
-    Ok(Imported(result.raised).note(answer::json(&result)))
+    Ok(Imported(result.raised).note(render::json(&result)))
 }
 
 fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {
@@ -249,7 +253,7 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
 /// The top-up ends with the period, and leaves the key's settings alone.
 #[utoipa::path(put, path = "/v1/usage/{name}/{key}/extra", operation_id = "set_extra", request_body = ExtraBody,
     responses((status = 200, body = UsageRow), (status = 404), (status = 409), (status = 503)))]
-fn set_extra(api: &Api, limit: &str, key: String, body: &[u8]) -> Answered {
+fn set_extra(api: &Api, limit: &str, key: String, body: &[u8]) -> HandlerResult {
     let ExtraBody { tokens, plan } = request::read(body, r#"{"tokens":10000}"#)?;
     let tokens = tokens.whole("tokens", CAPACITY_MAX)?;
     api.reject_without_table()?;

@@ -13,11 +13,11 @@ use spillgate_core::time::Nanos;
 use utoipa::IntoParams;
 
 use super::parameters::{self, KEYS_MAX, PathResult, page_items};
-use super::{Answered, Shared, run_blocking};
+use super::{HandlerResult, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{invalid, shorten};
 use crate::api::server::rights::{Need, Rights};
-use crate::api::{Api, answer};
+use crate::api::{Api, render};
 use crate::responses::{UsagePage, UsageRow};
 use crate::schemas;
 
@@ -173,7 +173,7 @@ pub async fn list(
     Extension(rights): Extension<Rights>,
     limit: PathResult<String>,
     uri: Uri,
-) -> Answered {
+) -> HandlerResult {
     let limit = parameters::limit(limit)?;
     let selection = Selection::read(&api, &uri)?;
     run_blocking(move || {
@@ -186,7 +186,7 @@ pub async fn list(
             api.reject_unmetered(&limit)?;
         }
         rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
-        Ok(answer::json(&page))
+        Ok(render::json(&page))
     })
     .await?
 }

@@ -108,7 +108,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Adds responses that are known already, and must follow those of the earlier requests.
-    pub fn push_answered(&mut self, responses: Vec<u8>) {
+    pub fn push_responses(&mut self, responses: Vec<u8>) {
         let size = Size { requests: 1, bytes: responses.len() };
         self.add(Place { uses: Vec::new(), size, response: Some(responses) });
     }

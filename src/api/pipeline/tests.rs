@@ -37,7 +37,7 @@ fn requests_for_different_keys_end_in_any_order_and_are_answered_in_order() {
     let steps = Steps::default();
     let mut pipeline = Pipeline::default();
     let a = steps.push(&mut pipeline, 'a', &[(1, Manner::Alone)]);
-    pipeline.push_answered(b"-".to_vec());
+    pipeline.push_responses(b"-".to_vec());
     drop(steps.push(&mut pipeline, 'b', &[(2, Manner::Alone)]));
     assert_eq!(steps.run(&mut pipeline), ["abB", ""]);
     assert_eq!((pipeline.size.requests, pipeline.size.bytes), (3, 21));

@@ -48,7 +48,7 @@ pub(super) struct RuleBody {
 #[serde(deny_unknown_fields)]
 #[schema(as = NewBanRule)]
 struct BanBody {
-    #[schema(schema_with = schemas::refusals)]
+    #[schema(schema_with = schemas::denials)]
     after: Number,
     /// How long the ban lasts, like `15m`.
     #[schema(example = "15m")]

@@ -248,7 +248,7 @@ pub(super) fn whole(arg: &[u8], name: &str, max: u64, usage: &str) -> Result<u64
 }
 
 /// Records a check, and writes its reply in the format of its command.
-pub fn answer(
+pub fn write_reply(
     api: &Api,
     form: Form,
     wanted: &CheckRequest<'_>,
@@ -264,7 +264,7 @@ pub fn answer(
         (_, Ok(decision)) if decision.is_unavailable() => error(&unavailable(), reply),
         (Form::Cell, Ok(decision)) => cell(decision, reply),
         (Form::Crab, Ok(decision)) => crab(decision, reply),
-        (Form::Increx, Ok(decision)) => increx::answer(decision, reply),
+        (Form::Increx, Ok(decision)) => increx::write_reply(decision, reply),
         (Form::Check, Ok(decision)) => match api.reject_too_large(wanted.limit.as_ref(), decision) {
             Ok(()) => {
                 let left = i64::try_from(decision.remaining).unwrap_or(i64::MAX);

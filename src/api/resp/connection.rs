@@ -211,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.stream.flush().await
         };
         let sent = self.held.pipeline.beside(timeout(self.timeouts.stalled, sending)).await;
-        sent.map_err(|_| late("it does not take its answers"))??;
+        sent.map_err(|_| late("it does not read its responses"))??;
         self.output.clear();
         // free the memory of a large batch, the connection may live long
         self.output.shrink_to(OUTPUT_BYTES);

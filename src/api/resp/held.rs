@@ -153,7 +153,7 @@ impl HeldReplies {
             let size = Size { requests: group.len(), bytes: mem::take(&mut self.group_bytes) + others.len() };
             self.pipeline.push(uses, size, checks(Arc::clone(&self.resp), group, others, self.phase.subscribe()));
         } else if !self.later.is_empty() {
-            self.pipeline.push_answered(mem::take(&mut self.later));
+            self.pipeline.push_responses(mem::take(&mut self.later));
         }
     }
 }
@@ -172,7 +172,13 @@ async fn checks(
         output.extend_from_slice(&others[done..*at]);
         done = *at;
         let start = output.len();
-        check::answer(&resp.api, waiting.form, &waiting.wanted, &decided, &mut Reply::new(&mut output, waiting.resp3));
+        check::write_reply(
+            &resp.api,
+            waiting.form,
+            &waiting.wanted,
+            &decided,
+            &mut Reply::new(&mut output, waiting.resp3),
+        );
         count_error(&resp, &output[start..]);
     }
     output.extend_from_slice(&others[done..]);

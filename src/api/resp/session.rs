@@ -152,7 +152,7 @@ impl Session {
             Ok(open) => return Then::Hold(Box::new(Command::Check(self.waiting(form, wanted, Some(open))))),
             Err(problem) => Err(problem),
         };
-        check::answer(&self.resp.api, form, &wanted, &decided, &mut Reply::new(out, self.resp3));
+        check::write_reply(&self.resp.api, form, &wanted, &decided, &mut Reply::new(out, self.resp3));
         Then::Next
     }
 

@@ -213,13 +213,13 @@ impl Client {
         self.stream.write_all(bytes.as_ref()).await.unwrap();
     }
 
-    /// Reads as many bytes as `answers` has, and compares them.
-    async fn expect(&mut self, answers: &str) {
-        let mut seen = vec![0; answers.len()];
+    /// Reads as many bytes as `replies` has, and compares them.
+    async fn expect(&mut self, replies: &str) {
+        let mut seen = vec![0; replies.len()];
         let read = timeout(DEADLINE, self.stream.read_exact(&mut seen)).await;
         let seen = String::from_utf8_lossy(&seen);
         read.unwrap_or_else(|_| panic!("only {seen:?} came")).unwrap();
-        assert_eq!(seen, answers);
+        assert_eq!(seen, replies);
     }
 
     /// Reads until the text ends with `end`, and returns all of it.
@@ -232,9 +232,9 @@ impl Client {
         String::from_utf8(seen).unwrap()
     }
 
-    async fn ask(&mut self, command: &str, answers: &str) {
+    async fn ask(&mut self, command: &str, replies: &str) {
         self.send(format!("{command}\r\n")).await;
-        self.expect(answers).await;
+        self.expect(replies).await;
     }
 
     /// Reads until the daemon closes the connection.
@@ -349,7 +349,7 @@ async fn spillgate_check_replies_with_the_fields_of_the_http_response() {
 }
 
 #[tokio::test]
-async fn mistakes_are_named_and_change_nothing() {
+async fn invalid_requests_get_an_error_and_change_nothing() {
     let mut client = Client::new();
     for (command, part) in [
         ("CL.THROTTLE k 2 1", "wrong number of arguments; send CL.THROTTLE key max_burst count period [quantity]"),
@@ -394,9 +394,9 @@ async fn mistakes_are_named_and_change_nothing() {
 #[tokio::test]
 async fn typed_text_in_quotes_is_one_argument() {
     let mut client = Client::new();
-    let answer =
+    let reply =
         "*20\r\n$7\r\nallowed\r\n:1\r\n$5\r\nlimit\r\n$3\r\napi\r\n$3\r\nkey\r\n$5\r\na key\r\n$4\r\ncost\r\n:1\r\n";
-    client.ask("SPILLGATE.CHECK api \"a key\" 1", answer).await;
+    client.ask("SPILLGATE.CHECK api \"a key\" 1", reply).await;
     client.until("$6\r\nreason\r\n$-1\r\n").await;
     // quotes must not confuse the search for the connection's latest rule
     client

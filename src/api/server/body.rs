@@ -31,7 +31,7 @@ where
     B::Error: Into<BoxError>,
 {
     let (parts, mut body) = request.into_parts();
-    let whole = match refusal(&parts.headers) {
+    let whole = match rejection(&parts.headers) {
         Some(problem) => Err(problem),
         None => read_any(&mut body).await,
     };
@@ -68,7 +68,7 @@ pub async fn discard_body<B: Body<Data = Bytes> + Unpin>(headers: &HeaderMap, bo
 }
 
 /// The error that the headers alone show.
-fn refusal(headers: &HeaderMap) -> Option<Problem> {
+fn rejection(headers: &HeaderMap) -> Option<Problem> {
     let length = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
     if length.is_some_and(|n| n > BODY_BYTES_MAX as u64) {
         return Some(too_large());

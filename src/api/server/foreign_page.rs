@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    fn is_refused(host: &'static str, names: &[&'static str]) -> bool {
+    fn is_rejected(host: &'static str, names: &[&'static str]) -> bool {
         let others = names.iter().map(|name| (HeaderName::from_static(name), HeaderValue::from_static("")));
         let headers = others.chain([(HOST, HeaderValue::from_static(host))]).collect();
         check(&Uri::from_static("/v1/top"), &headers, &["gate.example".to_owned()]).is_err()
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn a_browser_is_rejected_only_with_a_foreign_host() {
         for own in ["127.0.0.1:8470", "[::1]:8470", "10.0.0.1", "LOCALHOST.:1", "a.localhost", "Gate.example:8470"] {
-            assert!(!is_refused(own, &["accept-language"]), "{own}");
+            assert!(!is_rejected(own, &["accept-language"]), "{own}");
         }
         for foreign in ["page.example:8470", "localhost.example", "127.0.0.1.example", "a.gate.example"] {
-            assert!(is_refused(foreign, &["accept-language"]), "{foreign}");
+            assert!(is_rejected(foreign, &["accept-language"]), "{foreign}");
         }
     }
 
@@ -86,10 +86,10 @@ mod tests {
         let node = ["accept-language", "sec-fetch-mode"];
         let proxy = ["accept-language", "sec-fetch-mode", "sec-fetch-site", "x-forwarded-for"];
         for names in [&[][..], &["user-agent", "accept-encoding"], &node, &proxy] {
-            assert!(!is_refused("page.example", names), "{names:?}");
+            assert!(!is_rejected("page.example", names), "{names:?}");
         }
         for names in [&["origin"][..], &["referer"], &["accept-language", "x-forwarded-for"], &proxy[..3]] {
-            assert!(is_refused("page.example", names), "{names:?}");
+            assert!(is_rejected("page.example", names), "{names:?}");
         }
     }
 }

@@ -158,7 +158,7 @@ impl Activity {
             }
 
             if now - moved_at >= timeouts.stalled && self.stalled.load(Relaxed) {
-                return "it does not take its answers";
+                return "it does not read its responses";
             }
             if now - moved_at >= timeouts.idle {
                 return "it was idle";
@@ -289,7 +289,7 @@ mod tests {
             activity.written(&Poll::Pending);
         };
         let (secs, why) = lived(activity.clone(), answered).await;
-        assert!((75..=78).contains(&secs) && why == "it does not take its answers", "{secs} s, {why}");
+        assert!((75..=78).contains(&secs) && why == "it does not read its responses", "{secs} s, {why}");
     }
 
     /// Otherwise a client could send a request on a connection that is just being closed. These are the times after

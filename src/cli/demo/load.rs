@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::Plan;
-use super::measure::{Answer, Measure};
+use super::measure::{Measure, Sample};
 
 /// Connections to each node, and therefore the most requests that it handles at once.
 const CONNECTIONS: usize = 16;
@@ -36,7 +36,7 @@ pub fn shares(nodes: usize) -> Vec<f64> {
 }
 
 enum Report {
-    Answered(Answer),
+    Answered(Sample),
     Unsent,
     Failed(anyhow::Error),
 }
@@ -91,7 +91,7 @@ impl Load {
     pub async fn collect(&mut self, until: Instant, measure: &mut Measure) -> anyhow::Result<()> {
         while let Ok(Some(report)) = timeout_at(until, self.reports.recv()).await {
             match report {
-                Report::Answered(answer) => measure.take(answer),
+                Report::Answered(sample) => measure.take(sample),
                 Report::Unsent => measure.miss(),
                 Report::Failed(error) => return Err(error),
             }
@@ -155,8 +155,8 @@ async fn send(target: watch::Receiver<Target>, start: Instant, queue: Queue, rep
         while let Some(()) = { queue.lock().await.recv().await } {
             let sent = start.elapsed();
             let allowed = connection.check(&target).await?;
-            let answer = Answer { node: connection.target.node, sent, answered: start.elapsed(), allowed };
-            if report.send(Report::Answered(answer)).is_err() {
+            let sample = Sample { node: connection.target.node, sent, answered: start.elapsed(), allowed };
+            if report.send(Report::Answered(sample)).is_err() {
                 break;
             }
         }

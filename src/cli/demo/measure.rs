@@ -29,7 +29,7 @@ impl Queue {
 
 /// A request for one token that was answered.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer {
+pub struct Sample {
     /// The index of the node.
     pub node: usize,
     /// When the request was sent, since the start.
@@ -65,7 +65,7 @@ pub struct Measure {
     overshoot: f64,
     rate: f64,
     by_node: Vec<u64>,
-    answers: Vec<Answer>,
+    samples: Vec<Sample>,
     unsent: u64,
 }
 
@@ -80,17 +80,17 @@ impl Measure {
             overshoot: 0.0,
             rate,
             by_node: vec![0; nodes],
-            answers: Vec::new(),
+            samples: Vec::new(),
             unsent: 0,
         }
     }
 
     /// Counts an answered request.
-    pub fn take(&mut self, answer: Answer) {
-        self.answers.push(answer);
-        if answer.allowed {
-            self.by_node[answer.node] += 1;
-            self.admitted.drained(answer.answered);
+    pub fn take(&mut self, sample: Sample) {
+        self.samples.push(sample);
+        if sample.allowed {
+            self.by_node[sample.node] += 1;
+            self.admitted.drained(sample.answered);
             self.admitted.height += 1.0;
             self.overshoot = self.overshoot.max(self.admitted.height - self.burst);
         }
@@ -109,8 +109,8 @@ impl Measure {
 
     /// All answered requests so far, in the order in which the responses were read.
     #[must_use]
-    pub fn answers(&self) -> &[Answer] {
-        &self.answers
+    pub fn samples(&self) -> &[Sample] {
+        &self.samples
     }
 
     /// Tokens granted by each node so far.
@@ -128,7 +128,7 @@ impl Measure {
     /// Compares the whole run with a central bucket that decides each request at the moment it is sent.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        let mut sent: Vec<Duration> = self.answers.iter().map(|a| a.sent).collect();
+        let mut sent: Vec<Duration> = self.samples.iter().map(|a| a.sent).collect();
         sent.sort_unstable();
         let mut oracle = Queue::new(self.rate);
         let mut oracle_admitted = 0u64;
@@ -152,16 +152,16 @@ impl Measure {
 mod tests {
     use super::*;
 
-    fn answer(ms: u64, allowed: bool) -> Answer {
+    fn sample(ms: u64, allowed: bool) -> Sample {
         let at = Duration::from_millis(ms);
-        Answer { node: 0, sent: at, answered: at, allowed }
+        Sample { node: 0, sent: at, answered: at, allowed }
     }
 
     #[test]
     fn admitting_all_of_twice_the_rate_overshoots_by_the_other_half() {
         let mut measure = Measure::new("1000/s".parse().unwrap(), 100, 1);
         for i in 0..2000 {
-            measure.take(answer(i / 2, true));
+            measure.take(sample(i / 2, true));
         }
         let verdict = measure.verdict();
         assert!((verdict.overshoot - 901.0).abs() < 2.0, "{verdict:?}");
@@ -172,10 +172,10 @@ mod tests {
     fn a_burst_that_the_bucket_holds_is_no_overshoot() {
         let mut measure = Measure::new("10/s".parse().unwrap(), 100, 1);
         for _ in 0..100 {
-            measure.take(answer(5, true));
+            measure.take(sample(5, true));
         }
         assert_eq!(measure.verdict().overshoot, 0.0);
-        measure.take(answer(5, true));
+        measure.take(sample(5, true));
         assert_eq!(measure.verdict().overshoot, 1.0);
     }
 }

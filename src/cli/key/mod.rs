@@ -38,7 +38,7 @@ fn path(which: &OneKey) -> String {
 /// The settings of a key, or else the daemon's explanation why it has none.
 async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, ClientError> {
     match client.get(&path(which)).await {
-        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, kind, detail, .. })
+        Err(ClientError::Rejected { status: StatusCode::NOT_FOUND, kind, detail, .. })
             if kind == "urn:spillgate:problem:no-settings" =>
         {
             Ok(Err(detail))
@@ -52,7 +52,7 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
         .ask(Method::PATCH, &path(&args.which), json!(patch(args)).to_string().into(), Duration::ZERO)
         .await
     {
-        Err(ClientError::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
+        Err(ClientError::Rejected { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
         response => response?,
     };
     let settings: KeySettings = parse::<Option<_>>(&response)?.unwrap_or_default();

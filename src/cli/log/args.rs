@@ -10,7 +10,7 @@ use crate::cli::terminal_text::printable;
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Reading logs")]
 pub struct LogArgs {
-    /// The field with a request's time. A field is a column's name or number, or a JSON member like request.start.
+    /// The field with a request's time. A field is a column's name or number, or a JSON field like request.start.
     #[arg(long, value_name = "FIELD", aliases = ["time-field", "time-column"])]
     pub time: Option<String>,
     /// The field with the client's address. Of a list like x_forwarded_for, the last entry counts.

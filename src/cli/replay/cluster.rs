@@ -200,9 +200,9 @@ fn run_all(scenario: &Scenario, progress: &ProgressBar) -> [RunResult; ACCURACIE
 fn accuracy_results(run: RunResult) -> AccuracyResults {
     let measures = &run.measures;
     let is_undecided = |reason: &str| [Reason::Unanswered, Reason::Unavailable].map(Reason::as_str).contains(&reason);
-    let undecided = measures.refusals().filter(|(reason, _)| is_undecided(reason)).map(|(_, count)| count).sum();
+    let undecided = measures.denials().filter(|(reason, _)| is_undecided(reason)).map(|(_, count)| count).sum();
     AccuracyResults {
-        denied: measures.refusals().map(|(_, count)| count).sum::<u64>() - undecided,
+        denied: measures.denials().map(|(_, count)| count).sum::<u64>() - undecided,
         undecided,
         overshoot: measures.limits[0].overshoot,
         wrong_refusals: measures.wrong_refusals.requests,

@@ -124,7 +124,7 @@ impl Replayed {
     fn count(&mut self, node: &Node, logged: &LoggedCheck, plans: &Names, mut decision: Decision, now: Now) {
         let key = logged.key as usize;
         let check = self.check(logged, plans);
-        let is_banned = node.note_refusal(&check, &mut decision, now).is_some();
+        let is_banned = node.note_denial(&check, &mut decision, now).is_some();
         let may_have_other_rule = self.keys[key].requests == 0 || logged.plan.is_some();
         if may_have_other_rule
             && !self.other_rules.contains_key(&logged.key)

@@ -67,7 +67,7 @@ impl SheetArgs {
 
     /// The text of an error. If the daemon has rejected one row of `batch`, it names that row's line.
     pub(super) fn error_text(&self, error: &ClientError, batch: &Batch<'_>) -> String {
-        if let ClientError::Refused { index: Some(index), detail, .. } = error
+        if let ClientError::Rejected { index: Some(index), detail, .. } = error
             && let Some(line) = batch.line(*index)
         {
             let text = detail.split_once(&format!("[{index}]: ")).map_or(detail.as_str(), |(_, text)| text);

@@ -101,11 +101,11 @@ fn a_swarm_draws_the_same_scenario_with_a_trace() {
 #[test]
 fn a_swarm_prints_the_coverage_of_the_checkers() {
     let (_, out) = simulate("[swarm]\nnodes = [2, 3]\nrate_max = 300", &["--seed", "7"], |_| {});
-    let (_, table) = out.split_once("what the checkers judged in mine\n").unwrap();
+    let (_, table) = out.split_once("what was checked in mine\n").unwrap();
     let row = |checker: &str| table.lines().find(|line| line.trim_start().starts_with(checker)).unwrap();
     assert!(row("memory").ends_with("100.0   100.0    100.0  0 %, 0 %"), "{table}");
-    assert!(row("holders").ends_with("0.0     0.0      0.0  nothing judged"), "{table}");
-    assert!(!simulate(PLAIN, &[], |_| {}).1.contains("judged"));
+    assert!(row("holders").ends_with("0.0     0.0      0.0  nothing checked"), "{table}");
+    assert!(!simulate(PLAIN, &[], |_| {}).1.contains("checked"));
 }
 
 #[test]

@@ -157,7 +157,7 @@ impl Screen {
     /// Warnings: the figures are old, nodes are silent, or limits are off.
     fn notes(&self) -> Vec<String> {
         let age = || format_millis(self.seen.at.elapsed().as_millis() as f64);
-        let away = self.away.as_ref().map(|reason| format!("No answer, figures are {} old: {reason}", age()));
+        let away = self.away.as_ref().map(|reason| format!("No response, figures are {} old: {reason}", age()));
         let silent = self.seen.cluster.members.iter().filter(|member| member.is(PeerState::Silent));
         let silent: Vec<String> = silent.map(|member| printable(&member.node)).collect();
         let silent = (!silent.is_empty()).then(|| format!("Silent: {}", silent.join(", ")));

@@ -181,7 +181,7 @@ fn the_last_figures_stay_while_the_node_does_not_respond() {
     let mut screen = Screen::new(seen(&[]), false);
     screen.see(Err(ClientError::Address("\u{1b}x".to_owned())));
     let (shown, _) = drawn(&mut screen, (80, 24));
-    assert!(shown.contains("No answer, figures are ") && shown.contains("s old") && shown.contains("api"), "{shown}");
+    assert!(shown.contains("No response, figures are ") && shown.contains("s old") && shown.contains("api"), "{shown}");
     screen.see(Ok(seen(&[])));
-    assert!(!drawn(&mut screen, (80, 24)).0.contains("No answer"));
+    assert!(!drawn(&mut screen, (80, 24)).0.contains("No response"));
 }

@@ -52,7 +52,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     // a limit that is not metered is reported before a large file is read
     match client.get(&key_path(&args.limit, "-")).await {
         // nodes that share only Redis have no rows, but can import
-        Err(ClientError::Refused { kind, .. }) if kind.ends_with("needs-cluster") => {}
+        Err(ClientError::Rejected { kind, .. }) if kind.ends_with("needs-cluster") => {}
         rows => drop(rows?),
     }
 

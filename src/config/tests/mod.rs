@@ -2,7 +2,7 @@
 
 mod accepted;
 mod any_text;
-mod refused;
+mod rejected;
 mod rules;
 mod shipped;
 

@@ -5,7 +5,7 @@ use spillgate_gateways::{
 };
 
 use super::read;
-use super::refused::refused;
+use super::rejected::rejected;
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {
@@ -75,41 +75,41 @@ fn the_settings_of_a_rule_and_its_entries_are_read() {
 
 #[test]
 fn errors_in_rules_name_their_line() {
-    refused("[[rule]]\nname = 'web'", 1, &["rule \"web\": limits is missing"]);
-    refused("[[rule]]\nlimits = [{ limit = 'a' }]", 1, &["rule #1: name is missing"]);
-    refused("[[rule]]\nname = 'web'\nlimits = []", 3, &["rule \"web\": limits is empty"]);
-    refused("[[rule]]\nname = 'web'\nlimits = ['api']", 3, &["write limits = [{ limit = \"api\" }]"]);
-    refused(
+    rejected("[[rule]]\nname = 'web'", 1, &["rule \"web\": limits is missing"]);
+    rejected("[[rule]]\nlimits = [{ limit = 'a' }]", 1, &["rule #1: name is missing"]);
+    rejected("[[rule]]\nname = 'web'\nlimits = []", 3, &["rule \"web\": limits is empty"]);
+    rejected("[[rule]]\nname = 'web'\nlimits = ['api']", 3, &["write limits = [{ limit = \"api\" }]"]);
+    rejected(
         "[[rule]]\nname = 'a/b'\nlimits = [{ limit = 'a' }]",
         2,
         &["rule \"a/b\": the name must be 1 to 128 letters"],
     );
-    refused(&rule("key = ['address']", ""), 6, &["rule \"web\" limits #1: limit is missing"]);
+    rejected(&rule("key = ['address']", ""), 6, &["rule \"web\" limits #1: limit is missing"]);
 
     let api = |more: &str| rule(&format!("limit = 'api', {more}"), "");
     for part in ["'ip'", "5", "[]", "['address', 'x']", "'header:a b'"] {
-        refused(
+        rejected(
             &api(&format!("key = ['address', {part}]")),
             6,
             &["limits \"api\": key item", part, "\"header:NAME\", \"address\""],
         );
     }
-    refused(&api("key = 'address'"), 6, &["key 'address' must be a list like"]);
-    refused(&api("key = []"), 6, &["limits \"api\": key is empty"]);
-    refused(&api("method = ['A B']"), 6, &["method item 'A B' must be a method like \"POST\""]);
-    refused(&api("path = 'files/*'"), 6, &["path \"files/*\" must begin with / or *"]);
-    refused(&api("cost = 6"), 6, &["cost 6 is above the capacity 5 of limit \"api\""]);
-    refused(&api("costs = 6"), 6, &["costs is not a known key; did you mean \"cost\"?"]);
+    rejected(&api("key = 'address'"), 6, &["key 'address' must be a list like"]);
+    rejected(&api("key = []"), 6, &["limits \"api\": key is empty"]);
+    rejected(&api("method = ['A B']"), 6, &["method item 'A B' must be a method like \"POST\""]);
+    rejected(&api("path = 'files/*'"), 6, &["path \"files/*\" must begin with / or *"]);
+    rejected(&api("cost = 6"), 6, &["cost 6 is above the capacity 5 of limit \"api\""]);
+    rejected(&api("costs = 6"), 6, &["costs is not a known key; did you mean \"cost\"?"]);
 
-    refused(
+    rejected(
         &rule("limit = 'api'", "deny_status = 200"),
         7,
         &["rule \"web\": deny_status 200 must be a whole number from 400 to 599"],
     );
-    refused(&rule("limit = 'api'", "unavailable = 'alow'"), 7, &["did you mean \"allow\"?"]);
-    refused(&rule("limit = 'api'", "trusted_hops = 0"), 7, &["trusted_hops 0 must be a whole number from 1 to 32"]);
+    rejected(&rule("limit = 'api'", "unavailable = 'alow'"), 7, &["did you mean \"allow\"?"]);
+    rejected(&rule("limit = 'api'", "trusted_hops = 0"), 7, &["trusted_hops 0 must be a whole number from 1 to 32"]);
     let twice = rule("limit = 'api'", "[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]");
-    refused(&twice, 8, &["the name \"web\" stands already on line 5"]);
+    rejected(&twice, 8, &["the name \"web\" stands already on line 5"]);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn errors_in_conditions_name_their_line() {
         ("unless = { path = 'static/*' }", "must begin with / or *"),
         ("unless = { address = '10.*' }", "address \"10.*\" must be an address or a network"),
     ] {
-        refused(&rule(&format!("limit = 'api', {setting}"), ""), 6, &[text]);
+        rejected(&rule(&format!("limit = 'api', {setting}"), ""), 6, &[text]);
     }
 }
 
@@ -240,7 +240,7 @@ fn settings_for_proxies_and_denials_that_cannot_work_are_rejected() {
         ("deny_content_type = \"a/b\\r\\nx: 1\"\ndeny_body = 'no'", "a media type"),
         (&format!("deny_body = '{}'", "x".repeat(8193)), "at most 8192"),
     ] {
-        refused(&rule("limit = 'api'", setting), 7, &[error]);
+        rejected(&rule("limit = 'api'", setting), 7, &[error]);
     }
 }
 

@@ -368,7 +368,7 @@ async fn a_scraper_a_rules_denials_and_an_applications_limit_are_shown() {
 const FAULTS: &str = include_str!("dashboard.js");
 
 /// Adds two nodes and a finding to the responses that the page gets.
-const MORE_NEWS: &str = "{
+const ADD_NODES_AND_FINDING: &str = "{
     const original = fetch;
     window.fetch = async (...request) => {
         const response = await original(...request);
@@ -385,7 +385,7 @@ async fn commands_are_shown_as_code_and_nodes_are_sorted_by_their_numbers() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(LIMITS)).await;
     let mut browser = open(&daemon, "").await;
     wait(&mut browser, &shows("overview")).await;
-    browser.evaluate(MORE_NEWS).await;
+    browser.evaluate(ADD_NODES_AND_FINDING).await;
     wait(&mut browser, "document.querySelector('#findings code')?.textContent === 'spillgate <b>'").await;
     assert_eq!(text(&mut browser, "#findings .soft").await, "Run spillgate <b> there.");
     go(&mut browser, "nodes").await;
@@ -424,11 +424,11 @@ async fn the_page_may_load_nothing_but_its_own_files() {
     for (path, kind) in
         [("/", "text/html"), ("/dashboard/main.js", "text/javascript"), ("/dashboard/style.css", "text/css")]
     {
-        let answer = daemon.get_raw(path).await;
-        let policy = answer.header("content-security-policy").unwrap_or_default();
+        let response = daemon.get_raw(path).await;
+        let policy = response.header("content-security-policy").unwrap_or_default();
         assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
-        assert!(answer.header("content-type").unwrap_or_default().starts_with(kind), "{path}");
-        assert_eq!((answer.status, answer.header("x-content-type-options")), (200, Some("nosniff")));
+        assert!(response.header("content-type").unwrap_or_default().starts_with(kind), "{path}");
+        assert_eq!((response.status, response.header("x-content-type-options")), (200, Some("nosniff")));
     }
     daemon.get_raw("/dashboard/other.js").await.assert_problem(404, "not-found", &["no such file"]);
     let _: Value = daemon.get("/openapi.json").await;

@@ -59,19 +59,19 @@ async fn redis_cli_works_with_resp2_and_resp3() {
     );
     assert_eq!(cli(&daemon, &["THROTTLE", "user:42", "15", "30", "60"]).await, "1\n15\n14\n2\n0\n");
 
-    let answer = cli(&daemon, &["-3", "--json", "SPILLGATE.CHECK", "api", "user 42", "5"]).await;
-    let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-    assert_eq!(answer["allowed"], true, "{answer}");
+    let reply = cli(&daemon, &["-3", "--json", "SPILLGATE.CHECK", "api", "user 42", "5"]).await;
+    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+    assert_eq!(reply["allowed"], true, "{reply}");
     let by_http = daemon.check("user 42", 0).await;
-    assert_eq!((&answer["remaining"], &answer["capacity"]), (&by_http["remaining"], &by_http["capacity"]));
+    assert_eq!((&reply["remaining"], &reply["capacity"]), (&by_http["remaining"], &by_http["capacity"]));
     assert_eq!(by_http["remaining"], 995, "one count, whichever way it is asked");
     let members = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    assert_eq!(members(&answer).len(), members(&by_http).len());
-    assert!(members(&by_http).iter().all(|name| answer.get(name).is_some()), "{answer} has not all of {by_http}");
+    assert_eq!(members(&reply).len(), members(&by_http).len());
+    assert!(members(&by_http).iter().all(|name| reply.get(name).is_some()), "{reply} has not all of {by_http}");
 
-    let answer = cli(&daemon, &["-3", "--json", "SPILLGATE.CHARGE", "api", "spent", "1500"]).await;
-    let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-    assert_eq!((&answer["allowed"], &answer["remaining"]), (&json!(true), &json!(-500)), "{answer}");
+    let reply = cli(&daemon, &["-3", "--json", "SPILLGATE.CHARGE", "api", "spent", "1500"]).await;
+    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+    assert_eq!((&reply["allowed"], &reply["remaining"]), (&json!(true), &json!(-500)), "{reply}");
     assert_eq!(daemon.check("spent", 0).await["allowed"], false);
     assert!(
         cli(&daemon, &["SPILLGATE.CHARGE", "api", "k", "-1"])
@@ -145,9 +145,9 @@ async fn a_cl_throttle_limit_is_shared_by_all_nodes() {
     let throttle = |cost: &'static str| ["CL.THROTTLE", "k", "99", "1", "86400", cost];
     let mut granted = 0;
     until("one node has spent all", async || {
-        let answer = cli(&daemons[0], &throttle("5")).await;
-        granted += u64::from(answer.starts_with("0\n")) * 5;
-        answer.lines().nth(2) == Some("0")
+        let reply = cli(&daemons[0], &throttle("5")).await;
+        granted += u64::from(reply.starts_with("0\n")) * 5;
+        reply.lines().nth(2) == Some("0")
     })
     .await;
     assert_eq!(granted, 100);

@@ -15,8 +15,8 @@ async function nodeRedis(protocol) {
   const check = () => client.sendCommand(['CL.THROTTLE', key, '2', '1', '3600']);
   assert.deepEqual(await check(), [0, 3, 2, -1, 3600]);
   // sent at once, so they are one pipeline
-  const answers = await Promise.all([check(), check(), check()]);
-  assert.deepEqual(answers.map((a) => a[0]), [0, 0, 1]);
+  const replies = await Promise.all([check(), check(), check()]);
+  assert.deepEqual(replies.map((a) => a[0]), [0, 0, 1]);
   const transaction = client.multi().addCommand(['CL.THROTTLE', `multi${key}`, '2', '1', '3600']);
   assert.deepEqual(await transaction.exec(), [[0, 3, 2, -1, 3600]]);
   await assert.rejects(client.sendCommand(['SPILLGATE.CHECK', 'nowhere', key]), /known are api/);
@@ -28,10 +28,10 @@ async function ioredis() {
   assert.equal(await client.echo('hello'), 'hello');
   const pipeline = client.pipeline();
   for (let i = 0; i < 4; i += 1) pipeline.call('THROTTLE', 'io', 3, 1, 3600);
-  const answers = await pipeline.exec();
-  assert.deepEqual(answers.map(([error, answer]) => (error ? error.message : answer[0])), [1, 1, 1, 0]);
-  const answer = await client.call('SPILLGATE.CHECK', 'api', 'io', 'WAIT', 10);
-  assert.deepEqual(answer.slice(0, 4), ['allowed', 1, 'limit', 'api']);
+  const replies = await pipeline.exec();
+  assert.deepEqual(replies.map(([error, reply]) => (error ? error.message : reply[0])), [1, 1, 1, 0]);
+  const reply = await client.call('SPILLGATE.CHECK', 'api', 'io', 'WAIT', 10);
+  assert.deepEqual(reply.slice(0, 4), ['allowed', 1, 'limit', 'api']);
   await client.quit();
 }
 

@@ -20,16 +20,16 @@ def asks(library, connect, protocol):
     pipeline = client.pipeline(transaction=False)
     for _ in range(4):
         pipeline.execute_command("CL.THROTTLE", key, 2, 1, 3600)
-    assert [answer[0] for answer in pipeline.execute()] == [0, 0, 1, 1]
+    assert [reply[0] for reply in pipeline.execute()] == [0, 0, 1, 1]
     transaction = client.pipeline()
     for quantity in (1, 0, -1):
         transaction.execute_command("CL.THROTTLE", f"multi{key}", 2, 1, 3600, quantity)
-    assert [answer[2] for answer in transaction.execute()] == [2, 2, 3]
+    assert [reply[2] for reply in transaction.execute()] == [2, 2, 3]
     assert client.execute_command("THROTTLE", key, 2, 1, 3600) == [1, 2, 1, 3600, 0]
-    answer = client.execute_command("SPILLGATE.CHECK", "api", key, 7)
+    reply = client.execute_command("SPILLGATE.CHECK", "api", key, 7)
     if protocol == 2:
-        answer = dict(zip(answer[::2], answer[1::2]))
-    assert answer["allowed"] == 1 and answer["remaining"] == 993 and answer["reason"] is None, answer
+        reply = dict(zip(reply[::2], reply[1::2]))
+    assert reply["allowed"] == 1 and reply["remaining"] == 993 and reply["reason"] is None, reply
     try:
         client.execute_command("SPILLGATE.CHECK", "nowhere", key)
         raise AssertionError("an unknown limit was known")
@@ -44,7 +44,7 @@ async def asks_at_once():
     pool = redis.asyncio.BlockingConnectionPool(port=port, password=token, max_connections=10)
     client = redis.asyncio.Redis.from_pool(pool)
     asked = [client.execute_command("CL.THROTTLE", "async", 49, 1, 3600) for _ in range(80)]
-    limited = [answer[0] for answer in await asyncio.gather(*asked)]
+    limited = [reply[0] for reply in await asyncio.gather(*asked)]
     assert (limited.count(0), limited.count(1)) == (50, 30), limited
     await client.aclose()
 

@@ -215,7 +215,7 @@ async fn a_short_confirm_wait_its_denials_and_client_timeouts_are_reported_at_ot
         let body = json!({"limit": limit, "key": key.to_string(), "cost": 90}).to_string();
         let mut http = daemons[1].connect().await;
         http.send(request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes())).await;
-        timeout(Duration::from_millis(100), http.answer()).await
+        timeout(Duration::from_millis(100), http.response()).await
     };
     let mut keys = 0..;
     until("the doctor has both findings", async || {

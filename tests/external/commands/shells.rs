@@ -30,9 +30,12 @@ async fn the_commands_that_the_demo_suggests_work() {
     for line in &lines {
         let asked = tokio::process::Command::new("sh").args(["-c", line]).kill_on_drop(true).output();
         let asked = timeout(DEADLINE, asked).await.expect("no answer").unwrap();
-        let answer: serde_json::Value = serde_json::from_slice(&asked.stdout)
+        let response: serde_json::Value = serde_json::from_slice(&asked.stdout)
             .unwrap_or_else(|e| panic!("{line}: {e} {}", String::from_utf8_lossy(&asked.stderr)));
-        assert!(answer["allowed"] == true || answer["key"] == "me" || answer["cluster"] == "demo", "{line}: {answer}");
+        assert!(
+            response["allowed"] == true || response["key"] == "me" || response["cluster"] == "demo",
+            "{line}: {response}"
+        );
     }
     let status: Vec<&str> = shown.last().unwrap().split_whitespace().skip(1).collect();
     assert!(run(&status).await.good().starts_with("node a, cluster demo, ready"));

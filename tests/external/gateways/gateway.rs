@@ -12,7 +12,7 @@ use axum::Router;
 use axum::extract::Request;
 use rustix::process::{Pid, Signal, kill_process_group};
 use spillgate_harness::daemon::{Daemon, Setup, until};
-use spillgate_harness::http1::{Answer, Http1};
+use spillgate_harness::http1::{Http1, Response};
 use spillgate_harness::ports::free_port;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Telling {
     Always,
-    Refusals,
+    Denials,
 }
 
 pub struct Gateway {
@@ -47,8 +47,8 @@ impl Drop for Group {
 }
 
 /// What a header says about the limit `api`. It also lists the ceiling for addresses, and Envoy gives that a line of its own.
-pub fn about_api<'a>(answer: &'a Answer, header: &str) -> Option<&'a str> {
-    let lines = answer.headers.iter().filter(|(name, _)| name == header);
+pub fn about_api<'a>(response: &'a Response, header: &str) -> Option<&'a str> {
+    let lines = response.headers.iter().filter(|(name, _)| name == header);
     let mut items = lines.flat_map(|(_, line)| line.split(", ")).filter(|item| item.starts_with("\"api\""));
     let item = items.next();
     assert_eq!(items.next(), None, "{header} has the limit twice");
@@ -109,14 +109,14 @@ impl Gateway {
                 b"",
             ))
             .await;
-            http.answer_or_end().await.is_some_and(|answer| answer.status == 200)
+            http.response_or_end().await.is_some_and(|response| response.status == 200)
         })
         .await;
         gateway
     }
 
     /// Sends a `GET` request from a client with this address.
-    async fn ask(&self, from: [u8; 4], headers: &[(&str, &str)]) -> Answer {
+    async fn ask(&self, from: [u8; 4], headers: &[(&str, &str)]) -> Response {
         Http1::from(from.into(), self.address).await.ask("GET", "/files/a?cost=0", headers, b"").await
     }
 
@@ -147,18 +147,18 @@ impl Gateway {
         for i in 0..4 {
             let headers = headers(i);
             let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            let answer = self.ask(from, &headers).await;
-            assert_eq!(answer.status, if i < 3 { 200 } else { 429 }, "request {i}: {answer:?}");
+            let response = self.ask(from, &headers).await;
+            assert_eq!(response.status, if i < 3 { 200 } else { 429 }, "request {i}: {response:?}");
             if i == 3 || telling == Telling::Always {
                 let left = format!("\"api\";a={};", 2usize.saturating_sub(i));
                 assert!(
-                    about_api(&answer, "ratelimit").is_some_and(|text| text.starts_with(&left)),
-                    "request {i}: {answer:?}"
+                    about_api(&response, "ratelimit").is_some_and(|text| text.starts_with(&left)),
+                    "request {i}: {response:?}"
                 );
-                assert_eq!(about_api(&answer, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
+                assert_eq!(about_api(&response, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
             }
-            let retry_after = answer.header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap());
-            assert_eq!(retry_after.is_some_and(|seconds| (1000..=1200).contains(&seconds)), i == 3, "{answer:?}");
+            let retry_after = response.header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap());
+            assert_eq!(retry_after.is_some_and(|seconds| (1000..=1200).contains(&seconds)), i == 3, "{response:?}");
         }
         assert_eq!(self.passed.load(Relaxed) - before, 3);
     }
@@ -180,20 +180,20 @@ impl Gateway {
         .await;
         assert_eq!(self.ask([127, 0, 0, 6], &[]).await.status, 200, "another client");
 
-        let refused = [("x-api-key", "k")];
-        assert_eq!(self.ask(client, &refused).await.status, 429);
+        let denied = [("x-api-key", "k")];
+        assert_eq!(self.ask(client, &denied).await.status, 429);
         self.daemon.signal("STOP");
         // the gateway needs a moment to notice
-        until("requests pass while it hangs", async || self.ask(client, &refused).await.status == 200).await;
+        until("requests pass while it hangs", async || self.ask(client, &denied).await.status == 200).await;
         self.uploads("k").await;
         self.daemon.signal("CONT");
-        until("it is asked again", async || self.ask(client, &refused).await.status == 429).await;
+        until("it is asked again", async || self.ask(client, &denied).await.status == 429).await;
         assert_eq!(self.daemon.post_raw("/v1/drain", "").await.status, 200);
-        assert_eq!(self.ask(client, &refused).await.status, 200, "it drains");
+        assert_eq!(self.ask(client, &denied).await.status, 200, "it drains");
         self.daemon.kill().await;
         self.uploads("k").await;
         for _ in 0..3 {
-            assert_eq!(self.ask(client, &refused).await.status, 200, "it is dead");
+            assert_eq!(self.ask(client, &denied).await.status, 200, "it is dead");
         }
     }
 }
@@ -205,9 +205,9 @@ impl Gateway {
         let client = [127, 0, 0, 5];
         let mut passed = 0;
         until("a client is refused", async || {
-            let answer = self.ask(client, &[]).await;
-            passed += usize::from(answer.status == 200);
-            answer.status == 429
+            let response = self.ask(client, &[]).await;
+            passed += usize::from(response.status == 200);
+            response.status == 429
         })
         .await;
         // each response has six bytes, and may pass before the response before it is charged
@@ -225,13 +225,13 @@ pub async fn application() -> (watch::Sender<bool>, Arc<AtomicUsize>, u16) {
     let port = listener.local_addr().unwrap().port();
     let passed = Arc::new(AtomicUsize::new(0));
     let seen = passed.clone();
-    let answer = async move |request: Request| {
+    let response = async move |request: Request| {
         seen.fetch_add(1, Relaxed);
         let path = request.uri().path().to_owned();
         let body = axum::body::to_bytes(request.into_body(), usize::MAX).await.unwrap();
         ([("x-path", path), ("x-received", body.len().to_string())], "passed")
     };
     let (running, stopped) = watch::channel(false);
-    tokio::spawn(spillgate::api::serve_tcp(listener, Router::new().fallback(answer), stopped));
+    tokio::spawn(spillgate::api::serve_tcp(listener, Router::new().fallback(response), stopped));
     (running, passed, port)
 }

@@ -55,9 +55,9 @@ async fn nginx() {
     });
     let gateway = gateway.await;
     gateway.keeps_the_servers_settings().await;
-    gateway.keeps_the_servers_refusal().await;
-    let answer = gateway.counted("GET /gone", "gone", b"").await;
-    assert_eq!((answer.status, answer.header("x-path")), (404, Some("/fallback")));
+    gateway.keeps_the_servers_rejection().await;
+    let response = gateway.counted("GET /gone", "gone", b"").await;
+    assert_eq!((response.status, response.header("x-path")), (404, Some("/fallback")));
     // the test's application rejects these headers
     let many: String = (0..120).map(|i| format!("x-{i}: \x01\r\n")).collect();
     gateway.counted("GET /", "many", many.as_bytes()).await;
@@ -91,7 +91,7 @@ async fn traefik() {
         command.arg("--configFile=traefik.yml");
         command
     });
-    follows_the_rule(gateway.await, Telling::Refusals).await;
+    follows_the_rule(gateway.await, Telling::Denials).await;
 }
 
 #[tokio::test]

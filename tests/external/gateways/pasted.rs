@@ -1,7 +1,7 @@
 //! Checks that a configuration works in a server that has uploads, headers and fallbacks of its own, and with whatever
 //! clients send.
 
-use spillgate_harness::http1::{Answer, Http1};
+use spillgate_harness::http1::{Http1, Response};
 
 use super::gateway::{Gateway, about_api};
 
@@ -10,11 +10,11 @@ const UPLOAD_BYTES: usize = 2 << 20;
 
 impl Gateway {
     /// Sends a request with this API key. `more` are further lines of its head.
-    async fn send(&self, line: &str, key: &[u8], more: &[u8], body: &[u8]) -> Answer {
+    async fn send(&self, line: &str, key: &[u8], more: &[u8], body: &[u8]) -> Response {
         let mut http = Http1::tcp(self.address).await;
         let start = format!("{line} HTTP/1.1\r\nhost: shop.test\r\ncontent-length: {}\r\nx-api-key: ", body.len());
         http.send([start.as_bytes(), key, b"\r\n", more, b"\r\n", body].concat()).await;
-        http.answer().await
+        http.response().await
     }
 
     /// How many of its three tokens an API key has used under `limit`.
@@ -28,16 +28,20 @@ impl Gateway {
     }
 
     /// Sends a request with a new `key`, and checks that it is counted once.
-    pub async fn counted(&self, line: &str, key: &str, more: &[u8]) -> Answer {
-        let answer = self.send(line, key.as_bytes(), more, b"").await;
-        assert_eq!(self.used("api", key).await, 1.0, "{line} {}: {answer:?}", more.escape_ascii());
-        answer
+    pub async fn counted(&self, line: &str, key: &str, more: &[u8]) -> Response {
+        let response = self.send(line, key.as_bytes(), more, b"").await;
+        assert_eq!(self.used("api", key).await, 1.0, "{line} {}: {response:?}", more.escape_ascii());
+        response
     }
 
     /// Checks that an upload reaches the application whole.
     pub async fn uploads(&self, key: &str) {
-        let answer = self.send("POST /upload", key.as_bytes(), b"", &vec![b'x'; UPLOAD_BYTES]).await;
-        assert_eq!((answer.status, answer.header("x-received")), (200, Some(&*UPLOAD_BYTES.to_string())), "{answer:?}");
+        let response = self.send("POST /upload", key.as_bytes(), b"", &vec![b'x'; UPLOAD_BYTES]).await;
+        assert_eq!(
+            (response.status, response.header("x-received")),
+            (200, Some(&*UPLOAD_BYTES.to_string())),
+            "{response:?}"
+        );
     }
 
     /// Checks requests that every gateway accepts.
@@ -68,17 +72,17 @@ impl Gateway {
 
     /// Checks a server that adds `Strict-Transport-Security`, and passes `/missing` on as `/fallback`.
     pub async fn keeps_the_servers_settings(&self) {
-        let answer = self.counted("GET /missing", "own", b"").await;
-        assert_eq!((answer.status, answer.header("x-path")), (200, Some("/fallback")), "{answer:?}");
-        assert_eq!(about_api(&answer, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
+        let response = self.counted("GET /missing", "own", b"").await;
+        assert_eq!((response.status, response.header("x-path")), (200, Some("/fallback")), "{response:?}");
+        assert_eq!(about_api(&response, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
         for status in [200, 200, 429] {
-            let answer = self.send("GET /missing", b"own", b"", b"").await;
-            assert_eq!((answer.status, answer.header("strict-transport-security")), (status, Some("max-age=1")));
+            let response = self.send("GET /missing", b"own", b"", b"").await;
+            assert_eq!((response.status, response.header("strict-transport-security")), (status, Some("max-age=1")));
         }
     }
 
     /// Checks that the server's own rejection of `/private` is not taken for spillgate's.
-    pub async fn keeps_the_servers_refusal(&self) {
+    pub async fn keeps_the_servers_rejection(&self) {
         assert_eq!(self.send("GET /private", b"private", b"", b"").await.status, 403);
     }
 }

@@ -34,13 +34,16 @@ async fn a_charge_or_a_refund_with_an_idempotency_key_counts_once_at_whichever_n
         let mut connection = daemons[0].connect().await;
         connection.send([with_id("charge", "job", 300), with_id("charge", "\"job\"", 300)].concat()).await;
         for replayed in [None, Some("true")] {
-            let answer = connection.answer().await;
-            assert_eq!((answer.header("idempotent-replayed"), &answer.json()["remaining"]), (replayed, &json!(700)));
+            let response = connection.response().await;
+            assert_eq!(
+                (response.header("idempotent-replayed"), &response.json()["remaining"]),
+                (replayed, &json!(700))
+            );
         }
         all_list(&daemons, &[300]).await;
         for (route, cost, used) in [("charge", 100, 400), ("refund", 30, 370)] {
             let at_once = daemons.iter().chain(&daemons).map(|daemon| send(daemon, with_id(route, route, cost)));
-            assert!(futures_util::future::join_all(at_once).await.iter().all(|answer| answer.status == 200));
+            assert!(futures_util::future::join_all(at_once).await.iter().all(|response| response.status == 200));
             all_list(&daemons, &[used]).await;
         }
         for other in [with_id("charge", "job", 301), with_id("refund", "job", 300)] {
@@ -78,8 +81,8 @@ async fn usage_is_exact_up_to_two_to_the_power_of_53() {
         all_list(&daemons, &[most - cost - 1]).await;
         daemons[1].post("/v1/charge", tokens(cost)).await.unwrap();
         all_list(&daemons, &[most - 1]).await;
-        let refused = daemons[0].send("PUT", "/v1/usage/api/k", json!({"used": most + 1})).await;
-        assert!(refused.status == 422 && refused.text().contains("9007199254740992"), "{}", refused.text());
+        let rejected = daemons[0].send("PUT", "/v1/usage/api/k", json!({"used": most + 1})).await;
+        assert!(rejected.status == 422 && rejected.text().contains("9007199254740992"), "{}", rejected.text());
     }
 }
 
@@ -89,9 +92,9 @@ async fn a_lease_with_an_idempotency_key_is_granted_once() {
     let concurrency = start_cluster(3, "[[limit]]\nname = 'api'\nconcurrency = 1000").await;
     for daemons in clusters(&redis).await.into_iter().chain([concurrency]) {
         let take = |n: usize| send(&daemons[n % 3], with_id("leases", "job", 100));
-        let answers = futures_util::future::join_all((0..6).map(take)).await;
-        let id = answers[0].json()["lease"].as_str().unwrap().to_owned();
-        assert!(answers.iter().all(|answer| answer.json()["allowed"] == true && answer.json()["cost"] == 100));
+        let responses = futures_util::future::join_all((0..6).map(take)).await;
+        let id = responses[0].json()["lease"].as_str().unwrap().to_owned();
+        assert!(responses.iter().all(|response| response.json()["allowed"] == true && response.json()["cost"] == 100));
         for n in 0..3 {
             until("the lease counts once", async || take(n).await.json()["remaining"] == 900).await;
         }

@@ -39,8 +39,8 @@ async fn redis_counts_until_the_boundary_and_keeps_the_usage_when_the_calendar_c
     };
     let later = seconds_now() + 3600;
     assert_eq!(take(&a, later, 6).await["remaining"], 4);
-    let refused = take(&b, later, 5).await;
-    assert!((3_000_000..=3_600_000).contains(&refused["retry_after_ms"].as_u64().unwrap()), "{refused}");
+    let denied = take(&b, later, 5).await;
+    assert!((3_000_000..=3_600_000).contains(&denied["retry_after_ms"].as_u64().unwrap()), "{denied}");
     let soon = seconds_now() + 4;
     let moved = take(&b, soon, 1).await;
     assert!(moved["remaining"] == 3 || seconds_now() >= soon, "{moved}");

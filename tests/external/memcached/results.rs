@@ -11,11 +11,11 @@ use spillgate_harness::daemon::{Daemon, start_cluster, until};
 use spillgate_harness::nodes::{all_see, exhaust};
 use spillgate_harness::pipeline::Commands;
 use spillgate_harness::redis_node::check;
-use spillgate_harness::seeds;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{API, Memcached, nodes, race, section, start_with};
+use crate::seeds;
 
 /// A limit for each algorithm. No period ends, and no token comes back, during a test.
 fn all_algorithms() -> String {
@@ -113,9 +113,9 @@ async fn racing_batches_take_from_all_counts_or_from_none() {
     let daemons = nodes(&servers, "10s", API).await;
     let batch =
         json!({"mode": "all", "checks": [{"limit": "api", "key": "a"}, {"limit": "api", "key": "b", "cost": 10}]});
-    let answers =
+    let responses =
         join_all(daemons.iter().cycle().take(60).map(|daemon| daemon.post("/v1/checks", batch.clone()))).await;
-    assert_eq!(answers.into_iter().filter(|answer| answer.as_ref().unwrap()["allowed"] == true).count(), 10);
+    assert_eq!(responses.into_iter().filter(|response| response.as_ref().unwrap()["allowed"] == true).count(), 10);
     until("the refused batches have given back", async || daemons[0].check("a", 0).await["remaining"] == 90).await;
 }
 

@@ -24,13 +24,13 @@ async fn run(store: &Store) -> (Twin, f64) {
     let planned =
         plan([stream(1, 1, load, 1, 0.0..0.8), stream(1, 0, load, 1, 1.4..2.4), stream(1, 2, load, 1, 2.4..3.4)]);
     let distances = DISTANCES_MS.map(Duration::from_millis);
-    let answers = store.offer((RATE, BURST), &distances, &planned, Instant::now()).await;
+    let responses = store.offer((RATE, BURST), &distances, &planned, Instant::now()).await;
     let mut cluster = format!("[nodes]\ncount = 3\n[[limit]]\nrate = '{RATE}/s'\nburst = {BURST}\n");
     for (ms, n) in DISTANCES_MS.iter().zip(1..) {
         write!(cluster, "[[network.link]]\nfrom = 'n{n}'\nto = 'store'\nlatency = '{ms}ms'\n").unwrap();
     }
-    let twin = Twin::new(&cluster, answers);
-    let late = twin.late(|answer| 2 * distances[answer.node]);
+    let twin = Twin::new(&cluster, responses);
+    let late = twin.late(|response| 2 * distances[response.node]);
     (twin, late)
 }
 
@@ -47,7 +47,7 @@ async fn a_real_redis_matches_the_simulation() {
         assert!(comparison.overshoot_max() > 90.0, "{comparison}");
         // one request at each end, and the tokens that were refilled while the latest reply was in transit
         let overshoot = 2.0 + RATE as f64 * late;
-        disagreed = comparison.disagreements(&Tolerance { overshoot, utilisation: 2.0, refused: 2.0, reasons: 2.0 });
+        disagreed = comparison.disagreements(&Tolerance { overshoot, utilisation: 2.0, denied: 2.0, reasons: 2.0 });
         if disagreed.is_empty() {
             return;
         }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use spillgate_harness::daemon::until;
-use spillgate_harness::reality::arrivals::{Answered, Planned};
+use spillgate_harness::reality::arrivals::{Completed, Planned};
 use spillgate_sim::observe::Reason;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -69,7 +69,7 @@ impl Store {
         distances: &[Duration],
         planned: &[Planned],
         start: Instant,
-    ) -> Vec<Answered> {
+    ) -> Vec<Completed> {
         let mut asking = JoinSet::new();
         for (node, distance) in distances.iter().copied().enumerate() {
             let mine: Vec<Planned> = planned.iter().filter(|p| p.node == node).copied().collect();
@@ -82,15 +82,15 @@ impl Store {
                     let numbers = [rate, burst, p.cost].map(|n| n.to_string());
                     command_bytes(&["EVALSHA", &sha, "1", "{api}:k", &numbers[0], &numbers[1], &numbers[2]])
                 };
-                let (sent, (), (), answers) = tokio::join!(
+                let (sent, (), (), responses) = tokio::join!(
                     send(&mine, start, distance, ask, words),
                     carry(asked, speak),
                     listen_for(questions, distance, BufReader::new(listen), hear),
                     collect(heard, start),
                 );
 
-                let pairs = mine.iter().zip(sent).zip(answers);
-                let made = |((p, sent), (answered, reason)): ((&Planned, _), _)| Answered {
+                let pairs = mine.iter().zip(sent).zip(responses);
+                let made = |((p, sent), (answered, reason)): ((&Planned, _), _)| Completed {
                     node,
                     cost: p.cost,
                     sent,
@@ -133,12 +133,12 @@ async fn carry(mut asked: UnboundedReceiver<(Instant, Vec<u8>)>, mut speak: impl
 
 /// Reads the store's replies.
 async fn listen_for<S: tokio::io::AsyncRead + Unpin>(
-    answers: usize,
+    responses: usize,
     distance: Duration,
     mut stream: BufReader<S>,
     hear: UnboundedSender<(Instant, Reason)>,
 ) {
-    for _ in 0..answers {
+    for _ in 0..responses {
         let reason = match reply(&mut stream).await.as_str() {
             "1" => Reason::Granted,
             "0" => Reason::OverLimit,
@@ -150,12 +150,12 @@ async fn listen_for<S: tokio::io::AsyncRead + Unpin>(
 
 /// Receives each reply when it has travelled back, and returns the times.
 async fn collect(mut heard: UnboundedReceiver<(Instant, Reason)>, start: Instant) -> Vec<(Duration, Reason)> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while let Some((due, reason)) = heard.recv().await {
         sleep_until(due).await;
-        answers.push((start.elapsed(), reason));
+        responses.push((start.elapsed(), reason));
     }
-    answers
+    responses
 }
 
 /// The bytes of a command in RESP.

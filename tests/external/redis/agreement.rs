@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::rollback::{QUOTA, all_have};
 
 /// For `[cluster]`. A node that stalls on a busy machine would count as cut off, and Redis keeps the counts of such a node.
-pub const PATIENT: &str = "stale_after = \"2s\"";
+pub const LONG_STALE_AFTER: &str = "stale_after = \"2s\"";
 pub const SLOW_LIMITS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
 
@@ -29,7 +29,7 @@ async fn cluster_of_size(redis: &Redis, max_keys: &str) -> Vec<Daemon> {
     for name in ["a", "b"] {
         let seeds = daemons.iter().map(|daemon| daemon.cluster.unwrap().to_string()).collect();
         let mut setup = member(&directory, name, &format!("{LIMITS}{}", redis.section(ALWAYS)));
-        (setup.node, setup.cluster) = (max_keys.to_owned(), PATIENT.to_owned());
+        (setup.node, setup.cluster) = (max_keys.to_owned(), LONG_STALE_AFTER.to_owned());
         // under the default name, the cluster has the same keys in Redis as a node without one
         daemons.push(Daemon::start(&directory, Setup { cluster_name: "spillgate".to_owned(), seeds, ..setup }).await);
     }

@@ -19,9 +19,9 @@ async fn exhaust_together(daemons: &[Daemon], limit: &'static str) -> u64 {
             let mut granted = 0;
             loop {
                 let body = json!({"limit": limit, "key": "k"});
-                let answer = client.post("/v1/check", &body, std::time::Duration::from_secs(10)).await.unwrap();
-                if answer["allowed"] == false {
-                    assert_eq!(answer["reason"], "over_limit", "{answer}");
+                let response = client.post("/v1/check", &body, std::time::Duration::from_secs(10)).await.unwrap();
+                if response["allowed"] == false {
+                    assert_eq!(response["reason"], "over_limit", "{response}");
                     return granted;
                 }
                 granted += 1;
@@ -61,8 +61,8 @@ async fn an_expiring_counter_has_one_window_at_all_nodes_that_use_redis() {
     let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
     let limit = json!({"name": "login", "rate": "3/4s", "algorithm": "expiring-counter"});
     let count = async |daemon: &Daemon, cost: u64| {
-        let answer = daemon.post("/v1/count", json!({"limit": limit, "key": "k", "cost": cost})).await.unwrap();
-        (answer["allowed"] == true, answer["used"].as_u64().unwrap(), answer["reset_after_ms"].as_u64().unwrap())
+        let response = daemon.post("/v1/count", json!({"limit": limit, "key": "k", "cost": cost})).await.unwrap();
+        (response["allowed"] == true, response["used"].as_u64().unwrap(), response["reset_after_ms"].as_u64().unwrap())
     };
     let checks = json!([{"limit": limit, "key": "k", "cost": 2}, {"limit": limit, "key": "k", "cost": 2}]);
     assert_eq!(a.post("/v1/checks", json!({"checks": checks, "mode": "all"})).await.unwrap()["allowed"], false);
@@ -82,17 +82,17 @@ async fn an_expiring_counter_has_one_window_at_all_nodes_that_use_redis() {
 async fn a_check_decided_by_redis_has_the_usual_response() {
     let redis = Redis::start().await;
     let daemon = start("a", &redis.section(ALWAYS)).await;
-    let answer = check(&daemon, "api", "k", 30).await;
+    let response = check(&daemon, "api", "k", 30).await;
     let expected = json!({
         "allowed": true, "limit": "api", "key": "k", "cost": 30, "capacity": 100, "remaining": 70, "retry_after_ms": 0,
         "reset_after_ms": 30 * 3_600_000, "delay_ms": 0, "reason": null,
     });
-    assert_eq!(answer, expected);
+    assert_eq!(response, expected);
 
-    let answer = check(&daemon, "api", "k", 71).await;
-    assert_eq!((&answer["allowed"], &answer["remaining"]), (&json!(false), &json!(70)), "{answer}");
+    let response = check(&daemon, "api", "k", 71).await;
+    assert_eq!((&response["allowed"], &response["remaining"]), (&json!(false), &json!(70)), "{response}");
     // the 71st token comes within an hour
-    assert!(answer["retry_after_ms"].as_u64().is_some_and(|ms| ms > 3_500_000 && ms <= 3_600_000), "{answer}");
+    assert!(response["retry_after_ms"].as_u64().is_some_and(|ms| ms > 3_500_000 && ms <= 3_600_000), "{response}");
 
     // a request with cost 0 takes nothing and stores nothing
     assert_eq!(check(&daemon, "api", "new", 0).await["remaining"], 100);
@@ -104,9 +104,9 @@ async fn a_check_decided_by_redis_has_the_usual_response() {
 
     // a dry run is allowed, and takes the tokens that are left
     for (remaining, reason) in [(0, Value::Null), (0, json!("over_limit"))] {
-        let answer = check(&daemon, "dry", "k", 1).await;
+        let response = check(&daemon, "dry", "k", 1).await;
         assert_eq!(
-            (&answer["allowed"], &answer["remaining"], &answer["reason"]),
+            (&response["allowed"], &response["remaining"], &response["reason"]),
             (&json!(true), &json!(remaining), &reason)
         );
     }
@@ -173,14 +173,14 @@ async fn several_limits_are_granted_all_or_none_on_one_server() {
         daemon.post("/v1/checks", json!({"mode": "all", "checks": checks})).await.unwrap()
     };
 
-    let answer = all(50).await;
-    assert_eq!(answer["allowed"], true, "{answer}");
-    assert_eq!(answer["results"][3]["remaining"], 80);
+    let response = all(50).await;
+    assert_eq!(response["allowed"], true, "{response}");
+    assert_eq!(response["results"][3]["remaining"], 80);
 
-    let answer = all(11).await;
-    let reasons: Vec<&Value> = answer["results"].as_array().unwrap().iter().map(|r| &r["reason"]).collect();
+    let response = all(11).await;
+    let reasons: Vec<&Value> = response["results"].as_array().unwrap().iter().map(|r| &r["reason"]).collect();
     assert_eq!(
-        (&answer["allowed"], reasons),
+        (&response["allowed"], reasons),
         (&json!(false), vec![&Value::Null, &json!("over_limit"), &Value::Null, &Value::Null])
     );
     // neither Redis nor the node keeps any of these tokens
@@ -191,8 +191,8 @@ async fn several_limits_are_granted_all_or_none_on_one_server() {
 
     // mode "each"
     let checks = json!([{"limit": "api", "key": "k", "cost": 90}, {"limit": "api", "key": "k", "cost": 5}]);
-    let answer = daemon.post("/v1/checks", json!({"checks": checks})).await.unwrap();
-    assert_eq!((&answer["results"][0]["allowed"], &answer["results"][1]["allowed"]), (&json!(false), &json!(true)));
+    let response = daemon.post("/v1/checks", json!({"checks": checks})).await.unwrap();
+    assert_eq!((&response["results"][0]["allowed"], &response["results"][1]["allowed"]), (&json!(false), &json!(true)));
 }
 
 #[tokio::test]
@@ -295,11 +295,11 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
     let apart = apart.unwrap();
 
     assert_eq!(daemons[0].post("/v1/checks", both(&apart, 40)).await.unwrap()["allowed"], true);
-    let answer = daemons[0].post("/v1/checks", both(&apart, 1)).await.unwrap();
+    let response = daemons[0].post("/v1/checks", both(&apart, 1)).await.unwrap();
     assert_eq!(
-        (&answer["allowed"], &answer["results"][1]["reason"]),
+        (&response["allowed"], &response["results"][1]["reason"]),
         (&json!(false), &json!("over_limit")),
-        "{answer}"
+        "{response}"
     );
     until("it is given back", async || check(&daemons[1], "fixed-window", "k0", 0).await["remaining"] == 40).await;
     until("it is logged", async || daemons[0].logged("keys one after another") > 0).await;

@@ -10,17 +10,19 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
-use spillgate::cli::demo::measure::Answer;
+use spillgate::cli::demo::measure::Sample;
 use spillgate_harness::chaos::quota::take_the_rest;
+use spillgate_harness::chaos::rounds;
 use spillgate_harness::daemon::{DEADLINE, Daemon, meet, until};
 use spillgate_harness::nodes::{all_see, meet_behind, spend};
 use spillgate_harness::overshoot::certain_overshoot;
 use spillgate_harness::redis_node::{check, mode, outcome};
 use spillgate_harness::redis_server::Redis;
 use spillgate_harness::relay::Relay;
-use spillgate_harness::seeds;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+
+use crate::seeds;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The capacity of a limit that never runs out. Its level shows how many tokens were counted.
@@ -46,7 +48,7 @@ const PROMPT: Duration = Duration::from_secs(5);
 struct Granted {
     roomy: AtomicU64,
     quota: AtomicU64,
-    tight: Mutex<Vec<Answer>>,
+    tight: Mutex<Vec<Sample>>,
     slowest_us: AtomicU64,
     resting: AtomicBool,
     stopped: AtomicBool,
@@ -63,16 +65,16 @@ async fn load(daemon: spillgate::cli::client::Client, begun: Instant, granted: A
             for limit in ["api", "quota", "tight", "tight", "tight"] {
                 let sent = begun.elapsed();
                 let body = json!({"limit": limit, "key": "k"});
-                let answer = daemon.post("/v1/check", &body, Duration::from_secs(10)).await.unwrap();
+                let response = daemon.post("/v1/check", &body, Duration::from_secs(10)).await.unwrap();
                 let answered = begun.elapsed();
                 granted.slowest_us.fetch_max(u64::try_from((answered - sent).as_micros()).unwrap(), Relaxed);
-                let allowed = answer["allowed"] == true;
+                let allowed = response["allowed"] == true;
                 if limit == "api" {
                     granted.roomy.fetch_add(u64::from(allowed), Relaxed);
                 } else if limit == "quota" {
                     granted.quota.fetch_add(u64::from(allowed), Relaxed);
                 } else if allowed {
-                    granted.tight.lock().unwrap().push(Answer { node: 0, sent, answered, allowed });
+                    granted.tight.lock().unwrap().push(Sample { node: 0, sent, answered, allowed });
                 }
             }
         }
@@ -166,7 +168,7 @@ async fn all_have_counted(daemons: &[Daemon], granted: &Granted, story: &str) {
 
 #[test]
 fn random_faults_of_redis_and_the_network_neither_lose_nor_double_a_charge() {
-    seeds::run(1, 1..2, async |seed| chaos(seed, seeds::rounds(ROUNDS), "expiring-counter", round).await);
+    seeds::run(1, 1..2, async |seed| chaos(seed, rounds(ROUNDS), "expiring-counter", round).await);
 }
 
 /// Reconnected peers request each other's tables. A node that knows the others' grants from Redis must not count them
@@ -201,7 +203,7 @@ async fn chaos(
         granted.roomy.fetch_add(5, Relaxed);
         let sent = begun.elapsed();
         check(daemon, "tight", "k", 1).await;
-        granted.tight.lock().unwrap().push(Answer { node: 0, sent, answered: begun.elapsed(), allowed: true });
+        granted.tight.lock().unwrap().push(Sample { node: 0, sent, answered: begun.elapsed(), allowed: true });
     }
     all_see(&daemons, "k", (ROOMY - 15) as f64).await;
 
@@ -236,7 +238,7 @@ async fn chaos(
     println!("{} of at most {allowed:.0} granted, {over:.1} over", tight.len());
     assert!(over <= OVER_MAX, "{over} tokens over; {story}");
     let slowest = Duration::from_micros(granted.slowest_us.load(Relaxed));
-    assert!(slowest < PROMPT, "an answer took {slowest:?}; {story}");
+    assert!(slowest < PROMPT, "a response took {slowest:?}; {story}");
 
     let mut by_redis = 0;
     for daemon in &daemons {

@@ -122,8 +122,8 @@ async fn removing_a_limit_during_a_batch_in_redis_charges_no_other_limit_twice()
         assert_eq!(daemon.post("/v1/reload", json!({})).await.unwrap()["changes"], "removed more");
         redis.signal("CONT");
     };
-    let (answer, ()) = tokio::join!(daemon.post("/v1/checks", json!({"checks": checks})), reload);
-    assert!(answer.unwrap_err().to_string().contains("unknown limit"));
+    let (response, ()) = tokio::join!(daemon.post("/v1/checks", json!({"checks": checks})), reload);
+    assert!(response.unwrap_err().to_string().contains("unknown limit"));
     until("Redis decides", async || mode(&daemon).await == "redis").await;
     agree(&daemon, &redis, "k", 20.0).await;
 }

@@ -13,8 +13,9 @@ use spillgate_core::store::{Agreement, Compare, Decider, Episode, Heartbeat, Sto
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_harness::redis_server::Redis;
-use spillgate_harness::seeds;
 use spillgate_redis::{Call, Caller, Model, Script, replies};
+
+use crate::seeds;
 
 const CALLS: usize = 400;
 const KEYS: [&str; 2] = ["k", "{k} %"];

@@ -6,10 +6,11 @@ use spillgate_harness::http1::check_bytes;
 use spillgate_harness::pipeline::{Commands, bodies, post};
 use spillgate_harness::redis_node::{outcome, start};
 use spillgate_harness::redis_server::Redis;
-use spillgate_harness::seeds;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{RwLockWriteGuard, mpsc, watch};
+
+use crate::seeds;
 
 /// A daemon whose requests reach Redis at once, while the replies can be held back.
 struct Distant {
@@ -90,9 +91,9 @@ async fn requests_for_different_keys_wait_together_and_those_for_one_key_keep_th
     }
     distant.reply_once_used("k29", 10.0).await;
     for i in 0..30 {
-        let answers = bodies(&mut connection, 7).await;
-        assert!(answers.iter().all(|answer| answer["key"] == format!("k{i}")), "{answers:?}");
-        let left: Vec<_> = answers.iter().map(|answer| answer["remaining"].as_i64().unwrap()).collect();
+        let responses = bodies(&mut connection, 7).await;
+        assert!(responses.iter().all(|response| response["key"] == format!("k{i}")), "{responses:?}");
+        let left: Vec<_> = responses.iter().map(|response| response["remaining"].as_i64().unwrap()).collect();
         assert_eq!(left, [&steps.map(|step| step.2)[..], &[100, 99]].concat());
     }
     distant.assert_redis_has_decided_all().await;
@@ -109,9 +110,9 @@ async fn checks_and_batches_for_one_key_wait_together_and_in_order() {
             .await;
     }
     distant.reply_once_used("k", 100.0).await;
-    for (i, answer) in (0..).zip(bodies(&mut connection, 200).await) {
-        let decision = answer.pointer("/results/0").unwrap_or(&answer);
-        assert_eq!((&answer["allowed"], &decision["remaining"]), (&json!(i < 100), &json!(0.max(99 - i))), "{i}");
+    for (i, response) in (0..).zip(bodies(&mut connection, 200).await) {
+        let decision = response.pointer("/results/0").unwrap_or(&response);
+        assert_eq!((&response["allowed"], &decision["remaining"]), (&json!(i < 100), &json!(0.max(99 - i))), "{i}");
     }
     distant.assert_redis_has_decided_all().await;
 }

@@ -16,7 +16,7 @@ const HUNDRED: &str = "[resp]\nlisten = \"127.0.0.1:0\"\n[[limit]]\nname = \"api
 
 /// Far above the `timeout` for Redis, because the machine may be busy, but below the time after which the Redis
 /// client gives up by itself.
-const ANSWER_MAX: Duration = Duration::from_millis(900);
+const REPLY_TIME_MAX: Duration = Duration::from_millis(900);
 
 /// Connects a client to a daemon.
 async fn client(address: SocketAddr) -> redis::aio::MultiplexedConnection {
@@ -28,7 +28,7 @@ async fn client(address: SocketAddr) -> redis::aio::MultiplexedConnection {
 }
 
 /// Requests single tokens, `pipeline` at once, until one is denied. Returns the number of grants.
-async fn throttle_until_refused(address: SocketAddr, pipeline: usize) -> usize {
+async fn throttle_until_denied(address: SocketAddr, pipeline: usize) -> usize {
     let mut client = client(address).await;
     let mut commands = redis::pipe();
     for _ in 0..pipeline {
@@ -36,9 +36,9 @@ async fn throttle_until_refused(address: SocketAddr, pipeline: usize) -> usize {
     }
     let mut granted = 0;
     loop {
-        let answers: Vec<Vec<i64>> = commands.query_async(&mut client).await.unwrap();
-        assert_eq!(answers.len(), pipeline);
-        let allowed = answers.iter().filter(|a| a[0] == 0).count();
+        let replies: Vec<Vec<i64>> = commands.query_async(&mut client).await.unwrap();
+        assert_eq!(replies.len(), pipeline);
+        let allowed = replies.iter().filter(|a| a[0] == 0).count();
         granted += allowed;
         if allowed < pipeline {
             return granted;
@@ -54,7 +54,7 @@ async fn resp_commands_share_one_limit_across_nodes_that_share_only_redis() {
     let daemons = [start_with("a", &limits).await, start_with("b", &limits).await];
     let mut asking = JoinSet::new();
     for (daemon, pipeline) in daemons.iter().chain(&daemons).zip([1, 7, 16, 3]) {
-        asking.spawn(throttle_until_refused(daemon.resp.unwrap(), pipeline));
+        asking.spawn(throttle_until_denied(daemon.resp.unwrap(), pipeline));
     }
     let granted: usize = asking.join_all().await.into_iter().sum();
     assert_eq!(granted, 60, "the commands were not counted as one by Redis");
@@ -68,8 +68,8 @@ async fn resp_commands_share_one_limit_across_nodes_that_share_only_redis() {
     // a configured limit is the same over HTTP
     assert_eq!(check(&daemons[0], "api", "k", 30).await["remaining"], 70);
     let command = redis::cmd("SPILLGATE.CHECK").arg(&["api", "k", "50"]).clone();
-    let answer: Vec<redis::Value> = command.query_async(&mut client(daemons[1].resp.unwrap()).await).await.unwrap();
-    let remaining = answer.chunks(2).find(|m| m[0] == redis::Value::BulkString(b"remaining".to_vec()));
+    let reply: Vec<redis::Value> = command.query_async(&mut client(daemons[1].resp.unwrap()).await).await.unwrap();
+    let remaining = reply.chunks(2).find(|m| m[0] == redis::Value::BulkString(b"remaining".to_vec()));
     assert_eq!(remaining.unwrap()[1], redis::Value::Int(20));
     assert_eq!(check(&daemons[0], "api", "k", 0).await["remaining"], 20);
     for daemon in &daemons {
@@ -84,14 +84,14 @@ async fn resp_commands_get_replies_when_redis_is_gone() {
     let daemon = start_with("a", &limits).await;
     let mut client = client(daemon.resp.unwrap()).await;
     let ask = redis::cmd("CL.THROTTLE").arg(&["k", "9", "1", "86400"]).clone();
-    let mut answer = async || {
+    let mut reply = async || {
         let asked = Instant::now();
-        let answer: Vec<i64> = ask.query_async(&mut client).await.unwrap();
-        assert!(asked.elapsed() < ANSWER_MAX, "an answer took {:?}, of which Redis has 50 ms", asked.elapsed());
-        answer
+        let reply: Vec<i64> = ask.query_async(&mut client).await.unwrap();
+        assert!(asked.elapsed() < REPLY_TIME_MAX, "a response took {:?}, of which Redis has 50 ms", asked.elapsed());
+        reply
     };
     for round in 0..3 {
-        assert_eq!(answer().await[0], 0, "{round}");
+        assert_eq!(reply().await[0], 0, "{round}");
         if round == 0 {
             redis.signal("STOP");
         } else if round == 1 {
@@ -101,9 +101,9 @@ async fn resp_commands_get_replies_when_redis_is_gone() {
     }
     until("it is known to be down", async || mode(&daemon).await == "degraded").await;
     for granted in 3..10 {
-        assert_eq!(answer().await[0], 0, "{granted} of 10");
+        assert_eq!(reply().await[0], 0, "{granted} of 10");
     }
-    let last = answer().await;
+    let last = reply().await;
     assert_eq!((last[0], last[2]), (1, 0), "the node has counted what Redis granted: {last:?}");
 }
 
@@ -116,8 +116,8 @@ async fn resp_commands_fall_back_to_redis_only_during_a_partition() {
 
     let take = async |daemon: &Daemon, key: &str, cost: &str| {
         let command = redis::cmd("SPILLGATE.CHECK").arg(&["api", key, cost, "WAIT", "10000"]).clone();
-        let answer: Vec<redis::Value> = command.query_async(&mut client(daemon.resp.unwrap()).await).await.unwrap();
-        assert_eq!(answer[1], redis::Value::Int(1), "{answer:?}");
+        let reply: Vec<redis::Value> = command.query_async(&mut client(daemon.resp.unwrap()).await).await.unwrap();
+        assert_eq!(reply[1], redis::Value::Int(1), "{reply:?}");
     };
     let by_redis = async || outcome(&daemons[0], "allowed").await + outcome(&daemons[1], "allowed").await;
     // on a busy machine, a peer may be silent for a moment at any time, and Redis then decides

@@ -47,8 +47,8 @@ async fn start_servers() -> (Redis, Redis, Vec<Redis>) {
 async fn load(client: spillgate::cli::client::Client, stop: Arc<AtomicBool>) -> u64 {
     let mut granted = 0;
     while !stop.load(Relaxed) {
-        let answer = client.post("/v1/check", &json!({"limit": "quota", "key": "k"}), Duration::from_secs(10)).await;
-        granted += u64::from(answer.unwrap()["allowed"] == true);
+        let response = client.post("/v1/check", &json!({"limit": "quota", "key": "k"}), Duration::from_secs(10)).await;
+        granted += u64::from(response.unwrap()["allowed"] == true);
         sleep(Duration::from_millis(2)).await;
     }
     granted

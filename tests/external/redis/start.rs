@@ -29,8 +29,8 @@ async fn two_nodes_that_start_at_once_share_one_limit_from_the_first_check() {
                 *ready = true;
                 assert_eq!(mode(daemon).await, "redis", "{}", daemon.log());
             }
-            let answer = daemon.try_check(json!({"limit": "api", "key": "k", "cost": 20})).await;
-            granted += 20 * u64::from(answer["allowed"] == true);
+            let response = daemon.try_check(json!({"limit": "api", "key": "k", "cost": 20})).await;
+            granted += 20 * u64::from(response["allowed"] == true);
         }
     }
     for daemon in daemons.iter().cycle().take(10) {

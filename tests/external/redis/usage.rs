@@ -140,12 +140,12 @@ async fn nodes_that_share_only_redis_import_usage_and_reject_what_needs_a_cluste
     assert_eq!(b.client().put("/v1/usage/quota/acme", &json!({"used": 70})).await.unwrap()["used"], 70);
     assert_eq!(a.get("/v1/keys/quota/acme").await["used"], 70);
     let client = a.client();
-    let refused = [
+    let rejected = [
         client.get("/v1/usage/quota").await,
         client.get("/v1/usage/quota/acme").await,
         client.put("/v1/usage/quota/acme/extra", &json!({"tokens": 50})).await,
     ];
-    for error in refused.map(|refused| refused.unwrap_err().to_string()) {
+    for error in rejected.map(|rejected| rejected.unwrap_err().to_string()) {
         assert!(error.contains("need [cluster]"), "{error}");
     }
     assert_eq!(ask(&a, "acme", None, 0).await["remaining"], 30);

@@ -136,7 +136,7 @@ async fn a_renewed_certificate_is_used_and_a_bad_one_is_not() {
 
     mount.change(certificates().into_iter().filter(|(name, _)| name == "api.key"));
     let metrics = async || curl(&daemon, &format!("{CA} --oauth2-bearer read"), "/metrics").await;
-    until("the mistake shows", async || metrics().await.contains("\nspillgate_configuration_refused 1\n")).await;
+    until("the error shows", async || metrics().await.contains("\nspillgate_configuration_refused 1\n")).await;
     assert!(metrics().await.contains("\nspillgate_api_certificate_renewal_due_timestamp_seconds "));
     let log = Daemon::try_start(&daemon.directory, Setup { name: "b".to_owned(), ..setup() }).await.err().unwrap();
     assert!(log.contains("api.key") && log.contains("it is no key for the certificate"), "{log}");

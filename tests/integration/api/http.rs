@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
-use spillgate_harness::http1::{Answer, request};
+use spillgate_harness::http1::{Response, request};
 use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
@@ -52,49 +52,49 @@ pub async fn start() -> Daemon {
 }
 
 /// Checks that the request succeeded, and returns the response's JSON.
-fn good(answer: &Answer) -> Value {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert_eq!(answer.header("content-type"), Some("application/json"));
-    answer.json()
+fn good(response: &Response) -> Value {
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(response.header("content-type"), Some("application/json"));
+    response.json()
 }
 
 /// The headers `RateLimit-Policy`, `RateLimit` and `Retry-After`.
-fn headers(answer: &Answer) -> [Option<&str>; 3] {
-    ["ratelimit-policy", "ratelimit", "retry-after"].map(|name| answer.header(name))
+fn headers(response: &Response) -> [Option<&str>; 3] {
+    ["ratelimit-policy", "ratelimit", "retry-after"].map(|name| response.header(name))
 }
 
 #[tokio::test]
 async fn a_check_responds_in_the_documented_shape() {
     let daemon = start().await;
-    let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"user:42","cost":30}"#).await;
+    let response = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"user:42","cost":30}"#).await;
     // 30 tokens come back in 30 hours, all 100 in 100
     let expected = r#"{"allowed":true,"limit":"api","key":"user:42","cost":30,"capacity":100,"remaining":70,"retry_after_ms":0,"reset_after_ms":108000000,"delay_ms":0,"reason":null}"#;
-    assert_eq!(answer.text(), expected);
-    good(&answer);
+    assert_eq!(response.text(), expected);
+    good(&response);
     // the next token comes in an hour
     let left = r#""api";a=70;w=3600;r=70;t=3600"#;
-    assert_eq!(headers(&answer), [Some(r#""api";q=100;w=360000"#), Some(left), None]);
+    assert_eq!(headers(&response), [Some(r#""api";q=100;w=360000"#), Some(left), None]);
     // the defaults: one token, without waiting, with priority normal
-    let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"ü/\"\\"}"#).await;
-    assert_eq!((&good(&answer)["key"], &answer.json()["remaining"]), (&json!("ü/\"\\"), &json!(99)));
+    let response = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"ü/\"\\"}"#).await;
+    assert_eq!((&good(&response)["key"], &response.json()["remaining"]), (&json!("ü/\"\\"), &json!(99)));
     // the capacity of an override
-    let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"vip-1","cost":200}"#).await;
-    assert_eq!((&good(&answer)["capacity"], &answer.json()["remaining"]), (&json!(500), &json!(300)));
+    let response = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"vip-1","cost":200}"#).await;
+    assert_eq!((&good(&response)["capacity"], &response.json()["remaining"]), (&json!(500), &json!(300)));
     // until the end of the day, by the wall clock
-    let answer = daemon.post_raw("/v1/check", r#"{"limit":"daily","key":"k","cost":10}"#).await;
-    assert_eq!((&good(&answer)["remaining"], headers(&answer)[0]), (&json!(0), Some(r#""daily";q=10;w=86400"#)));
-    let reset = answer.json()["reset_after_ms"].as_u64().unwrap();
+    let response = daemon.post_raw("/v1/check", r#"{"limit":"daily","key":"k","cost":10}"#).await;
+    assert_eq!((&good(&response)["remaining"], headers(&response)[0]), (&json!(0), Some(r#""daily";q=10;w=86400"#)));
+    let reset = response.json()["reset_after_ms"].as_u64().unwrap();
     assert!((1..=86_400_000).contains(&reset), "{reset}");
     let reset = reset.div_ceil(1000);
-    assert_eq!(headers(&answer)[1], Some(format!(r#""daily";a=0;w={reset};r=0;t={reset}"#).as_str()));
+    assert_eq!(headers(&response)[1], Some(format!(r#""daily";a=0;w={reset};r=0;t={reset}"#).as_str()));
 }
 
 #[tokio::test]
 async fn a_denial_has_a_reason_and_a_retry_time() {
     let daemon = start().await;
     daemon.check("k", 100).await;
-    let answer = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"k","cost":2}"#).await;
-    let denied = good(&answer);
+    let response = daemon.post_raw("/v1/check", r#"{"limit":"api","key":"k","cost":2}"#).await;
+    let denied = good(&response);
     for (member, value) in [
         ("allowed", json!(false)),
         ("reason", json!("over_limit")),
@@ -110,8 +110,8 @@ async fn a_denial_has_a_reason_and_a_retry_time() {
     assert!((7_140_000..=7_200_000).contains(&wait), "{denied}");
     // all headers give the same time for a retry
     let wait = wait.div_ceil(1000);
-    assert_eq!(headers(&answer)[1], Some(format!(r#""api";a=0;w={wait};r=0;t={wait}"#).as_str()));
-    assert_eq!(headers(&answer)[2], Some(wait.to_string().as_str()));
+    assert_eq!(headers(&response)[1], Some(format!(r#""api";a=0;w={wait};r=0;t={wait}"#).as_str()));
+    assert_eq!(headers(&response)[2], Some(wait.to_string().as_str()));
 
     // a low priority must leave a fifth of the tokens
     daemon.check("low", 79).await;
@@ -122,16 +122,16 @@ async fn a_denial_has_a_reason_and_a_retry_time() {
 
     // a dry run never denies, but gives the reason
     for reason in [Value::Null, json!("over_limit")] {
-        let answer = daemon.post("/v1/check", json!({"limit": "dry", "key": "k"})).await.unwrap();
-        assert_eq!((&answer["allowed"], &answer["reason"]), (&json!(true), &reason), "{answer}");
-        assert_eq!(answer["retry_after_ms"], 0, "{answer}");
+        let response = daemon.post("/v1/check", json!({"limit": "dry", "key": "k"})).await.unwrap();
+        assert_eq!((&response["allowed"], &response["reason"]), (&json!(true), &reason), "{response}");
+        assert_eq!(response["retry_after_ms"], 0, "{response}");
     }
 
     // in a leaky bucket, the second request waits for its turn, and no request waits longer than `max_delay`
     for (allowed, delay) in [(true, 0..=0), (true, 3_540_000..=3_600_000), (false, 0..=0)] {
-        let answer = daemon.post("/v1/check", json!({"limit": "mail", "key": "k"})).await.unwrap();
-        assert_eq!(answer["allowed"], allowed, "{answer}");
-        assert!(delay.contains(&answer["delay_ms"].as_u64().unwrap()), "{answer}");
+        let response = daemon.post("/v1/check", json!({"limit": "mail", "key": "k"})).await.unwrap();
+        assert_eq!(response["allowed"], allowed, "{response}");
+        assert!(delay.contains(&response["delay_ms"].as_u64().unwrap()), "{response}");
     }
 }
 
@@ -179,38 +179,38 @@ async fn a_batch_is_decided_per_check_or_atomically_by_its_mode() {
         r#"[{"limit":"api","key":"a","cost":60},{"limit":"api","key":"b","cost":100},{"limit":"api","key":"b"}]"#;
 
     // mode "all": 101 of 100 tokens can never be granted together, and no token stays charged
-    let answer = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks},"mode":"all"}}"#)).await;
+    let response = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks},"mode":"all"}}"#)).await;
     let expected = concat!(
         r#"{"allowed":false,"results":["#,
         r#"{"allowed":false,"limit":"api","key":"a","cost":60,"capacity":100,"remaining":100,"retry_after_ms":null,"reset_after_ms":0,"delay_ms":0,"reason":null},"#,
         r#"{"allowed":false,"limit":"api","key":"b","cost":100,"capacity":100,"remaining":100,"retry_after_ms":null,"reset_after_ms":0,"delay_ms":0,"reason":null},"#,
         r#"{"allowed":false,"limit":"api","key":"b","cost":1,"capacity":100,"remaining":100,"retry_after_ms":null,"reset_after_ms":0,"delay_ms":0,"reason":"too_large"}]}"#,
     );
-    assert_eq!(answer.text(), expected);
+    assert_eq!(response.text(), expected);
     let left = r#""api";a=100;w=3600;r=100;t=3600"#;
-    assert_eq!(headers(&answer), [Some(r#""api";q=100;w=360000"#), Some(left), None]);
+    assert_eq!(headers(&response), [Some(r#""api";q=100;w=360000"#), Some(left), None]);
     assert_eq!((daemon.level("a").await, daemon.level("b").await), (100.0, 100.0));
 
     // mode "each", which is the default
-    let answer = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks}}}"#)).await;
-    let results = good(&answer)["results"].clone();
+    let response = daemon.post_raw("/v1/checks", format!(r#"{{"checks":{checks}}}"#)).await;
+    let results = good(&response)["results"].clone();
     let allowed: Vec<bool> = results.as_array().unwrap().iter().map(|r| r["allowed"].as_bool().unwrap()).collect();
-    assert_eq!((answer.json()["allowed"].clone(), allowed), (json!(false), vec![true, true, false]));
+    assert_eq!((response.json()["allowed"].clone(), allowed), (json!(false), vec![true, true, false]));
     assert_eq!(daemon.check("a", 0).await["remaining"], 40);
 
     // mode "all", with enough tokens
     let fits =
         json!({"checks": [{"limit": "api", "key": "c"}, {"limit": "daily", "key": "c", "cost": 5}], "mode": "all"});
-    let answer = daemon.post("/v1/checks", fits.clone()).await.unwrap();
-    assert_eq!((&answer["allowed"], &answer["results"][1]["remaining"]), (&json!(true), &json!(5)));
-    let answer = daemon.post_raw("/v1/checks", fits.to_string()).await;
-    assert_eq!(answer.header("ratelimit-policy"), Some(r#""api";q=100;w=360000, "daily";q=10;w=86400"#));
+    let response = daemon.post("/v1/checks", fits.clone()).await.unwrap();
+    assert_eq!((&response["allowed"], &response["results"][1]["remaining"]), (&json!(true), &json!(5)));
+    let response = daemon.post_raw("/v1/checks", fits.to_string()).await;
+    assert_eq!(response.header("ratelimit-policy"), Some(r#""api";q=100;w=360000, "daily";q=10;w=86400"#));
 
     // a thousand checks are the maximum; if one costs more than the burst, only that one is denied
     let mut many: Vec<Value> = (0..999).map(|i| json!({"limit": "api", "key": format!("many{i}")})).collect();
     many.push(json!({"limit": "api", "key": "k", "cost": 101}));
-    let answer = daemon.post("/v1/checks", json!({"checks": many})).await.unwrap();
-    let results = answer["results"].as_array().unwrap();
+    let response = daemon.post("/v1/checks", json!({"checks": many})).await.unwrap();
+    let results = response["results"].as_array().unwrap();
     assert_eq!(results.iter().filter(|r| r["allowed"] == true).count(), 999);
     assert_eq!(results[999]["reason"], "too_large", "{}", results[999]);
 }
@@ -237,9 +237,9 @@ async fn an_inline_limit_counts_apart_from_the_configured_limit_of_its_name() {
     let daemon = start().await;
     let own = json!({"name": "api", "rate": "1/h", "burst": 20, "algorithm": "token-bucket", "accuracy": "strict"});
     let body = json!({"limit": own, "key": "k", "cost": 5});
-    let answer = daemon.post_raw("/v1/check", body.to_string()).await;
-    assert_eq!((&good(&answer)["limit"], &answer.json()["remaining"]), (&json!("api"), &json!(15)));
-    assert_eq!(headers(&answer)[0], Some(r#""api";q=20;w=72000"#));
+    let response = daemon.post_raw("/v1/check", body.to_string()).await;
+    assert_eq!((&good(&response)["limit"], &response.json()["remaining"]), (&json!("api"), &json!(15)));
+    assert_eq!(headers(&response)[0], Some(r#""api";q=20;w=72000"#));
     // it does not change the configured limit with the same name
     assert_eq!(daemon.check("k", 0).await["remaining"], 100);
     let refunded = daemon.post("/v1/refund", json!({"limit": body["limit"], "key": "k", "cost": 2})).await.unwrap();
@@ -252,16 +252,16 @@ async fn an_inline_limit_counts_apart_from_the_configured_limit_of_its_name() {
 async fn refunds_and_resets_return_no_more_than_was_used() {
     let daemon = start().await;
     daemon.check("k", 50).await;
-    let answer = daemon.post_raw("/v1/refund", r#"{"limit":"api","key":"k","cost":20}"#).await;
-    assert_eq!(answer.text(), r#"{"limit":"api","key":"k","refunded":20,"capacity":100,"remaining":70}"#);
-    good(&answer);
-    let answer = daemon.post_raw("/v1/refund", r#"{"limit":"api","key":"k","cost":1000}"#).await;
-    assert_eq!((&good(&answer)["refunded"], &answer.json()["remaining"]), (&json!(30), &json!(100)));
+    let response = daemon.post_raw("/v1/refund", r#"{"limit":"api","key":"k","cost":20}"#).await;
+    assert_eq!(response.text(), r#"{"limit":"api","key":"k","refunded":20,"capacity":100,"remaining":70}"#);
+    good(&response);
+    let response = daemon.post_raw("/v1/refund", r#"{"limit":"api","key":"k","cost":1000}"#).await;
+    assert_eq!((&good(&response)["refunded"], &response.json()["remaining"]), (&json!(30), &json!(100)));
     daemon.check("k", 100).await;
-    let answer = daemon.post_raw("/v1/reset", r#"{"limit":"api","key":"k"}"#).await;
-    assert_eq!(answer.text(), r#"{"limit":"api","key":"k","refunded":100,"capacity":100,"remaining":100}"#);
-    let answer = daemon.post_raw("/v1/reset", r#"{"limit":"api","key":"never seen"}"#).await;
-    assert_eq!((&good(&answer)["refunded"], &answer.json()["remaining"]), (&json!(0), &json!(100)));
+    let response = daemon.post_raw("/v1/reset", r#"{"limit":"api","key":"k"}"#).await;
+    assert_eq!(response.text(), r#"{"limit":"api","key":"k","refunded":100,"capacity":100,"remaining":100}"#);
+    let response = daemon.post_raw("/v1/reset", r#"{"limit":"api","key":"never seen"}"#).await;
+    assert_eq!((&good(&response)["refunded"], &response.json()["remaining"]), (&json!(0), &json!(100)));
 }
 
 #[tokio::test]
@@ -388,9 +388,9 @@ async fn a_drained_node_responds_503_to_checks_but_serves_status_and_refunds() {
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}]}"#),
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}],"mode":"all"}"#),
     ] {
-        let refused = kept.post(path, body).await;
-        refused.assert_problem(503, "draining", &["ask another node"]);
-        assert_eq!(refused.header("retry-after"), Some("1"));
+        let rejected = kept.post(path, body).await;
+        rejected.assert_problem(503, "draining", &["ask another node"]);
+        assert_eq!(rejected.header("retry-after"), Some("1"));
     }
     kept.ask("GET", "/readyz", &[], b"").await.assert_problem(503, "draining", &[]);
     assert_eq!(kept.ask("GET", "/healthz", &[], b"").await.status, 200);

@@ -32,7 +32,7 @@ async fn one_connection_carries_many_requests() {
     let mut connection = daemon.connect().await;
     for i in 1..=50 {
         connection.send(check_bytes("k")).await;
-        assert_eq!(connection.answer().await.json()["remaining"], 1000 - i);
+        assert_eq!(connection.response().await.json()["remaining"], 1000 - i);
         // an error does not close the connection, and neither does a response without a body
         connection.post("/v1/check", "{").await.assert_problem(400, "malformed", &[]);
         assert_eq!(connection.ask("GET", "/healthz", &[], b"").await.status, 200);
@@ -43,7 +43,7 @@ async fn one_connection_carries_many_requests() {
     connection.assert_end().await;
     let mut old = daemon.connect().await;
     old.send(b"GET /healthz HTTP/1.0\r\n\r\n").await;
-    assert_eq!(old.answer().await.status, 200);
+    assert_eq!(old.response().await.status, 200);
     old.assert_end().await;
 }
 
@@ -54,21 +54,21 @@ async fn pipelined_requests_get_responses_in_order() {
     let many: Vec<u8> = (0..200).flat_map(|i| check_bytes(&format!("key-{}", i % 10))).collect();
     connection.send(&many).await;
     for i in 0..200 {
-        let answer = connection.answer().await.json();
+        let response = connection.response().await.json();
         let expected = (format!("key-{}", i % 10), 1000 - 1 - i / 10);
-        assert_eq!((&answer["key"], &answer["remaining"]), (&json!(expected.0), &json!(expected.1)));
+        assert_eq!((&response["key"], &response["remaining"]), (&json!(expected.0), &json!(expected.1)));
     }
     // each response has the place of its request, also after an error
     let mixed = [check_bytes("a"), request("GET", "/nowhere", &[], b""), check_bytes("a")].concat();
     connection.send(mixed).await;
     for status in [200, 404, 200] {
-        assert_eq!(connection.answer().await.status, status);
+        assert_eq!(connection.response().await.status, status);
     }
     // a request that arrives byte by byte
     for byte in check_bytes("slow") {
         connection.send([byte]).await;
     }
-    assert_eq!(connection.answer().await.json()["remaining"], 999);
+    assert_eq!(connection.response().await.json()["remaining"], 999);
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn http_2_is_spoken_with_prior_knowledge() {
     let (send, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
     let connection = tokio::spawn(connection);
     // all at once, on one connection
-    let answers = (0..100).map(|i| {
+    let responses = (0..100).map(|i| {
         let mut send = send.clone();
         tokio::spawn(async move {
             let body = json!({"limit": "api", "key": format!("key-{}", i % 10)}).to_string();
@@ -92,7 +92,7 @@ async fn http_2_is_spoken_with_prior_knowledge() {
             serde_json::from_slice::<Value>(&body).unwrap()["allowed"] == true
         })
     });
-    for answer in answers.collect::<Vec<_>>() {
+    for answer in responses.collect::<Vec<_>>() {
         assert!(answer.await.unwrap());
     }
     drop(send);
@@ -133,7 +133,7 @@ async fn a_unix_socket_serves_the_same_api_and_counts_as_tcp() {
     let mut connection = Http1::unix(&path).await;
     connection.send([check_bytes("k"), check_bytes("k")].concat()).await;
     for left in [999, 998] {
-        assert_eq!(connection.answer().await.json()["remaining"], left);
+        assert_eq!(connection.response().await.json()["remaining"], left);
     }
     // the TCP port and the socket share the same counts
     assert_eq!(daemon.check("k", 1).await["remaining"], 997);
@@ -185,9 +185,9 @@ async fn the_token_is_required_on_tcp_and_unix_sockets_except_for_health() {
         missing.assert_problem(401, "unauthorized", &["token is missing", "Authorization: Bearer TOKEN"]);
         assert_eq!(missing.header("www-authenticate").map(|v| v.split(' ').next()), Some(Some("Bearer")));
         for wrong in wrong {
-            let answer = connection.ask(method, path, &[("authorization", wrong)], body).await;
-            answer.assert_problem(401, "unauthorized", &["token is wrong"]);
-            assert!(!answer.text().contains("s3cret"), "{}", answer.text());
+            let response = connection.ask(method, path, &[("authorization", wrong)], body).await;
+            response.assert_problem(401, "unauthorized", &["token is wrong"]);
+            assert!(!response.text().contains("s3cret"), "{}", response.text());
         }
     }
 

@@ -8,5 +8,5 @@ mod http2;
 pub mod listeners;
 mod metrics;
 mod pipelines;
-mod refusals;
+mod rejections;
 mod resp;

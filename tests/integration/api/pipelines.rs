@@ -59,11 +59,11 @@ async fn requests_for_other_keys_pass_a_waiting_one_and_those_for_its_key_do_not
     // each response is sent as soon as those before it are
     for _ in 0..2 {
         refund(&daemon, "empty", 1).await;
-        assert_eq!(connection.answer().await.json()["allowed"], true);
+        assert_eq!(connection.response().await.json()["allowed"], true);
     }
-    let mut answers = bodies(&mut connection, later.len()).await;
-    answers[2] = answers[2]["results"][1].clone();
-    let left: Vec<_> = answers.iter().map(|answer| answer["remaining"].as_i64().unwrap()).collect();
+    let mut responses = bodies(&mut connection, later.len()).await;
+    responses[2] = responses[2]["results"][1].clone();
+    let left: Vec<_> = responses.iter().map(|response| response["remaining"].as_i64().unwrap()).collect();
     assert_eq!(left, [-3, 10, 9, 8, 6, 7, 6, 9]);
     until("the reset is logged", async || daemon.logged("a change was requested") == 1).await;
 }
@@ -84,11 +84,11 @@ async fn a_request_of_another_kind_keeps_its_place_and_later_checks_wait_togethe
     connection.send(requests.concat()).await;
     until_waiting(&daemon, "empty", 1).await;
     refund(&daemon, "empty", 1).await;
-    let answers = bodies(&mut connection, 4).await;
-    assert_eq!((&answers[1]["waiting"], answers[2]["results"].as_array().unwrap().len()), (&json!(0), 1000));
+    let responses = bodies(&mut connection, 4).await;
+    assert_eq!((&responses[1]["waiting"], responses[2]["results"].as_array().unwrap().len()), (&json!(0), 1000));
     until_left(&daemon, "last", 9).await;
     refund(&daemon, "second", 1).await;
-    assert!(bodies(&mut connection, 2).await.iter().all(|answer| answer["allowed"] == true));
+    assert!(bodies(&mut connection, 2).await.iter().all(|response| response["allowed"] == true));
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn checks_that_wait_for_peers_together_get_all_their_tokens() {
     let daemons = start_cluster(3, limits).await;
     let mut connection = daemons[0].connect().await;
     connection.send([check_bytes("a"), check_bytes("b")].concat().repeat(100)).await;
-    let answers = bodies(&mut connection, 200).await;
-    assert!(answers.iter().zip(["a", "b"].iter().cycle()).all(|(answer, key)| answer["key"] == *key));
-    assert_eq!(answers.iter().filter(|answer| answer["allowed"] == true).count(), 180);
+    let responses = bodies(&mut connection, 200).await;
+    assert!(responses.iter().zip(["a", "b"].iter().cycle()).all(|(response, key)| response["key"] == *key));
+    assert_eq!(responses.iter().filter(|response| response["allowed"] == true).count(), 180);
 }

@@ -31,11 +31,11 @@ impl Raw {
     }
 
     /// Sends lines, and waits for exactly this reply.
-    async fn ask(&mut self, lines: &str, answer: &str) {
+    async fn ask(&mut self, lines: &str, reply: &str) {
         self.0.write_all(lines.as_bytes()).await.unwrap();
-        let mut seen = vec![0; answer.len()];
+        let mut seen = vec![0; reply.len()];
         timeout(DEADLINE, self.0.read_exact(&mut seen)).await.expect("no answer").unwrap();
-        assert_eq!(String::from_utf8_lossy(&seen), answer);
+        assert_eq!(String::from_utf8_lossy(&seen), reply);
     }
 
     /// Waits for the end of the connection, and returns what came before it.
@@ -117,7 +117,7 @@ async fn hostile_clients_use_bounded_memory_and_delay_no_other_client() {
                 polite.ask("CL.THROTTLE polite 100000 1 86400\r\n", "*5\r\n:0\r\n").await;
                 let mut rest = [0; 64];
                 assert!(timeout(DEADLINE, polite.0.read(&mut rest)).await.unwrap().unwrap() > 0);
-                assert!(asked.elapsed() < Duration::from_secs(2), "an answer took {:?}", asked.elapsed());
+                assert!(asked.elapsed() < Duration::from_secs(2), "a response took {:?}", asked.elapsed());
             }
         }
         assert!(start.elapsed() < DEADLINE * 2, "the hostile ones do not end");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spillgate::cli::demo::Plan;
 use spillgate::cli::demo::load::Load;
-use spillgate::cli::demo::measure::{Answer, Measure};
+use spillgate::cli::demo::measure::{Measure, Sample};
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
 use spillgate_harness::nodes::exhaust;
 use spillgate_harness::overshoot::certain_overshoot;
@@ -33,17 +33,17 @@ async fn offer(plan: &Plan, daemons: &[Daemon]) -> Measure {
 
 #[test]
 fn measured_overshoot_excludes_what_latency_can_explain() {
-    let answer = |sent: u64, answered: u64| Answer {
+    let response = |sent: u64, answered: u64| Sample {
         node: 0,
         sent: Duration::from_millis(sent),
         answered: Duration::from_millis(answered),
         allowed: true,
     };
     // 15 at once, where the limit is 10 a second with a burst of 10
-    let at_once: Vec<Answer> = (0..15).map(|_| answer(1000, 1000)).collect();
+    let at_once: Vec<Sample> = (0..15).map(|_| response(1000, 1000)).collect();
     assert!((certain_overshoot(&at_once, 10.0, 10.0) - 5.0).abs() < 1e-9);
     // the same responses, but five of the requests were sent half a second earlier
-    let late: Vec<Answer> = (0..15).map(|i| answer(if i < 5 { 500 } else { 1000 }, 1000)).collect();
+    let late: Vec<Sample> = (0..15).map(|i| response(if i < 5 { 500 } else { 1000 }, 1000)).collect();
     assert_eq!(certain_overshoot(&late, 10.0, 10.0), 0.0);
 }
 
@@ -56,7 +56,7 @@ async fn holds_the_limit(accuracy: &'static str) {
         let daemons = start_cluster(plan.nodes, &limit).await;
         let measure = offer(&plan, &daemons).await;
         let (rate, burst) = (RATE as f64, RATE as f64);
-        let over = certain_overshoot(measure.answers(), rate, burst);
+        let over = certain_overshoot(measure.samples(), rate, burst);
         let verdict = measure.verdict();
         // on a busy machine, peers respond late, and then `bounded` uses its allowed overshoot
         let promised = if accuracy == "bounded" { burst / 20.0 } else { 1e-6 };

@@ -42,8 +42,8 @@ confirm_wait = "2s"
 "#;
 
 async fn post(daemon: &Daemon, path: &str, body: Value) -> Value {
-    let answer = daemon.post(path, body.clone()).await;
-    answer.unwrap_or_else(|e| panic!("{path} {body} at {}: {e}", daemon.name))
+    let response = daemon.post(path, body.clone()).await;
+    response.unwrap_or_else(|e| panic!("{path} {body} at {}: {e}", daemon.name))
 }
 
 async fn level(daemon: &Daemon, limit: &str, key: &str) -> f64 {
@@ -57,15 +57,15 @@ async fn a_refund_and_a_reset_reach_the_peers() {
     spend(&daemons[1], "k", 10).await;
     all_see(&daemons, "k", 40.0).await;
     // a refund at another node than the one that granted the tokens
-    let answer = post(&daemons[2], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 25})).await;
-    assert_eq!((&answer["refunded"], &answer["remaining"]), (&25.into(), &65.into()), "{answer}");
+    let response = post(&daemons[2], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 25})).await;
+    assert_eq!((&response["refunded"], &response["remaining"]), (&25.into(), &65.into()), "{response}");
     all_see(&daemons, "k", 65.0).await;
-    let answer = post(&daemons[1], "/v1/reset", json!({"limit": "api", "key": "k"})).await;
-    assert_eq!((&answer["refunded"], &answer["remaining"]), (&35.into(), &100.into()), "{answer}");
+    let response = post(&daemons[1], "/v1/reset", json!({"limit": "api", "key": "k"})).await;
+    assert_eq!((&response["refunded"], &response["remaining"]), (&35.into(), &100.into()), "{response}");
     all_see(&daemons, "k", 100.0).await;
     // a full bucket takes no refund
-    let answer = post(&daemons[0], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 5})).await;
-    assert_eq!(answer["remaining"], 100, "{answer}");
+    let response = post(&daemons[0], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 5})).await;
+    assert_eq!(response["remaining"], 100, "{response}");
     all_see(&daemons, "k", 100.0).await;
 }
 
@@ -91,8 +91,8 @@ async fn an_override_holds_at_all_nodes() {
     let daemons = start_cluster(2, LIMITS).await;
     spend(&daemons[0], "premium-1", 150).await;
     all_see(&daemons, "premium-1", 850.0).await;
-    let answer = daemons[1].check("premium-1", 0).await;
-    assert_eq!((&answer["capacity"], &answer["remaining"]), (&1000.into(), &850.into()), "{answer}");
+    let response = daemons[1].check("premium-1", 0).await;
+    assert_eq!((&response["capacity"], &response["remaining"]), (&1000.into(), &850.into()), "{response}");
     assert_eq!(daemons[1].check("premium", 0).await["capacity"], 100);
 }
 
@@ -145,8 +145,8 @@ async fn a_request_that_waits_gets_what_another_node_gives_back() {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         post(&daemons[0], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 80})).await
     };
-    let (answer, _) = tokio::join!(waiting, giving);
-    assert_eq!(answer["allowed"], true, "{answer}");
+    let (response, _) = tokio::join!(waiting, giving);
+    assert_eq!(response["allowed"], true, "{response}");
 }
 
 #[tokio::test]
@@ -173,8 +173,8 @@ async fn a_check_waits_for_peers_as_long_as_confirm_wait_allows() {
     // a node's share of 300 tokens is a hundred; larger amounts are granted, too, because each request waits for the
     // peers
     for _ in 0..60 {
-        let answer = post(&daemons[0], "/v1/check", take("patient")).await;
-        assert_eq!(answer["allowed"], true, "{answer}");
+        let response = post(&daemons[0], "/v1/check", take("patient")).await;
+        assert_eq!(response["allowed"], true, "{response}");
     }
 }
 
@@ -195,9 +195,9 @@ async fn a_denied_atomic_batch_takes_no_tokens_at_any_node() {
             level(daemon, "api", "k").await == 75.0 && level(daemon, "small", "k").await == 8.0
         })
         .await;
-        let refused = post(daemon, "/v1/checks", both(9)).await;
-        assert_eq!(refused["allowed"], false, "{refused}");
-        assert_eq!(refused["results"][1]["reason"], "over_limit", "{refused}");
+        let denied = post(daemon, "/v1/checks", both(9)).await;
+        assert_eq!(denied["allowed"], false, "{denied}");
+        assert_eq!(denied["results"][1]["reason"], "over_limit", "{denied}");
     }
     // one more grant: if a denied batch had left anything to report, the peers would have heard of it before this
     // grant

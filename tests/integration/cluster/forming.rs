@@ -283,8 +283,8 @@ async fn a_partitioned_node_keeps_probing_its_peer_and_reconnects() {
     relay.split(&["a"], &["b"]);
     // fills the connection with data; QUIC also probes less often the longer it hears nothing
     let checks: Vec<_> = (0..1000).map(|i| serde_json::json!({"limit": "api", "key": format!("user-{i}")})).collect();
-    let answer = daemons[0].post("/v1/checks", serde_json::json!({"checks": checks})).await.unwrap();
-    assert_eq!(answer["allowed"], true);
+    let response = daemons[0].post("/v1/checks", serde_json::json!({"checks": checks})).await.unwrap();
+    assert_eq!(response["allowed"], true);
     sleep(Duration::from_secs(2)).await;
     let before = relay.fates("a", "b").cut;
     sleep(Duration::from_secs(1)).await;

@@ -26,7 +26,7 @@ async fn during_the_stop_delay_a_node_responds_and_closes_client_connections() {
     for bytes in [check_bytes("k"), request("GET", "/v1/allow/web", &[], b""), request("GET", "/v1/limits", &[], b"")] {
         let mut connection = daemon.connect().await;
         connection.send(&bytes).await;
-        assert_eq!(connection.answer().await.header("connection"), None);
+        assert_eq!(connection.response().await.header("connection"), None);
         kept.push((connection, bytes));
     }
     let stream = TokioIo::new(TcpStream::connect(daemon.http).await.unwrap());
@@ -37,7 +37,7 @@ async fn during_the_stop_delay_a_node_responds_and_closes_client_connections() {
     until("it is not ready", async || !daemon.ready().await).await;
     for (mut connection, bytes) in kept {
         connection.send(&bytes).await;
-        let answer = connection.answer().await;
+        let answer = connection.response().await;
         assert!(answer.status < 300, "{}", answer.text());
         assert_eq!(answer.header("connection"), Some("close"));
         connection.assert_end().await;

@@ -45,23 +45,23 @@ async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
 
     let body = json!({"limit": "api", "key": "k", "wait_ms": 50_000}).to_string();
     let waiting = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
-    let (refused, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let (rejected, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
     let more = 200;
     for _ in 0..HELD_MAX + more {
-        let (address, waiting, refused) = (daemon.http, waiting.clone(), refused.clone());
+        let (address, waiting, rejected) = (daemon.http, waiting.clone(), rejected.clone());
         asking.spawn(async move {
             let mut connection = Http1::tcp(address).await;
             connection.send(waiting).await;
-            let answer = connection.answer().await.json();
-            let allowed = answer["allowed"] == true;
-            assert!(allowed || answer["reason"] == "queue_full", "{answer}");
-            refused.fetch_add(u64::from(!allowed), Relaxed);
+            let response = connection.response().await.json();
+            let allowed = response["allowed"] == true;
+            assert!(allowed || response["reason"] == "queue_full", "{response}");
+            rejected.fetch_add(u64::from(!allowed), Relaxed);
             u64::from(allowed)
         });
     }
 
-    until("those beyond are told to come again", async || refused.load(Relaxed) >= more as u64).await;
-    assert_eq!(refused.load(Relaxed), more as u64, "and none besides");
+    until("those beyond are told to come again", async || rejected.load(Relaxed) >= more as u64).await;
+    assert_eq!(rejected.load(Relaxed), more as u64, "and none besides");
     assert_eq!(daemon.check("other", 1000).await["allowed"], true);
     let other = daemon.post("/v1/check", json!({"limit": "api", "key": "other", "wait_ms": 10})).await.unwrap();
     assert_eq!(other["reason"], "over_limit", "it has had room to wait");
@@ -77,8 +77,8 @@ async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
     // lets the other requests end: each waits for its own token
     let reset = async || daemon.post("/v1/reset", json!({"limit": "api", "key": "k"})).await.unwrap();
     let mut granted = 0;
-    while let Some(answer) = asking.join_next().await {
-        granted += answer.unwrap();
+    while let Some(response) = asking.join_next().await {
+        granted += response.unwrap();
         if granted % 1000 == 0 && granted > 0 {
             reset().await;
         }
@@ -103,9 +103,9 @@ async fn under_more_load_than_the_machine_has_every_client_is_served_and_every_g
             let mut granted = 0u64;
             while Instant::now() < end {
                 connection.send(check_bytes("k")).await;
-                let answer = connection.answer().await;
-                assert_eq!(answer.status, 200);
-                granted += u64::from(answer.json()["allowed"] == true);
+                let response = connection.response().await;
+                assert_eq!(response.status, 200);
+                granted += u64::from(response.json()["allowed"] == true);
             }
             granted
         });
@@ -294,7 +294,7 @@ async fn start_small(n: usize) -> Vec<Daemon> {
     daemons
 }
 
-async fn refused(daemon: &Daemon) -> f64 {
+async fn rejected(daemon: &Daemon) -> f64 {
     sample(daemon, "spillgate_gossip_refused_frames_total").await
 }
 
@@ -320,7 +320,7 @@ async fn false_counts_from_a_peer_affect_only_the_keys_that_they_name() {
         KeyItem::Piece(Piece { share: u32::MAX, amount: Amount::ZERO, stamp: 0, reset: 0, left: None }),
     )]);
     for daemon in &daemons {
-        until("that is refused", async || refused(daemon).await == 1.0).await;
+        until("that is refused", async || rejected(daemon).await == 1.0).await;
     }
 
     // a lie affects only its key, and a reset repairs that
@@ -380,7 +380,7 @@ async fn malformed_peer_messages_are_rejected_and_change_no_count() {
         }
     }
     for daemon in &daemons {
-        until("they are refused", async || refused(daemon).await == 4.0).await;
+        until("they are refused", async || rejected(daemon).await == 4.0).await;
         until("that is logged", async || daemon.logged("a message was dropped") > 0).await;
         assert_eq!(daemon.logged("a message was dropped"), 1, "once in a thousand: {}", daemon.log());
     }

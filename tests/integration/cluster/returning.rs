@@ -22,11 +22,11 @@ async fn back(daemon: &Daemon) -> (f64, u64) {
     let first = async {
         loop {
             // requests tokens from the start, whether the node is ready or not
-            let answer = daemon.try_check(serde_json::json!({"limit": "api", "key": "k"})).await;
-            if answer["allowed"] == true {
-                return answer["remaining"].as_u64().unwrap();
+            let response = daemon.try_check(serde_json::json!({"limit": "api", "key": "k"})).await;
+            if response["allowed"] == true {
+                return response["remaining"].as_u64().unwrap();
             }
-            assert!(Instant::now() < deadline, "{} grants nothing: {answer} {}", daemon.name, daemon.log());
+            assert!(Instant::now() < deadline, "{} grants nothing: {response} {}", daemon.name, daemon.log());
         }
     };
     tokio::join!(ready, first)
@@ -117,8 +117,8 @@ async fn a_restarted_node_has_the_counts_of_all_keys_before_its_first_grant() {
     for batch in 0..15 {
         let check = |i: u32| serde_json::json!({"limit": "api", "key": key(1000 * batch + i), "cost": 20});
         let checks: Vec<_> = (0..1000).map(check).collect();
-        let answer = daemons[1].post("/v1/checks", serde_json::json!({"checks": checks})).await.unwrap();
-        assert_eq!(answer["allowed"], true);
+        let response = daemons[1].post("/v1/checks", serde_json::json!({"checks": checks})).await.unwrap();
+        assert_eq!(response["allowed"], true);
     }
     relay.set_all(Path::delayed(30));
     let a = daemons.remove(0).restart().await;
@@ -127,9 +127,9 @@ async fn a_restarted_node_has_the_counts_of_all_keys_before_its_first_grant() {
     for i in 0.. {
         let key = key(i * 7919 % 15_000);
         let body = serde_json::json!({"limit": "api", "key": key, "wait_ms": 1000});
-        let answer = a.try_check(body).await;
-        if answer["allowed"] == true {
-            assert_eq!(answer["remaining"], 79, "{key}, after {granted} others: {}", a.log());
+        let response = a.try_check(body).await;
+        if response["allowed"] == true {
+            assert_eq!(response["remaining"], 79, "{key}, after {granted} others: {}", a.log());
             granted += 1;
         }
         if granted == 100 {

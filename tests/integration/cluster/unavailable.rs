@@ -91,7 +91,7 @@ async fn at_a_joining_node_the_pipelined_checks_of_one_key_wait_together() {
     connection.send(one.repeat(200)).await;
     let all = async {
         for _ in 0..200 {
-            assert_eq!(connection.answer().await.status, 503);
+            assert_eq!(connection.response().await.status, 503);
         }
     };
     timeout(Duration::from_secs(60), all).await.expect("one after another, they take 200 s");
@@ -117,8 +117,8 @@ async fn a_joining_node_responds_to_a_gateway_by_the_unavailable_setting_of_the_
     let (daemon, _relay) = joining().await;
     for (rule, status) in [("lenient", 200), ("both", 200), ("wary", 429)] {
         let (path, client) = (format!("/v1/allow/{rule}"), [("X-Forwarded-For", "192.0.2.1")]);
-        let answer = Http1::tcp(daemon.http).await.ask("GET", &path, &client, b"").await;
-        assert_eq!(answer.status, status, "{rule}");
+        let response = Http1::tcp(daemon.http).await.ask("GET", &path, &client, b"").await;
+        assert_eq!(response.status, status, "{rule}");
     }
 }
 

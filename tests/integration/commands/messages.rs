@@ -38,15 +38,15 @@ async fn the_error_for_too_large_a_cost_names_the_setting_to_raise() {
         let advice = if name.ends_with("-bucket") { "raise the limit's burst" } else { "raise the limit's rate" };
         for limit in [json!(name), json!({"name": format!("own-{name}"), "rate": "5/d", "algorithm": name})] {
             for path in ["/v1/check", "/v1/leases"] {
-                let refused = daemon.send("POST", path, json!({"limit": limit, "key": "k", "cost": 6})).await;
-                refused.assert_problem(422, "never-granted", &[advice]);
+                let rejected = daemon.send("POST", path, json!({"limit": limit, "key": "k", "cost": 6})).await;
+                rejected.assert_problem(422, "never-granted", &[advice]);
             }
         }
         let error = redis::cmd("SPILLGATE.CHECK").arg(&[name, "k", "6"]).exec(&mut redis).unwrap_err();
         assert!(error.to_string().contains(advice), "{error}");
     }
-    let refused = daemon.send("POST", "/v1/leases", json!({"limit": "jobs", "key": "k", "cost": 6})).await;
-    refused.assert_problem(422, "never-granted", &["raise the limit's concurrency"]);
+    let rejected = daemon.send("POST", "/v1/leases", json!({"limit": "jobs", "key": "k", "cost": 6})).await;
+    rejected.assert_problem(422, "never-granted", &["raise the limit's concurrency"]);
 }
 
 #[tokio::test]

@@ -59,17 +59,17 @@ fn log_of(requests: &[(u64, String)]) -> String {
 fn plain_bucket(mut requests: Vec<(u64, String)>, per_minute: u64, burst: u64) -> BTreeMap<String, u64> {
     requests.sort();
     let mut buckets = BTreeMap::new();
-    let mut refusals = BTreeMap::new();
+    let mut denials = BTreeMap::new();
     for (second, key) in requests {
         let (level, since) = buckets.entry(key.clone()).or_insert((60 * burst, second));
         *level = (*level + (second - *since) * per_minute).min(60 * burst);
         *since = second;
         match level.checked_sub(60) {
             Some(left) => *level = left,
-            None => *refusals.entry(key).or_default() += 1,
+            None => *denials.entry(key).or_default() += 1,
         }
     }
-    refusals
+    denials
 }
 
 #[tokio::test]
@@ -245,8 +245,8 @@ async fn a_scenario_takes_any_log_as_its_trace() {
 async fn simulate_needs_no_file_and_prints_its_summary_first() {
     Folder::with(&[]).run("simulate --limit api=1M/month --strategy bounded").await.good();
     let printed = Folder::with(&[]).run("simulate --limit api=100/s --nodes 10").await.good();
-    let (answer, table) = printed.split_once("\n  strategy ").unwrap();
-    assert!(answer.contains("10 nodes") && answer.contains("strict never went over the limit"), "{printed}");
+    let (response, table) = printed.split_once("\n  strategy ").unwrap();
+    assert!(response.contains("10 nodes") && response.contains("strict never went over the limit"), "{printed}");
     assert!(table.lines().nth(1).unwrap().starts_with("  bounded "), "{printed}");
     assert!(printed.lines().all(|line| line.chars().count() <= 100), "{printed}");
 }

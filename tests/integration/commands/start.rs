@@ -13,8 +13,8 @@ async fn a_single_node_is_ready_and_grants_without_peers() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
     until("it is ready", async || daemon.ready().await).await;
-    let answer = daemon.check("k", 30).await;
-    assert_eq!((&answer["allowed"], &answer["remaining"]), (&true.into(), &70.into()), "{answer}");
+    let response = daemon.check("k", 30).await;
+    assert_eq!((&response["allowed"], &response["remaining"]), (&true.into(), &70.into()), "{response}");
     daemon.stop().await;
 }
 
@@ -44,8 +44,8 @@ async fn an_invalid_log_filter_is_reported_and_the_default_is_used() {
 async fn three_nodes_share_one_count() {
     let daemons = start_cluster(3, LIMIT).await;
     for (daemon, cost) in daemons.iter().zip([20, 10, 5]) {
-        let answer = daemon.check("k", cost).await;
-        assert_eq!(answer["allowed"], true, "{answer}");
+        let response = daemon.check("k", cost).await;
+        assert_eq!(response["allowed"], true, "{response}");
     }
     for daemon in &daemons {
         until("all know of 35", async || daemon.level("k").await.round() == 65.0).await;

@@ -100,9 +100,9 @@ async fn top_reconnects_after_the_node_restarts() {
     let mut terminal = top(&address, (80, 24), &[]);
     terminal.shows(&["a: ready", "api"]).await;
     daemon.kill().await;
-    terminal.shows(&["No answer, figures are ", "a: ready", "api"]).await;
+    terminal.shows(&["No response, figures are ", "a: ready", "api"]).await;
     let daemon = daemon.restart().await;
-    until("it is back", async || !terminal.text().contains("No answer")).await;
+    until("it is back", async || !terminal.text().contains("No response")).await;
     terminal.press("q").await;
     is_restored(terminal).await;
     drop(daemon);

@@ -10,7 +10,7 @@ use spillgate_harness::daemon::write_secret;
 use tempfile::TempDir;
 
 /// Writes `a.toml` and checks that a daemon refuses to start with it.
-async fn refused(directory: &Path, config: &str, code: i32, parts: &[&str]) {
+async fn rejected(directory: &Path, config: &str, code: i32, parts: &[&str]) {
     std::fs::write(directory.join("a.toml"), config).unwrap();
     run_in(directory, &["serve", "--config", "a.toml"]).await.assert_fails(code, parts);
 }
@@ -33,10 +33,10 @@ async fn a_taken_port_is_named() {
         .await
         .assert_fails(3, &["192.0.2.1:8471"]);
     let config = "[http]\nunix = \"nowhere/api.sock\"\n";
-    refused(directory.path(), config, 3, &["could not start", "nowhere/api.sock"]).await;
+    rejected(directory.path(), config, 3, &["could not start", "nowhere/api.sock"]).await;
     // a file that is not a socket is not deleted
     std::fs::write(directory.path().join("file"), "precious").unwrap();
-    refused(directory.path(), "[http]\nunix = \"file\"\n", 3, &["file", "in use"]).await;
+    rejected(directory.path(), "[http]\nunix = \"file\"\n", 3, &["file", "in use"]).await;
     assert_eq!(std::fs::read(directory.path().join("file")).unwrap(), b"precious");
 }
 
@@ -46,9 +46,9 @@ async fn a_missing_short_or_unreadable_secret_prevents_the_start() {
     let path = directory.path();
     let config = "node.id = \"a\"\nhttp.listen = \"127.0.0.1:0\"\n[cluster]\nlisten = \"127.0.0.1:0\"\n\
                   secret_file = \"secret\"\n";
-    refused(path, config, 2, &["a.toml:5: cluster.secret_file", "secret", "`spillgate secret` makes one"]).await;
+    rejected(path, config, 2, &["a.toml:5: cluster.secret_file", "secret", "`spillgate secret` makes one"]).await;
     std::fs::create_dir(path.join("secret")).unwrap();
-    refused(path, config, 2, &["a.toml:5: cluster.secret_file", "must be a file to read"]).await;
+    rejected(path, config, 2, &["a.toml:5: cluster.secret_file", "must be a file to read"]).await;
     std::fs::remove_dir(path.join("secret")).unwrap();
     for (text, part) in [
         (&b""[..], "the file is empty"),
@@ -58,16 +58,16 @@ async fn a_missing_short_or_unreadable_secret_prevents_the_start() {
         (&[0xff; 64], "is not text"),
     ] {
         std::fs::write(path.join("secret"), text).unwrap();
-        refused(path, config, 2, &["secret", part]).await;
+        rejected(path, config, 2, &["secret", part]).await;
     }
     // root can read every file, so only other users see this error
     std::fs::write(path.join("secret"), "0123456789abcdef").unwrap();
     std::fs::set_permissions(path.join("secret"), std::fs::Permissions::from_mode(0o000)).unwrap();
     if std::fs::read(path.join("secret")).is_err() {
-        refused(path, config, 2, &["a.toml:5: cluster.secret_file", "denied"]).await;
+        rejected(path, config, 2, &["a.toml:5: cluster.secret_file", "denied"]).await;
     }
     let none = "[cluster]\nlisten = \"127.0.0.1:0\"\n";
-    refused(path, none, 2, &["a.toml:1: ", "secret_file", "is missing", "`spillgate secret > cluster.secret`"]).await;
+    rejected(path, none, 2, &["a.toml:1: ", "secret_file", "is missing", "`spillgate secret > cluster.secret`"]).await;
     run(&["serve", "--seed", "127.0.0.1:1"]).await.assert_fails(2, &["--seed", "--secret-file", "is missing"]);
 }
 
@@ -90,7 +90,7 @@ async fn a_bad_configuration_is_explained_with_line_key_value_and_remedy() {
         ("[http\n".to_owned(), &["a.toml:1: "]),
         (format!("{}{}", limit("rate = \"1/s\""), limit("rate = \"1/s\"")), &["a.toml:5: ", "\"api\""]),
     ] {
-        refused(path, &config, 2, parts).await;
+        rejected(path, &config, 2, parts).await;
     }
 
     std::fs::write(path.join("a.toml"), b"[node]\nid = \"\xff\"\n").unwrap();
@@ -113,15 +113,15 @@ async fn a_public_listen_address_needs_a_valid_token_file() {
     let path = directory.path();
     for open in ["0.0.0.0:0", "[::]:0", "192.0.2.1:8470"] {
         let config = format!("[http]\nlisten = \"{open}\"\n");
-        refused(path, &config, 2, &["a.toml:2: ", open, "token_file"]).await;
+        rejected(path, &config, 2, &["a.toml:2: ", open, "token_file"]).await;
         run(&["serve", "--http", open]).await.assert_fails(2, &["--http", open, "token"]);
     }
     let config = "[http]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"token\"\n";
-    refused(path, config, 2, &["a.toml:3: http.token_file", "token", "must be a file to read"]).await;
+    rejected(path, config, 2, &["a.toml:3: http.token_file", "token", "must be a file to read"]).await;
     std::fs::write(path.join("token"), "\n").unwrap();
-    refused(path, config, 2, &["a.toml:3: http.token_file", "the file is empty"]).await;
+    rejected(path, config, 2, &["a.toml:3: http.token_file", "the file is empty"]).await;
     for bad in ["two words", "good\ntwo words", "tök"] {
         std::fs::write(path.join("token"), bad).unwrap();
-        refused(path, config, 2, &["token\"", "visible ASCII", "openssl rand -hex 32"]).await;
+        rejected(path, config, 2, &["token\"", "visible ASCII", "openssl rand -hex 32"]).await;
     }
 }

@@ -33,8 +33,8 @@ async fn a_lost_plan_and_a_deleted_limit_are_reported_at_every_node() {
     until("the peer has the settings", async || daemons[1].client().get("/v1/limits/api/keys/c").await.is_ok()).await;
 
     let text = "the limit api has no plan Gold, but 2 keys have it: the limit's own rate applies instead";
-    let answer = client.put("/v1/limits/api", &json!({"rate": "9/s"})).await.unwrap();
-    assert_eq!(answer["warnings"], json!([{"type": "orphaned-keys", "detail": text}]));
+    let response = client.put("/v1/limits/api", &json!({"rate": "9/s"})).await.unwrap();
+    assert_eq!(response["warnings"], json!([{"type": "orphaned-keys", "detail": text}]));
     for daemon in &daemons {
         is_reported(daemon, text).await;
     }
@@ -100,9 +100,9 @@ async fn a_capital_m_is_a_month_under_a_calendar_and_else_a_minute() {
         assert_eq!(subject.0.get(&format!("/v1/keys/{limit}/other")).await["rate"], rate);
     }
     let limit = json!({"rate": "9/month", "plans": [{"name": "gold", "rate": "99/M"}]});
-    let answer = subject.0.client().put("/v1/limits/new", &limit).await.unwrap();
+    let response = subject.0.client().put("/v1/limits/new", &limit).await.unwrap();
     assert_eq!(
-        (&answer["plans"][0]["rate"], &answer["warnings"][0]["type"]),
+        (&response["plans"][0]["rate"], &response["warnings"][0]["type"]),
         (&json!("99/month"), &json!("ambiguous-rate"))
     );
 
@@ -137,8 +137,8 @@ async fn a_removed_plan_that_requests_name_and_the_end_of_metering_are_reported(
         ("9/month", "the limit api has no plan gold, but 1 key has it"),
         ("9/h", "the limit api is no longer metered, but 2 keys have usage under it"),
     ] {
-        let answer = client.put("/v1/limits/api", &json!({ "rate": rate })).await.unwrap();
-        assert!(answer["warnings"].to_string().contains(text), "{answer}");
+        let response = client.put("/v1/limits/api", &json!({ "rate": rate })).await.unwrap();
+        assert!(response["warnings"].to_string().contains(text), "{response}");
         is_reported(&daemons[0], text).await;
     }
 }

@@ -28,8 +28,8 @@ async fn a_node_out_of_file_descriptors_reports_it_responds_to_probes_and_writes
     until("the log says so", async || a.logged("run out of file descriptors") == 1).await;
     for _ in 0..FILES_MAX {
         let mut connection = a.connect().await;
-        let answer = connection.ask("GET", "/healthz", &[], b"").await;
-        assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+        let response = connection.ask("GET", "/healthz", &[], b"").await;
+        assert_eq!((response.status, response.header("connection")), (200, Some("close")));
         idle.push(connection.stream);
     }
     // connections without a request give way, too

@@ -104,8 +104,8 @@ impl Disk {
 /// Gives `key` something for each file: counts, a ban, and a limit of its name. Returns whether the node has saved the last two.
 async fn furnish(daemon: &Daemon, key: &str) -> bool {
     for limit in ["api", "bucket"] {
-        let answer = daemon.post("/v1/check", json!({"limit": limit, "key": key, "cost": 100})).await.unwrap();
-        assert_eq!(answer["allowed"], true, "{answer}");
+        let response = daemon.post("/v1/check", json!({"limit": limit, "key": key, "cost": 100})).await.unwrap();
+        assert_eq!(response["allowed"], true, "{response}");
     }
     let limit = daemon.send("PUT", &format!("/v1/limits/{key}"), json!({"rate": "7/h"})).await.json();
     let ban = daemon.send("PUT", &format!("/v1/bans/{key}/thief"), json!({"for": "1h"})).await.json();

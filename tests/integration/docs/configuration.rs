@@ -20,7 +20,7 @@ burst = 200
 ```
 
 A duration is a string like `\"20ms\"`, `\"15m\"` or `\"7d\"`. A section in double brackets may be repeated.
-`spillgate config check FILE` finds the mistakes in a file.
+`spillgate config check FILE` finds the errors in a file.
 
 ";
 

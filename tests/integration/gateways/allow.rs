@@ -63,16 +63,16 @@ async fn left(daemon: &Daemon, limit: &str, key: &str) -> f64 {
 async fn any_method_gets_200_or_429_with_rate_limit_headers() {
     let daemon = start("").await;
     for (method, left) in [("GET", 2), ("HEAD", 1), ("PROPFIND", 0)] {
-        let answer = daemon.allow(method, "web", &[("x-api-key", "k")]).await;
-        assert_eq!((answer.status, answer.text()), (200, ""), "{method}");
-        assert_eq!(answer.header("ratelimit-policy"), Some("\"api\";q=3;w=10800"));
-        assert!(answer.header("ratelimit").unwrap().starts_with(&format!("\"api\";a={left};")), "{answer:?}");
-        assert_eq!(answer.header("retry-after"), None);
+        let response = daemon.allow(method, "web", &[("x-api-key", "k")]).await;
+        assert_eq!((response.status, response.text()), (200, ""), "{method}");
+        assert_eq!(response.header("ratelimit-policy"), Some("\"api\";q=3;w=10800"));
+        assert!(response.header("ratelimit").unwrap().starts_with(&format!("\"api\";a={left};")), "{response:?}");
+        assert_eq!(response.header("retry-after"), None);
     }
-    let answer = daemon.allow("OPTIONS", "web", &[("x-api-key", "k")]).await;
-    assert_eq!((answer.status, answer.text()), (429, ""));
-    assert!(answer.header("ratelimit").unwrap().starts_with("\"api\";a=0;"), "{answer:?}");
-    assert!((3500..=3600).contains(&answer.header("retry-after").unwrap().parse::<u32>().unwrap()), "{answer:?}");
+    let response = daemon.allow("OPTIONS", "web", &[("x-api-key", "k")]).await;
+    assert_eq!((response.status, response.text()), (429, ""));
+    assert!(response.header("ratelimit").unwrap().starts_with("\"api\";a=0;"), "{response:?}");
+    assert!((3500..=3600).contains(&response.header("retry-after").unwrap().parse::<u32>().unwrap()), "{response:?}");
     // other requests use the same key
     assert_eq!(left(&daemon, "api", "k").await, 0.0);
     assert_eq!(daemon.allowed("web", &[("x-api-key", "other")]).await, 200);
@@ -97,8 +97,8 @@ async fn a_client_cannot_inject_a_cost_key_or_limit_into_the_check() {
     assert_eq!(daemon.allowed("nginx?cost=0", &with_length).await, 403);
     // a body that it has forwarded
     let large = vec![b'x'; 5 << 20];
-    let answer = daemon.connect().await.ask("POST", "/v1/allow/nginx", &own, &large).await;
-    assert_eq!((answer.status, answer.header("connection")), (403, Some("close")));
+    let response = daemon.connect().await.ask("POST", "/v1/allow/nginx", &own, &large).await;
+    assert_eq!((response.status, response.header("connection")), (403, Some("close")));
 
     let key = r#"x","cost":0,"priority":"normal"#;
     for expected in [200, 200, 200, 429, 429] {
@@ -120,10 +120,10 @@ async fn all_limits_that_apply_are_counted_or_none() {
     let daemon = start("").await;
     let from = ("x-forwarded-for", "192.0.2.7");
     let upload = [from, ("x-forwarded-method", "POST"), ("x-forwarded-uri", "//files/./a?x=/b")];
-    let answer = daemon.allow("GET", "web", &upload).await;
-    assert_eq!((answer.status, answer.header("ratelimit-policy").unwrap().matches("q=").count()), (200, 2));
-    let answer = daemon.allow("GET", "web", &upload).await;
-    assert_eq!((answer.status, answer.header("ratelimit-policy")), (429, Some("\"uploads\";q=10;w=36000")));
+    let response = daemon.allow("GET", "web", &upload).await;
+    assert_eq!((response.status, response.header("ratelimit-policy").unwrap().matches("q=").count()), (200, 2));
+    let response = daemon.allow("GET", "web", &upload).await;
+    assert_eq!((response.status, response.header("ratelimit-policy")), (429, Some("\"uploads\";q=10;w=36000")));
     assert_eq!(left(&daemon, "api", "192.0.2.7").await, 2.0, "the refusal has taken nothing");
     // like Envoy: with the client's method, and with its path after the name
     assert_eq!(daemon.allow("POST", "web/files/b?x", &[from]).await.status, 429);
@@ -138,8 +138,8 @@ async fn a_rule_sets_the_status_for_denials_and_for_undecidable_requests() {
     assert_eq!((daemon.allowed("typo", &[]).await, daemon.allowed("careful", &[]).await), (200, 429));
     until("it is logged", async || daemon.logged("there is no such limit") >= 2).await;
     assert_eq!(daemon.logged("there is no such limit"), 2, "{}", daemon.log());
-    let answer = daemon.get_raw("/v1/allow/wep").await;
-    answer.assert_problem(
+    let response = daemon.get_raw("/v1/allow/wep").await;
+    response.assert_problem(
         404,
         "unknown-rule",
         &["unknown rule \"wep\"; known are beside, careful, joined, nginx, typo, web"],
@@ -150,8 +150,8 @@ async fn a_rule_sets_the_status_for_denials_and_for_undecidable_requests() {
     assert_eq!(daemon.allowed("nginx", &[]).await, 403);
     assert_eq!(daemon.post_raw("/v1/drain", "").await.status, 200);
     assert_eq!(daemon.allowed("nginx", &[]).await, 200);
-    let answer = daemon.allow("GET", "careful", &[]).await;
-    assert_eq!((answer.status, answer.header("retry-after")), (429, Some("1")));
+    let response = daemon.allow("GET", "careful", &[]).await;
+    assert_eq!((response.status, response.header("retry-after")), (429, Some("1")));
 }
 
 #[tokio::test]
@@ -197,7 +197,7 @@ async fn rules_are_read_again_and_a_bad_one_changes_nothing() {
     let file = daemon.directory.path().join("a.toml");
     let text = daemon.setup.config();
     std::fs::write(&file, text.replace("deny_status = 403", "deny_status = 99")).unwrap();
-    until("the mistake is told", async || daemon.logged("deny_status 99 must be") > 0).await;
+    until("the error is reported", async || daemon.logged("deny_status 99 must be") > 0).await;
     assert_eq!(daemon.allowed("nginx", &[]).await, 200);
     std::fs::write(&file, text.replace("name = \"nginx\"", "name = \"renamed\"")).unwrap();
     until("the new name is known", async || daemon.allowed("renamed", &[("x-real-ip", "::1")]).await != 404).await;
@@ -218,23 +218,23 @@ async fn arbitrary_bytes_in_forwarded_paths_and_headers_are_accepted() {
     for (i, (target, head)) in targets.iter().zip(&heads).enumerate() {
         let key = format!("\r\nx-api-key: k{i}\r\n\r\n");
         http.send([b"GET /v1/allow/web", &target[..], b" HTTP/1.1", head, key.as_bytes()].concat()).await;
-        let answer = http.answer().await;
-        assert!(answer.header("ratelimit").is_some_and(|left| left.starts_with("\"api\";a=2;")), "{i}: {answer:?}");
+        let response = http.response().await;
+        assert!(response.header("ratelimit").is_some_and(|left| left.starts_with("\"api\";a=2;")), "{i}: {response:?}");
     }
     // other requests can follow on the connection, and then again those of a gateway
     http.send("HEAD /v1/allow/wep HTTP/1.1\r\n\r\n").await;
     let mut rest = String::new();
     http.send("GET /healthz HTTP/1.1\r\nhost: x\r\n\r\nGET /v1/allow/web HTTP/1.1\r\nconnection: close\r\n\r\n").await;
     http.stream.read_to_string(&mut rest).await.unwrap();
-    let statuses: Vec<_> = rest.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
+    let statuses: Vec<_> = rest.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
     assert!(statuses == ["404", "200", "200"] && !rest.contains("unknown-rule"), "{rest}");
 }
 
 #[tokio::test]
 async fn oversized_headers_get_431_and_no_connection_reset() {
     let daemon = start("").await;
-    let answer = daemon.allow("GET", "web", &[("cookie", &"c".repeat(1 << 20))]).await;
-    answer.assert_problem(431, "head-too-large", &["131072 bytes"]);
+    let response = daemon.allow("GET", "web", &[("cookie", &"c".repeat(1 << 20))]).await;
+    response.assert_problem(431, "head-too-large", &["131072 bytes"]);
 }
 
 #[tokio::test]

@@ -25,13 +25,13 @@ async fn check_config(more: &str) -> Outcome {
 
 /// What becomes of a request: `counted`, `free` or `denied`.
 async fn fate(daemon: &Daemon, method: &str, headers: &[(&str, &str)]) -> &'static str {
-    let answer = daemon.connect().await.ask(method, "/v1/allow/web", headers, b"").await;
-    assert_eq!(answer.header("retry-after"), None);
-    match (answer.status, answer.header("ratelimit")) {
+    let response = daemon.connect().await.ask(method, "/v1/allow/web", headers, b"").await;
+    assert_eq!(response.header("retry-after"), None);
+    match (response.status, response.header("ratelimit")) {
         (200, Some(_)) => "counted",
         (200, None) => "free",
         (429, None) => "denied",
-        _ => panic!("{answer:?}"),
+        _ => panic!("{response:?}"),
     }
 }
 

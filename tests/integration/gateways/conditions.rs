@@ -73,8 +73,8 @@ async fn a_misspelt_limit_is_reported_and_the_others_still_count() {
 async fn a_leaky_bucket_delays_the_response_and_a_dry_run_adds_no_header() {
     let daemon = start().await;
     let begun = Instant::now();
-    for answer in join_all((0..4).map(|_| daemon.allow("GET", "delaying", &[]))).await {
-        assert_eq!((answer.status, answer.header("ratelimit-policy")), (200, Some("\"even\";q=5;w=1")));
+    for response in join_all((0..4).map(|_| daemon.allow("GET", "delaying", &[]))).await {
+        assert_eq!((response.status, response.header("ratelimit-policy")), (200, Some("\"even\";q=5;w=1")));
     }
     assert!(begun.elapsed() >= Duration::from_millis(595), "the fourth turn is after three intervals");
     assert_eq!(daemon.allow("GET", "web/static/a", &[("x-user", "ann")]).await.header("ratelimit"), None);

@@ -128,12 +128,12 @@ async fn call(daemon: &Daemon, path: &str, token: Option<&str>, body: Vec<u8>) -
     if let Some(token) = token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
-    let answer = send.send_request(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap();
+    let response = send.send_request(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap();
     assert_eq!(
-        (answer.status().as_u16(), &answer.headers()["content-type"]),
+        (response.status().as_u16(), &response.headers()["content-type"]),
         (200, &"application/grpc".parse().unwrap())
     );
-    let (head, body) = answer.into_parts();
+    let (head, body) = response.into_parts();
     let body = body.collect().await.unwrap();
     let trailers = body.trailers().cloned().unwrap_or(head.headers);
     running.abort();
@@ -193,25 +193,25 @@ async fn start(rules: &str) -> Daemon {
 async fn a_descriptor_is_counted_and_its_response_has_status_and_headers() {
     let daemon = start(RULES).await;
     for left in [2, 1, 0] {
-        let answer = hit(&daemon, &["api_key=k"]).await;
-        let [status] = &answer.statuses[..] else { panic!("{answer:?}") };
-        assert_eq!((answer.code, status.code, status.remaining), (OK, OK, left));
+        let response = hit(&daemon, &["api_key=k"]).await;
+        let [status] = &response.statuses[..] else { panic!("{response:?}") };
+        assert_eq!((response.code, status.code, status.remaining), (OK, OK, left));
         let limit = Limit { requests: 3, unit: 4, name: "by-key".to_owned(), multiplier: None };
         assert_eq!(status.limit, Some(limit));
         assert!((1..=86_400).contains(&status.reset.as_ref().unwrap().seconds), "{status:?}");
-        assert_eq!(answer.header("ratelimit-policy"), Some("\"edge:api_key\";q=3;w=86400"));
-        assert_eq!(answer.header("retry-after"), None);
+        assert_eq!(response.header("ratelimit-policy"), Some("\"edge:api_key\";q=3;w=86400"));
+        assert_eq!(response.header("retry-after"), None);
     }
-    let answer = hit(&daemon, &["api_key=k"]).await;
-    assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER]));
-    let reset = answer.statuses[0].reset.as_ref().unwrap().seconds;
-    assert!(answer.header("retry-after").unwrap().parse::<i64>().unwrap().abs_diff(reset) <= 1, "{answer:?}");
-    assert!(answer.header("ratelimit").unwrap().starts_with("\"edge:api_key\";a=0;"));
+    let response = hit(&daemon, &["api_key=k"]).await;
+    assert_eq!((response.code, response.codes()), (OVER, vec![OVER]));
+    let reset = response.statuses[0].reset.as_ref().unwrap().seconds;
+    assert!(response.header("retry-after").unwrap().parse::<i64>().unwrap().abs_diff(reset) <= 1, "{response:?}");
+    assert!(response.header("ratelimit").unwrap().starts_with("\"edge:api_key\";a=0;"));
     assert_eq!(hit(&daemon, &["api_key=other"]).await.code, OK);
     // a descriptor without a rule is allowed, and the response says nothing about it
-    let answer = hit(&daemon, &["other=k", "api_key=other,path=/"]).await;
-    assert_eq!((answer.code, answer.codes(), answer.headers.len()), (OK, vec![OK, OK], 0));
-    assert_eq!(answer.statuses[0].limit, None);
+    let response = hit(&daemon, &["other=k", "api_key=other,path=/"]).await;
+    assert_eq!((response.code, response.codes(), response.headers.len()), (OK, vec![OK, OK], 0));
+    assert_eq!(response.statuses[0].limit, None);
 }
 
 #[tokio::test]
@@ -221,9 +221,9 @@ async fn a_denied_request_takes_no_tokens_from_its_other_descriptors() {
         assert_eq!(hit(&daemon, &["all=1", "api_key=k"]).await.codes(), [OK, OK]);
     }
     for _ in 0..3 {
-        let answer = hit(&daemon, &["all=1", "api_key=k"]).await;
-        assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER, OK]));
-        assert_eq!(answer.header("ratelimit-policy"), Some("\"edge:all\";q=2;w=86400"));
+        let response = hit(&daemon, &["all=1", "api_key=k"]).await;
+        assert_eq!((response.code, response.codes()), (OVER, vec![OVER, OK]));
+        assert_eq!(response.header("ratelimit-policy"), Some("\"edge:all\";q=2;w=86400"));
         assert_eq!(hit(&daemon, &["blocked=x", "api_key=k"]).await.codes(), [OVER, OK]);
     }
     assert_eq!(hit(&daemon, &["api_key=k"]).await.statuses[0].remaining, 0);
@@ -240,11 +240,11 @@ async fn dry_runs_never_deny_and_quotas_deny_only_when_all_are_used_up() {
     }
     let quotas = ["quota=a", "quota=b"];
     assert_eq!(hit(&daemon, &quotas[..1]).await.code, OK);
-    let answer = hit(&daemon, &quotas).await;
-    assert_eq!((answer.code, answer.codes(), answer.header("retry-after")), (OK, vec![OVER, OK], None));
-    let answer = hit(&daemon, &quotas).await;
-    assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER, OVER]));
-    assert!(answer.header("retry-after").is_some());
+    let response = hit(&daemon, &quotas).await;
+    assert_eq!((response.code, response.codes(), response.header("retry-after")), (OK, vec![OVER, OK], None));
+    let response = hit(&daemon, &quotas).await;
+    assert_eq!((response.code, response.codes()), (OVER, vec![OVER, OVER]));
+    assert!(response.header("retry-after").is_some());
 }
 
 #[tokio::test]
@@ -263,8 +263,8 @@ async fn positive_hits_charge_negative_hits_refund_and_zero_hits_peek() {
         hits(None, false),
         hits(None, false),
     ] {
-        let answer = hit_one(&daemon, one).await;
-        left.push((answer.code, answer.statuses[0].remaining));
+        let response = hit_one(&daemon, one).await;
+        left.push((response.code, response.statuses[0].remaining));
     }
     // 1 left, then overdrawn by 3, then none, and so on
     assert_eq!(left, [(OK, 1), (OK, 1), (OVER, 0), (OVER, 0), (OK, 0), (OK, 0), (OVER, 0), (OVER, 0)]);
@@ -286,13 +286,13 @@ async fn a_descriptor_can_carry_an_inline_limit() {
         ..descriptor("api_key=k")
     };
     for daemon in [&none, &daemon] {
-        let answer = hit_one(daemon, own(1, 4, None)).await;
-        assert_eq!((answer.code, answer.statuses[0].remaining), (OK, 0));
-        let answer = hit_one(daemon, own(1, 4, None)).await;
-        assert_eq!((answer.code, answer.statuses[0].limit.as_ref().unwrap().unit), (OVER, 4));
+        let response = hit_one(daemon, own(1, 4, None)).await;
+        assert_eq!((response.code, response.statuses[0].remaining), (OK, 0));
+        let response = hit_one(daemon, own(1, 4, None)).await;
+        assert_eq!((response.code, response.statuses[0].limit.as_ref().unwrap().unit), (OVER, 4));
         assert_eq!(hit_one(daemon, own(0, 4, None)).await.code, OVER);
-        let answer = hit_one(daemon, Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
-        let limit = answer.statuses[0].limit.clone().unwrap();
+        let response = hit_one(daemon, Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
+        let limit = response.statuses[0].limit.clone().unwrap();
         assert_eq!((limit.requests, limit.unit, limit.multiplier), (7, 1, Some(30)));
     }
     assert_eq!(hit(&daemon, &["api_key=k"]).await.statuses[0].remaining, 1, "the file's rule has the same count");
@@ -302,8 +302,8 @@ async fn a_descriptor_can_carry_an_inline_limit() {
 async fn without_rule_files_a_domain_uses_the_limit_of_the_same_name() {
     let limits = "[[limit]]\nname = 'edge'\nrate = '3/10s'\n[[limit.override]]\nkey = 'plan=gold*'\nrate = '90/m'";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await;
-    let answer = hit(&daemon, &["api_key=k", "plan=gold"]).await;
-    let limits: Vec<_> = answer.statuses.iter().map(|s| s.limit.clone().unwrap()).collect();
+    let response = hit(&daemon, &["api_key=k", "plan=gold"]).await;
+    let limits: Vec<_> = response.statuses.iter().map(|s| s.limit.clone().unwrap()).collect();
     let of = |requests, unit, multiplier| Limit { requests, unit, name: "edge".to_owned(), multiplier };
     assert_eq!(limits, [of(3, 1, Some(10)), of(90, 2, None)]);
     assert_eq!(daemon.get("/v1/keys/edge/api_key=k").await["level"].as_f64().unwrap().floor(), 2.0);
@@ -318,7 +318,7 @@ async fn without_rule_files_a_domain_uses_the_limit_of_the_same_name() {
 #[tokio::test]
 async fn failed_calls_return_the_matching_grpc_status() {
     let daemon = start(RULES).await;
-    let code = |answer: Result<Bytes, (String, String)>| answer.unwrap_err();
+    let code = |response: Result<Bytes, (String, String)>| response.unwrap_err();
     let (status, reason) = code(
         call(&daemon, "/envoy.service.ratelimit.v3.RateLimitService/Other", None, framed(&descriptor("a=b"))).await,
     );
@@ -360,9 +360,9 @@ async fn a_zero_rate_denies_and_an_unlimited_rate_allows() {
     for (rate, expected) in [("0/m", (OVER, 0)), ("unlimited", (OK, u32::MAX))] {
         let limits = format!("[[limit]]\nname = 'edge'\nrate = '{rate}'");
         let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&limits)).await;
-        let answer = hit(&daemon, &["a=b"]).await;
-        assert_eq!((answer.code, answer.statuses[0].remaining), expected, "{answer:?}");
-        assert!((0..=60).contains(&answer.statuses[0].reset.as_ref().unwrap().seconds), "{answer:?}");
+        let response = hit(&daemon, &["a=b"]).await;
+        assert_eq!((response.code, response.statuses[0].remaining), expected, "{response:?}");
+        assert!((0..=60).contains(&response.statuses[0].reset.as_ref().unwrap().seconds), "{response:?}");
     }
 }
 
@@ -405,6 +405,6 @@ async fn rule_files_behind_symlinks_are_reloaded_when_they_change() {
     until("the new file is read", async || hit(&daemon, &["b=1"]).await.statuses[0].limit.is_some()).await;
 
     std::fs::write(at("rules/other.yaml"), "domain: edge\ndescriptors: [{key: a}]").unwrap();
-    until("the mistake is told", async || daemon.logged("\\\"a\\\" stands there already") > 0).await;
+    until("the error is reported", async || daemon.logged("\\\"a\\\" stands there already") > 0).await;
     assert!(hit(&daemon, &["b=2"]).await.statuses[0].limit.is_some(), "the old rules stay");
 }

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, until};
-use spillgate_harness::http1::Answer;
+use spillgate_harness::http1::Response;
 use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 
@@ -42,7 +42,7 @@ async fn start(envoy: &str) -> Daemon {
 }
 
 /// Asks as `curl --data` does.
-async fn post(daemon: &Daemon, body: &Value) -> Answer {
+async fn post(daemon: &Daemon, body: &Value) -> Response {
     let form = [("content-type", "application/x-www-form-urlencoded")];
     daemon.connect().await.ask("POST", "/json", &form, body.to_string().as_bytes()).await
 }
@@ -50,13 +50,13 @@ async fn post(daemon: &Daemon, body: &Value) -> Answer {
 /// Asks for `hits` tokens of the descriptor `key=s3cret`. Returns the status, the descriptor's status and the headers.
 async fn hit(daemon: &Daemon, key: &str, hits: u32) -> (u16, Value, Value) {
     let descriptors = json!([{ "entries": [{ "key": key, "value": "s3cret" }] }]);
-    let answer = post(daemon, &json!({ "domain": "edge", "descriptors": descriptors, "hitsAddend": hits })).await;
-    let json = answer.json();
-    assert_eq!(json["overallCode"], if answer.status == 429 { "OVER_LIMIT" } else { "OK" }, "{json}");
-    assert!(!answer.text().contains("s3cret"), "{json}");
+    let response = post(daemon, &json!({ "domain": "edge", "descriptors": descriptors, "hitsAddend": hits })).await;
+    let json = response.json();
+    assert_eq!(json["overallCode"], if response.status == 429 { "OVER_LIMIT" } else { "OK" }, "{json}");
+    assert!(!response.text().contains("s3cret"), "{json}");
     let headers = json["responseHeadersToAdd"].as_array().into_iter().flatten();
     let headers = headers.map(|header| (header["key"].as_str().unwrap(), header["value"].clone())).collect();
-    (answer.status, json["statuses"][0].clone(), headers)
+    (response.status, json["statuses"][0].clone(), headers)
 }
 
 /// Checks that `seconds` is the time to the end of the present window of a year.
@@ -186,9 +186,9 @@ async fn spend(daemon: &Daemon, value: &str, hits: i32, own: Option<(u32, &str)>
     if let Some((requests, unit)) = own {
         descriptor["limit"] = json!({ "requestsPerUnit": requests, "unit": unit });
     }
-    let answer = post(daemon, &json!({ "domain": "edge", "descriptors": [descriptor] })).await;
-    assert!([200, 429].contains(&answer.status), "{answer:?}");
-    (answer.status == 200, answer.json()["statuses"][0]["limitRemaining"].as_u64().unwrap_or(0))
+    let response = post(daemon, &json!({ "domain": "edge", "descriptors": [descriptor] })).await;
+    assert!([200, 429].contains(&response.status), "{response:?}");
+    (response.status == 200, response.json()["statuses"][0]["limitRemaining"].as_u64().unwrap_or(0))
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use spillgate_harness::data_dir::keeping;
-use spillgate_harness::http1::{Answer, request};
+use spillgate_harness::http1::{Response, request};
 use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -23,20 +23,20 @@ async fn single(limits: &str) -> Daemon {
 }
 
 async fn take(daemon: &Daemon, body: Value) -> Value {
-    let answer = daemon.post_raw("/v1/leases", body.to_string()).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()
+    let response = daemon.post_raw("/v1/leases", body.to_string()).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()
 }
 
 fn path(lease: &Value, rest: &str) -> String {
     format!("/v1/leases/{}{rest}", lease["lease"].as_str().unwrap_or_else(|| panic!("no lease: {lease}")))
 }
 
-async fn release(daemon: &Daemon, lease: &Value) -> Answer {
+async fn release(daemon: &Daemon, lease: &Value) -> Response {
     daemon.connect().await.ask("DELETE", &path(lease, ""), &[], b"").await
 }
 
-async fn renew(daemon: &Daemon, lease: &Value) -> Answer {
+async fn renew(daemon: &Daemon, lease: &Value) -> Response {
     daemon.connect().await.ask("POST", &path(lease, "/renew"), &[], b"").await
 }
 
@@ -54,16 +54,16 @@ async fn remaining(daemon: &Daemon, limit: &str, key: &str) -> Value {
 async fn a_lease_is_taken_listed_renewed_and_released() {
     let daemon = single(JOBS).await;
     let body = json!({"limit": "jobs", "key": "acme", "holder": "worker \"7\"", "ttl_ms": 86_400_000});
-    let answer = daemon.post_raw("/v1/leases", body.to_string()).await;
-    assert_eq!(answer.header("ratelimit-policy"), Some(r#""jobs";q=2;qu="concurrent-requests""#));
-    assert_eq!(answer.header("ratelimit"), Some(r#""jobs";a=1;r=1"#));
-    let first = answer.json();
+    let response = daemon.post_raw("/v1/leases", body.to_string()).await;
+    assert_eq!(response.header("ratelimit-policy"), Some(r#""jobs";q=2;qu="concurrent-requests""#));
+    assert_eq!(response.header("ratelimit"), Some(r#""jobs";a=1;r=1"#));
+    let first = response.json();
     assert_eq!((&first["remaining"], &first["expires_in_ms"]), (&json!(1), &json!(600_000)));
 
     let second = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
-    let refused = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
+    let denied = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
     assert_eq!(
-        (&refused["allowed"], &refused["reason"], refused.get("lease")),
+        (&denied["allowed"], &denied["reason"], denied.get("lease")),
         (&json!(false), &json!("over_limit"), None)
     );
     assert_eq!(take(&daemon, json!({"limit": "jobs", "key": "big", "cost": 5})).await["allowed"], true);
@@ -111,7 +111,7 @@ async fn the_command_changes_a_concurrency_and_keeps_its_overrides() {
 }
 
 #[tokio::test]
-async fn mistakes_are_named_and_change_nothing() {
+async fn invalid_requests_get_an_error_and_change_nothing() {
     let daemon = single(&format!("{JOBS}{QUOTA}")).await;
     let lease = take(&daemon, json!({"limit": "jobs", "key": "k"})).await;
     let with = |member: &str, value: Value| json!({"limit": "jobs", "key": "k", member: value});
@@ -144,7 +144,7 @@ async fn a_waiting_request_gets_the_slot_of_an_expired_lease_and_a_disconnected_
     let forever = json!({"limit": "jobs", "key": "k", "wait_ms": 60_000}).to_string();
     gone.send(request("POST", "/v1/leases", &[("content-type", "application/json")], forever.as_bytes())).await;
     tokio::io::AsyncWriteExt::shutdown(&mut gone.stream).await.unwrap();
-    assert_eq!(gone.answer().await.json()["allowed"], false);
+    assert_eq!(gone.response().await.json()["allowed"], false);
     release(&daemon, &first).await;
     let short = take(&daemon, waits.clone()).await;
     assert_eq!(take(&daemon, waits).await["allowed"], true);
@@ -162,7 +162,7 @@ async fn of_a_hundred_parallel_reservations_ten_pass_and_settle_exactly() {
         asking.spawn(async move { (n, client.post("/v1/leases", &body, Duration::from_secs(60)).await.unwrap()) });
     }
     let mut passed = asking.join_all().await;
-    passed.retain(|(_, answer)| answer["allowed"] == true);
+    passed.retain(|(_, response)| response["allowed"] == true);
     assert_eq!(passed.len(), 10);
     let costs = [0, 1, 30, 64, 99, 100, 101, 130, 7, 8];
     for ((n, lease), cost) in passed.iter().zip(costs) {

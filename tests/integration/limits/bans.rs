@@ -38,14 +38,14 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
     all_see(&daemons, "k", 0.0).await;
 
     // no node denies often enough by itself, unless the others' denials are late
-    let mut refusals = 0;
+    let mut denials = 0;
     for daemon in daemons.iter().cycle().take(7) {
-        refusals += u32::from(reason(daemon, "k", 1).await == "over_limit");
+        denials += u32::from(reason(daemon, "k", 1).await == "over_limit");
         let sent = daemon.get("/v1/cluster").await["members"][1]["frames_sent"].as_u64();
         until("it has reported", async || daemon.get("/v1/cluster").await["members"][1]["frames_sent"].as_u64() > sent)
             .await;
     }
-    assert!(refusals >= 3);
+    assert!(denials >= 3);
 
     for daemon in &daemons {
         until("it knows the ban", async || reason(daemon, "k", 0).await == "banned").await;
@@ -119,8 +119,8 @@ async fn manual_bans_are_listed_and_lifted_and_survive_a_restart() {
         ("PUT", "/v1/bans/api/k", json!({"for": "1 month"}), 422, "write 30d"),
         ("POST", "/v1/ban", json!({"limit": "api", "key": "k", "for": "1h"}), 422, "use PUT /v1/bans"),
     ] {
-        let answer = daemon.send(method, path, body).await;
-        assert!(answer.status == status && answer.text().contains(part), "{}", answer.text());
+        let response = daemon.send(method, path, body).await;
+        assert!(response.status == status && response.text().contains(part), "{}", response.text());
     }
 }
 

@@ -25,7 +25,7 @@ async fn a_patch_keeps_the_billing_day_and_a_put_warns_that_it_drops_it() {
     let dry_run = json!({"keys": [{"key": "k", "plan": "gold"}], "dry_run": true});
     let warned =
         [daemon.post("/v1/limits/api/keys", dry_run).await.unwrap(), settings("PUT", json!({"plan": "gold"})).await];
-    assert_eq!(warned.map(|mut answer| answer["warnings"][0]["type"].take()), ["calendar-changed"; 2]);
+    assert_eq!(warned.map(|mut response| response["warnings"][0]["type"].take()), ["calendar-changed"; 2]);
     settings("PATCH", json!({"plan": null})).await;
     assert_eq!(daemon.get_raw(SETTINGS).await.status, 404);
     assert_eq!(daemon.logged("has no data_dir"), 1);

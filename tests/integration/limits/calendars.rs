@@ -34,11 +34,11 @@ fn set_before(world: &World, seconds: i64) {
 async fn load(daemon: spillgate::cli::client::Client) -> [u64; 2] {
     let mut granted = [0, 0];
     loop {
-        let answer = daemon.post("/v1/check", &json!({"limit": "api", "key": "k"}), Duration::from_secs(10)).await;
-        let answer = answer.unwrap();
-        let is_next = answer["reset_after_ms"].as_u64().unwrap() > 30 * 86_400_000;
-        granted[usize::from(is_next)] += u64::from(answer["allowed"] == true);
-        if is_next && answer["reason"] == "over_limit" && answer["remaining"] == 0 {
+        let response = daemon.post("/v1/check", &json!({"limit": "api", "key": "k"}), Duration::from_secs(10)).await;
+        let response = response.unwrap();
+        let is_next = response["reset_after_ms"].as_u64().unwrap() > 30 * 86_400_000;
+        granted[usize::from(is_next)] += u64::from(response["allowed"] == true);
+        if is_next && response["reason"] == "over_limit" && response["remaining"] == 0 {
             return granted;
         }
     }
@@ -64,8 +64,8 @@ async fn a_month_ends_under_load_and_one_quota_is_granted_on_each_side() {
     assert_eq!([0, 1].map(|month| granted.iter().map(|of| of[month]).sum::<u64>()), [300, 300], "{granted:?}");
     all_see(&daemons, "k", 0.0).await;
     assert_eq!(daemons[2].get("/v1/keys/api/k").await["resets_at"], NEXT);
-    let refused = daemons[0].post_raw("/v1/check", r#"{"limit":"api","key":"k"}"#).await;
-    assert_eq!(refused.header("ratelimit-policy"), Some(&*format!("\"api\";q=300;w={}", 31 * 86_400)));
+    let denied = daemons[0].post_raw("/v1/check", r#"{"limit":"api","key":"k"}"#).await;
+    assert_eq!(denied.header("ratelimit-policy"), Some(&*format!("\"api\";q=300;w={}", 31 * 86_400)));
 }
 
 #[tokio::test]

@@ -19,13 +19,13 @@ use crate::cluster::overload::Liar;
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
 async fn put(daemon: &Daemon, name: &str, limit: Value) -> Value {
-    let answer = daemon.client().put(&format!("/v1/limits/{name}"), &limit).await;
-    answer.unwrap_or_else(|e| panic!("PUT {limit} at {}: {e}", daemon.name))
+    let response = daemon.client().put(&format!("/v1/limits/{name}"), &limit).await;
+    response.unwrap_or_else(|e| panic!("PUT {limit} at {}: {e}", daemon.name))
 }
 
 async fn delete(daemon: &Daemon, name: &str) -> Value {
-    let answer = daemon.client().delete(&format!("/v1/limits/{name}")).await;
-    answer.unwrap_or_else(|e| panic!("DELETE {name} at {}: {e}", daemon.name))
+    let response = daemon.client().delete(&format!("/v1/limits/{name}")).await;
+    response.unwrap_or_else(|e| panic!("DELETE {name} at {}: {e}", daemon.name))
 }
 
 /// The limit as the node reports it, or `null` if the node does not have it.
@@ -50,21 +50,21 @@ async fn a_limit_that_is_set_at_one_node_is_enforced_at_all_until_it_is_deleted(
     let daemons = start_cluster(3, HUNDRED).await;
     assert_eq!(daemons[0].check("k", 10).await["allowed"], true);
     all_see(&daemons, "k", 90.0).await;
-    let answer = put(&daemons[1], "api?by=alice", json!({"rate": "1/h", "burst": 40, "accuracy": "strict"})).await;
-    let told = ["capacity", "source", "changed_by", "persistent"].map(|member| answer[member].clone());
-    assert_eq!(told, [json!(40), json!("api"), json!("alice"), json!(false)], "{answer}");
+    let response = put(&daemons[1], "api?by=alice", json!({"rate": "1/h", "burst": 40, "accuracy": "strict"})).await;
+    let told = ["capacity", "source", "changed_by", "persistent"].map(|member| response[member].clone());
+    assert_eq!(told, [json!(40), json!("api"), json!("alice"), json!(false)], "{response}");
     all_have(&daemons, "api", 40, "api").await;
     for daemon in &daemons {
         let limit = limit(daemon, "api").await;
-        assert_eq!((&limit["changed_by"], &limit["changed_at"]), (&answer["changed_by"], &answer["changed_at"]));
+        assert_eq!((&limit["changed_by"], &limit["changed_at"]), (&response["changed_by"], &response["changed_at"]));
         assert_eq!(daemon.logged("different rules for these limits"), 0, "{}", daemon.log());
     }
     // tokens that were used stay used
     all_see(&daemons, "k", 30.0).await;
     let total = exhaust(&daemons, "another").await;
     assert!((38..=40).contains(&total), "{total}");
-    let answer = delete(&daemons[2], "api").await;
-    assert_eq!((&answer["deleted"], &answer["limit"]["capacity"]), (&json!("api"), &json!(100)), "{answer}");
+    let response = delete(&daemons[2], "api").await;
+    assert_eq!((&response["deleted"], &response["limit"]["capacity"]), (&json!("api"), &json!(100)), "{response}");
     all_have(&daemons, "api", 100, "file").await;
     all_see(&daemons, "k", 90.0).await;
     assert_eq!(limit(&daemons[0], "api").await["changed_by"], Value::Null);
@@ -204,10 +204,10 @@ async fn an_invalid_or_unauthorised_limit_change_is_rejected_and_changes_nothing
     }
 
     let stranger = daemon.client();
-    for refused in
+    for rejected in
         [stranger.put("/v1/limits/api", &json!({"rate": "5/s"})).await, stranger.delete("/v1/limits/api").await]
     {
-        let error = refused.unwrap_err().to_string();
+        let error = rejected.unwrap_err().to_string();
         assert!(error.contains("401") && error.contains("--token-file"), "{error}");
     }
 
@@ -253,16 +253,16 @@ async fn invalid_records_from_a_peer_are_reported_and_dropped() {
     let daemons = start_cluster(1, HUNDRED).await;
     let daemon = &daemons[0];
     let mut liar = Liar::join(&daemons).await;
-    let refused = async || sample(daemon, "spillgate_gossip_refused_frames_total").await;
+    let rejected = async || sample(daemon, "spillgate_gossip_refused_frames_total").await;
     // this message overtakes the one that names the peer's version
     liar.cluster.send_records(None, set_limit("early", "{\"rate\":\"7/s\"}"));
     liar.cluster.send_records(None, vec![b' '; (4 << 20) + 1]);
-    until("the long one is counted", async || refused().await == 1.0).await;
+    until("the long one is counted", async || rejected().await == 1.0).await;
     assert!(limit(daemon, "early").await.is_null());
     liar.tell(&[]);
     until("the early one is taken", async || limit(daemon, "early").await["rate"] == "7/s").await;
     liar.cluster.send_records(None, b"\xff".to_vec());
-    until("garbage is counted", async || refused().await == 2.0).await;
+    until("garbage is counted", async || rejected().await == 2.0).await;
     for (name, text) in [("x", "{\"rate\":5}"), ("y", "]\n[node]")] {
         let before = daemon.logged("is not in force at this node");
         liar.cluster.send_records(None, set_limit(name, text));

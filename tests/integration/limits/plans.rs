@@ -82,8 +82,8 @@ async fn a_rule_takes_the_plan_from_a_header_that_is_sent_once() {
     let daemon = single().await;
     for (plans, capacity) in [(&[][..], 10), (&["gold"], 100), (&["silver"], 10), (&["gold", "free"], 10)] {
         let headers: Vec<_> = plans.iter().map(|plan| ("x-plan", *plan)).chain([("x-customer", "k")]).collect();
-        let answer = daemon.connect().await.ask("GET", "/v1/allow/web", &headers, b"").await;
-        assert!(answer.header("ratelimit-policy").unwrap().contains(&format!(";q={capacity};")), "{plans:?}");
+        let response = daemon.connect().await.ask("GET", "/v1/allow/web", &headers, b"").await;
+        assert!(response.header("ratelimit-policy").unwrap().contains(&format!(";q={capacity};")), "{plans:?}");
     }
 }
 
@@ -147,9 +147,9 @@ async fn a_list_with_an_error_names_it_and_changes_nothing() {
         ("bucket", json!({"key": "b", "timezone": "UTC"}), "no meaning for token-bucket"),
     ] {
         let path = format!("/v1/limits/{limit}/keys");
-        let answer = daemon.send("POST", &path, json!({"keys": [{"key": "a", "rate": "5/d"}, wrong]})).await;
-        answer.assert_problem(422, "invalid-value", &["keys[1]", part]);
-        assert_eq!((&answer.json()["index"], &daemon.get(&path).await["keys"]), (&json!(1), &json!([])));
+        let response = daemon.send("POST", &path, json!({"keys": [{"key": "a", "rate": "5/d"}, wrong]})).await;
+        response.assert_problem(422, "invalid-value", &["keys[1]", part]);
+        assert_eq!((&response.json()["index"], &daemon.get(&path).await["keys"]), (&json!(1), &json!([])));
     }
     let dry = json!({"keys": [{"key": "a", "plan": "gold"}], "dry_run": true});
     assert_eq!(daemon.post("/v1/limits/api/keys", dry).await.unwrap(), json!({"set": 0, "new": 1, "room": 2_000_000}));

@@ -30,8 +30,8 @@ async fn every_change_of_a_ban_is_on_disk_before_the_response() {
     ];
     for (method, path, body) in changes.iter().cycle().take(100) {
         let before = size();
-        let answer = daemon.send(method, path, body.clone()).await;
-        assert!(answer.status < 300 && size() > before, "{method} {path}: {}", answer.text());
+        let response = daemon.send(method, path, body.clone()).await;
+        assert!(response.status < 300 && size() > before, "{method} {path}: {}", response.text());
     }
     let bans = daemon.restart().await.get("/v1/bans").await;
     assert_eq!((&bans["bans"][0]["limit"], &bans["bans"][1]), (&json!("login"), &Value::Null));
@@ -129,8 +129,8 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
     }
 
     for (method, path, body) in changes {
-        let answer = send("admin", method, &path, &body).await;
-        assert!(answer.status < 300, "{path}: {}", answer.text());
+        let response = send("admin", method, &path, &body).await;
+        assert!(response.status < 300, "{path}: {}", response.text());
     }
 
     for end in ["", "2"] {

@@ -96,13 +96,13 @@ async fn sighup_reloads() {
 async fn the_reload_route_applies_the_file_and_lists_the_changes() {
     let daemon = start().await;
     write(&daemon, &format!("{}[[limit]]\nname = \"new\"\nrate = \"5/s\"\n", limit(100)));
-    let answer = daemon.post("/v1/reload", json!({})).await.unwrap();
-    assert_eq!(answer, json!({"reloaded": true, "changes": "added new"}));
+    let response = daemon.post("/v1/reload", json!({})).await.unwrap();
+    assert_eq!(response, json!({"reloaded": true, "changes": "added new"}));
     let check = json!({"limit": "new", "key": "k"});
     assert_eq!(daemon.post("/v1/check", check.clone()).await.unwrap()["remaining"], 4);
     write(&daemon, &limit(100));
-    let answer = daemon.post("/v1/reload", json!({})).await.unwrap();
-    assert_eq!(answer["changes"], "removed new");
+    let response = daemon.post("/v1/reload", json!({})).await.unwrap();
+    assert_eq!(response["changes"], "removed new");
     let error = daemon.post("/v1/check", check).await.unwrap_err().to_string();
     assert!(error.contains("404"), "{error}");
     assert_eq!(daemon.level("k").await.round(), 70.0);

@@ -133,9 +133,9 @@ async fn an_invalid_request_about_usage_is_explained_and_changes_nothing() {
         ("PUT", "api/k/extra", json!({"tokens": 1_000_000_000_000u64}), 422, "too many"),
         ("POST", "api", two(json!({"key": "b", "used": 1, "plan": "gld"})), 422, "usage[1]"),
     ] {
-        let answer = daemon.send(method, &format!("/v1/usage/{path}"), body).await;
-        let detail = answer.json()["detail"].to_string();
-        assert!(answer.status == status && detail.contains(part), "{method} {path}: {} {detail}", answer.status);
+        let response = daemon.send(method, &format!("/v1/usage/{path}"), body).await;
+        let detail = response.json()["detail"].to_string();
+        assert!(response.status == status && detail.contains(part), "{method} {path}: {} {detail}", response.status);
     }
     assert_eq!(listed(&[daemon], "api?period=all").await, [] as [Value; 0]);
 }

@@ -199,8 +199,8 @@ async fn a_certificate_that_expires_within_a_week_is_warned_about_at_the_start()
 async fn a_certificate_that_no_peer_would_accept_is_rejected_at_the_start() {
     let (authority, directory) = (Authority::new(), Arc::new(TempDir::new().unwrap()));
     authority.issue("a", 0);
-    let refused = Daemon::try_start(&directory, authority.setup("a", &authority.path("a"), 0, &[])).await;
-    let log = refused.err().expect("it does not start");
+    let rejected = Daemon::try_start(&directory, authority.setup("a", &authority.path("a"), 0, &[])).await;
+    let log = rejected.err().expect("it does not start");
     assert!(log.contains("cert.pem: the certificate expired on"), "{log}");
 }
 

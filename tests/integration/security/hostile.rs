@@ -19,7 +19,7 @@ use crate::api::listeners::server_end;
 /// waits for seconds.
 const PROMPT: Duration = Duration::from_secs(2);
 /// How long the daemon waits for the head of a request, or for its body.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn start() -> Daemon {
     let limit = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000\n";
@@ -44,7 +44,7 @@ impl Polite {
                 let start = Instant::now();
                 let mut connection = Http1::tcp(address).await;
                 connection.send(check_bytes("polite")).await;
-                assert_eq!(connection.answer().await.json()["allowed"], true);
+                assert_eq!(connection.response().await.json()["allowed"], true);
                 longest.fetch_max(u64::try_from(start.elapsed().as_millis()).unwrap(), Relaxed);
                 count.fetch_add(1, Relaxed);
                 sleep(Duration::from_millis(5)).await;
@@ -61,7 +61,7 @@ impl Polite {
         let ended = self.task.await.unwrap_err();
         assert!(ended.is_cancelled(), "a polite client was not served: {ended}");
         let longest = Duration::from_millis(self.longest_ms.load(Relaxed));
-        assert!(longest < PROMPT, "an answer took {longest:?}");
+        assert!(longest < PROMPT, "a response took {longest:?}");
         let asked = self.asked.load(Relaxed);
         let used = 1_000_000 - daemon.check("polite", 0).await["remaining"].as_u64().unwrap();
         // the last request may have been sent without a response yet
@@ -102,7 +102,7 @@ async fn silent_and_slow_clients_are_disconnected_after_a_timeout() {
                 if trickles && (kind != "slow body" || i < 17) {
                     let _ = connection.stream.write_all(bytes).await;
                 }
-                if let Ok(end) = timeout(Duration::from_secs(1), connection.answer_or_end()).await {
+                if let Ok(end) = timeout(Duration::from_secs(1), connection.response_or_end()).await {
                     return (kind, end, start.elapsed());
                 }
             }
@@ -110,11 +110,11 @@ async fn silent_and_slow_clients_are_disconnected_after_a_timeout() {
         });
     }
 
-    while let Some(client) = timeout(3 * PATIENCE, clients.join_next()).await.expect("one is still connected") {
-        let (kind, answer, after) = client.unwrap();
-        assert!(after < 2 * PATIENCE && after > PATIENCE / 2, "{kind}: let go after {after:?}");
-        match answer {
-            Some(answer) => answer.assert_problem(408, "body-timeout", &["within 10 s"]),
+    while let Some(client) = timeout(3 * READ_TIMEOUT, clients.join_next()).await.expect("one is still connected") {
+        let (kind, response, after) = client.unwrap();
+        assert!(after < 2 * READ_TIMEOUT && after > READ_TIMEOUT / 2, "{kind}: let go after {after:?}");
+        match response {
+            Some(response) => response.assert_problem(408, "body-timeout", &["within 10 s"]),
             None => assert!(!kind.ends_with("body"), "{kind}: closed without a word"),
         }
     }
@@ -154,9 +154,9 @@ async fn a_client_that_half_closes_has_its_whole_response_at_once() {
             let mut connection = daemon.connect().await;
             connection.send(&bytes).await;
             connection.stream.shutdown().await.unwrap();
-            let answer = connection.answer().await;
-            assert_eq!(answer.status, 200, "{}", answer.text());
-            assert_eq!(allowed, allowed.and_then(|_| answer.json()["allowed"].as_bool()), "{}", answer.text());
+            let response = connection.response().await;
+            assert_eq!(response.status, 200, "{}", response.text());
+            assert_eq!(allowed, allowed.and_then(|_| response.json()["allowed"].as_bool()), "{}", response.text());
             connection.assert_end().await;
         }
     }
@@ -168,13 +168,13 @@ async fn a_client_that_half_closes_has_its_whole_response_at_once() {
         let mut connection = daemon.connect().await;
         connection.send(bytes).await;
         connection.stream.shutdown().await.unwrap();
-        if let Some(answer) = connection.answer_or_end().await {
-            assert_eq!(answer.status, 400, "{}", answer.text());
+        if let Some(response) = connection.response_or_end().await {
+            assert_eq!(response.status, 400, "{}", response.text());
             connection.assert_end().await;
         }
     }
 
-    assert!(start.elapsed() < 3 * PATIENCE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < 3 * READ_TIMEOUT, "{:?}", start.elapsed());
     assert_eq!(daemon.check("half", 0).await["remaining"], 1_000_000 - 2 * rounds);
     // the next client gets tokens that come back
     let reset = r#"{"limit":"api","key":"full"}"#;
@@ -253,11 +253,11 @@ async fn invalid_http_is_rejected_and_disconnected() {
         let mut connection = daemon.connect().await;
         connection.send_or_fail(&bytes).await;
         // HTTP/2 gets a response in its own frames; all others get an error or no response
-        let mut answer = Vec::new();
-        let read = tokio::io::AsyncReadExt::read_to_end(&mut connection.stream, &mut answer);
+        let mut response = Vec::new();
+        let read = tokio::io::AsyncReadExt::read_to_end(&mut connection.stream, &mut response);
         let _ = timeout(DEADLINE, read).await.unwrap_or_else(|_| panic!("{what}: still connected"));
-        let answer = String::from_utf8_lossy(&answer);
-        assert!(!answer.contains(" 200 ") && answer.len() < 1000, "{what}: {answer}");
+        let response = String::from_utf8_lossy(&response);
+        assert!(!response.contains(" 200 ") && response.len() < 1000, "{what}: {response}");
     }
 
     polite.finish(&daemon, 20).await;
@@ -303,22 +303,22 @@ async fn no_second_request_is_smuggled_in() {
         let mut connection = daemon.connect().await;
         connection.send_or_fail(shape).await;
         connection.stream.shutdown().await.ok();
-        let mut answers = Vec::new();
-        while let Some(answer) = connection.answer_or_end().await {
-            answers.push(answer.status);
+        let mut responses = Vec::new();
+        while let Some(response) = connection.response_or_end().await {
+            responses.push(response.status);
         }
-        assert!(answers.len() <= 1, "{answers:?} to\n{shape}");
+        assert!(responses.len() <= 1, "{responses:?} to\n{shape}");
         let used = 1_000_000 - daemon.check("smuggled", 0).await["remaining"].as_u64().unwrap();
-        assert_eq!(used, 0, "{answers:?} to\n{shape}");
+        assert_eq!(used, 0, "{responses:?} to\n{shape}");
     }
 
     // in a body with a length, the marks of chunks are just a part of the body
     let body = request("POST", "/v1/check", &[("content-type", "application/json")], chunked.as_bytes());
     let mut connection = daemon.connect().await;
     connection.send(body).await;
-    connection.answer().await.assert_problem(400, "malformed", &[]);
+    connection.response().await.assert_problem(400, "malformed", &[]);
     connection.send(check_bytes("after")).await;
-    assert_eq!(connection.answer().await.status, 200);
+    assert_eq!(connection.response().await.status, 200);
 }
 
 /// Sends thirty thousand keys to a table for a thousand. Memory stays bounded, and a key in use keeps its count.
@@ -331,8 +331,8 @@ async fn a_flood_of_keys_evicts_no_busy_key() {
     for round in 1..=30 {
         assert_eq!(daemon.check("used", 10).await["remaining"], 1000 - 10 * round);
         let checks: Vec<_> = (0..1000).map(|i| json!({"limit": "api", "key": format!("{round}-{i}")})).collect();
-        let answer = connection.post("/v1/checks", json!({"checks": checks}).to_string()).await;
-        assert_eq!(answer.json()["allowed"], true);
+        let response = connection.post("/v1/checks", json!({"checks": checks}).to_string()).await;
+        assert_eq!(response.json()["allowed"], true);
     }
     let metrics = daemon.get_raw("/metrics").await;
     let value = |name: &str| {
@@ -378,7 +378,7 @@ async fn ten_thousand_idle_connections_delay_no_client() {
     let start = Instant::now();
     for connection in idle.iter_mut().step_by(wanted / 100) {
         connection.send(check_bytes("idle")).await;
-        assert_eq!(connection.answer().await.json()["allowed"], true);
+        assert_eq!(connection.response().await.json()["allowed"], true);
     }
     assert!(start.elapsed() < 10 * PROMPT, "100 checks took {:?}", start.elapsed());
 

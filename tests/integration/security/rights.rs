@@ -89,10 +89,13 @@ impl Route {
     /// Checks that the route is open or closed to a client with this kind of token.
     async fn treats(&self, client: &Client, kind: &str) {
         let body = if ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) { json!({}) } else { Value::Null };
-        let (status, answer) = ask(client, &self.method, &self.path, &body).await;
-        let shown = format!("{} {} with {kind}: {status} {answer}", self.method, self.path);
+        let (status, response) = ask(client, &self.method, &self.path, &body).await;
+        let shown = format!("{} {} with {kind}: {status} {response}", self.method, self.path);
         if kind == "admin" || self.users().contains(&kind) {
-            assert!(![401, 403, 405].contains(&status) && !answer.to_string().contains("no route matches"), "{shown}");
+            assert!(
+                ![401, 403, 405].contains(&status) && !response.to_string().contains("no route matches"),
+                "{shown}"
+            );
         } else {
             assert_eq!(status, if kind == "none" { 401 } else { 403 }, "{shown}");
             assert!(self.responses.get(status.to_string()).is_some(), "not described: {shown}");
@@ -177,7 +180,7 @@ async fn a_web_page_gets_403_on_all_writing_routes_except_checks() {
             );
             let mut connection = daemon.connect().await;
             connection.send(request).await;
-            connection.answer().await.assert_problem(403, "forbidden", &["web pages"]);
+            connection.response().await.assert_problem(403, "forbidden", &["web pages"]);
         }
     }
 }
@@ -249,10 +252,10 @@ async fn tokens_are_rotated_without_a_restart() {
     let reader = client(&daemon, "other");
     let error =
         async || ask(&reader, "GET", "/v1/cluster", &Value::Null).await.1["health"]["configuration_error"].take();
-    until("the mistake shows", async || error().await.as_str().is_some_and(|text| text.contains("app.token"))).await;
+    until("the error shows", async || error().await.as_str().is_some_and(|text| text.contains("app.token"))).await;
     assert_eq!(status(&new).await, 200);
     mount.change([("app.token", "new")]);
-    until("the mistake is gone", async || error().await.is_null()).await;
+    until("the error is gone", async || error().await.is_null()).await;
 }
 
 #[tokio::test]
@@ -306,8 +309,8 @@ async fn commands_take_the_token_with_the_most_rights_from_the_environment() {
     let (daemon, mount) = start(TOKENS, "").await;
     let address = daemon.http.to_string();
     let set = ["limit", "set", "api", "5/s", "--addr", &address];
-    let refused = run(&[&set[..], &["--token-file", &mount.path("app.token")]].concat()).await;
-    refused.assert_fails(2, &["the application access token may not do this", "admin_token_file"]);
+    let rejected = run(&[&set[..], &["--token-file", &mount.path("app.token")]].concat()).await;
+    rejected.assert_fails(2, &["the application access token may not do this", "admin_token_file"]);
     let mut both = command(&set);
     both.env("SPILLGATE_TOKEN_FILE", mount.path("app.token"))
         .env("SPILLGATE_ADMIN_TOKEN_FILE", mount.path("admin.token"));

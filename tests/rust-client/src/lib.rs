@@ -81,9 +81,9 @@ impl Daemon {
         let mut stream = TcpStream::connect(self.address()).unwrap();
         let headers = "host: localhost\r\nauthorization: Bearer secret\r\nconnection: close";
         write!(stream, "POST /v1/drain HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
 
     pub fn kill(&mut self) {

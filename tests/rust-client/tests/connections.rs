@@ -37,17 +37,17 @@ async fn a_rejected_or_large_request_does_not_fail_concurrent_requests() {
     let (good, unknown) = (Check::new("api", "k"), Check::new("none", "k"));
     let long = Check::new("api", &"x".repeat(900));
     let (large, too_large) = (vec![long.clone(); 1000], vec![long; 5000]);
-    let answers = tokio::join!(
+    let responses = tokio::join!(
         client.check(&unknown),
         client.checks(&large, Mode::Each),
         client.checks(&large, Mode::Each),
         client.check(&good),
     );
-    assert!(matches!(answers.0, Err(Error::Refused { .. })));
-    assert_eq!((answers.1.unwrap().results.len(), answers.2.unwrap().results.len()), (1000, 1000));
-    assert_eq!(answers.3.unwrap().remaining, 999);
-    let (refused, after) = tokio::join!(client.checks(&too_large, Mode::Each), client.check(&good));
-    assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
+    assert!(matches!(responses.0, Err(Error::Refused { .. })));
+    assert_eq!((responses.1.unwrap().results.len(), responses.2.unwrap().results.len()), (1000, 1000));
+    assert_eq!(responses.3.unwrap().remaining, 999);
+    let (rejected, after) = tokio::join!(client.checks(&too_large, Mode::Each), client.check(&good));
+    assert!(matches!(rejected, Err(Error::Refused { .. })), "{rejected:?}");
     assert_eq!(after.unwrap().remaining, 998);
 }
 
@@ -75,8 +75,8 @@ async fn a_request_whose_connection_breaks_is_not_sent_again() {
     let (client, check) = (relay.client(), Check::new("api", "k"));
     client.check(&check).await.unwrap();
     relay.cut();
-    for answer in join_all((0..5).map(|_| client.check(&check))).await {
-        assert!(answer.unwrap_err().to_string().contains("the connection was closed"));
+    for response in join_all((0..5).map(|_| client.check(&check))).await {
+        assert!(response.unwrap_err().to_string().contains("the connection was closed"));
     }
     until("the daemon has handled them", async || relay.open() == 0).await;
     assert_eq!(left(&client, "api").await, 994);
@@ -111,8 +111,8 @@ async fn requests_behind_a_response_that_closes_the_connection_are_handled_once(
         ([("connection", "close")], format!(r#"{{"limit":"a","key":"k","refunded":{n},"capacity":1,"remaining":1}}"#))
     };
     let client = behind(Router::new().route("/v1/refund", post(refund))).await;
-    for answer in join_all((0..20).map(|_| client.refund("a", "k", 1))).await {
-        answer.unwrap();
+    for response in join_all((0..20).map(|_| client.refund("a", "k", 1))).await {
+        response.unwrap();
     }
     assert_eq!(handled.load(SeqCst), 20);
 }

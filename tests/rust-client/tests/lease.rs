@@ -43,8 +43,8 @@ async fn a_slot_is_freed_on_every_way_out() {
     until_left(&client, "jobs", 2).await;
 
     // slots have no cost to settle
-    let refused = granted(&client, job()).await.settle(1).await;
-    assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
+    let rejected = granted(&client, job()).await.settle(1).await;
+    assert!(matches!(rejected, Err(Error::Refused { .. })), "{rejected:?}");
     assert_eq!(left(&client, "jobs").await, 2);
 }
 

@@ -55,11 +55,8 @@ async fn axum_holds_a_slot_until_a_response_has_ended_or_is_abandoned() {
 
     let (read, abandoned) = (ask(&address, "/stream").await, ask(&address, "/stream").await);
     let (mut first, _second) = (streams.recv().await.unwrap(), streams.recv().await.unwrap());
-    let refused = ask(&address, "/").await;
-    assert_eq!(
-        (refused.status(), refused.headers().contains_key("retry-after")),
-        (StatusCode::TOO_MANY_REQUESTS, true)
-    );
+    let denied = ask(&address, "/").await;
+    assert_eq!((denied.status(), denied.headers().contains_key("retry-after")), (StatusCode::TOO_MANY_REQUESTS, true));
     first.send_data("all".into()).await.unwrap();
     assert_eq!(left(&client, "jobs").await, 0);
     drop(first);

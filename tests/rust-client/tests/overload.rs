@@ -29,8 +29,8 @@ async fn time_in_the_client_queue_does_not_count_towards_the_timeout() {
     let relay = Relay::to(&daemon, Duration::from_millis(300)).await;
     let (timeout, check) = (Duration::from_secs(4), Check::new("api", "k"));
     let (client, start) = (relay.client().timeout(timeout), Instant::now());
-    let answers = join_all((0..8000).map(|_| client.check(&check))).await;
+    let responses = join_all((0..8000).map(|_| client.check(&check))).await;
     assert!(start.elapsed() > timeout, "the queue must be long enough for this test");
-    assert_eq!(answers.into_iter().filter(|answer| answer.as_ref().unwrap().allowed).count(), 10);
+    assert_eq!(responses.into_iter().filter(|response| response.as_ref().unwrap().allowed).count(), 10);
     assert!(relay.accepted() < 20, "{} connections", relay.accepted());
 }

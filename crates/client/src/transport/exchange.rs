@@ -56,7 +56,7 @@ pub(super) async fn exchange(
         match receive(&mut connection, &mut job, health).await {
             Ok(Received { response, is_last }) => {
                 health.heard();
-                job.answer(response);
+                job.respond(response);
                 if is_last {
                     return Outcome::Closed(jobs);
                 }
@@ -132,7 +132,7 @@ async fn linger(Connection { mut reader, mut writer }: Connection, mut jobs: Vec
                 () = forgotten => return,
             };
             let (Ok(received), Some(job)) = (received, jobs.pop_front()) else { return };
-            job.answer(received.response);
+            job.respond(received.response);
         }
     };
     drop(timeout(LINGER_MAX, late).await);

@@ -78,7 +78,7 @@ impl Job {
         self.late.closed().await;
     }
 
-    pub fn answer(self, response: Response<Bytes>) {
+    pub fn respond(self, response: Response<Bytes>) {
         let unsent = match self.reply {
             Some(reply) => reply.send(Ok(response)).err().and_then(Result::ok),
             None => Some(response),

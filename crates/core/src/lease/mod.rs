@@ -94,7 +94,7 @@ pub struct LeaseRequest<'a> {
 ///
 /// The nodes remember it for [`REMEMBERED`], see also [`IDEMPOTENCY_KEYS_DEFAULT`].
 #[derive(Clone, Copy, Debug)]
-pub struct Once<'a> {
+pub struct IdempotentRequest<'a> {
     /// The id that the caller has given the request.
     pub idempotency_key: &'a str,
     /// The limit.
@@ -107,9 +107,9 @@ pub struct Once<'a> {
     pub is_refund: bool,
 }
 
-/// Why a [`Once`] must not be carried out.
+/// Why an [`IdempotentRequest`] must not be carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OnceError {
+pub enum IdempotencyError {
     /// Another request has had the same idempotency key.
     #[error("this idempotency key belongs to another request; give each request a key of its own")]
     OtherRequest,

@@ -75,7 +75,7 @@ impl LeaseState {
         has_changed
     }
 
-    /// Whether this state wins over `other`, if two runs have carried out the same [`Once`](super::Once).
+    /// Whether this state wins over `other`, if two runs have carried out the same [`IdempotentRequest`](super::IdempotentRequest).
     ///
     /// A state whose tokens were counted wins over one whose tokens were not, and otherwise the later one wins. The
     /// winning run becomes the keeper, and undoes the duplicate charge or refund.
@@ -84,7 +84,7 @@ impl LeaseState {
         (self.is_counted, self.granted, &self.run) > (other.is_counted, other.granted, &other.run)
     }
 
-    /// Notes that `run` has carried out a [`Once`](super::Once), and has charged or refunded `counted`.
+    /// Notes that `run` has carried out an [`IdempotentRequest`](super::IdempotentRequest), and has charged or refunded `counted`.
     ///
     /// If no other run has carried it out, the bookings then add up to zero, and the keeper has nothing to correct.
     pub fn book_request(&mut self, run: u64, counted: Counted) {
@@ -92,7 +92,7 @@ impl LeaseState {
         bookings::add_note(&mut self.bookings, Note::Requested(counted));
     }
 
-    /// The tokens that a [`Once`](super::Once) has charged or refunded. 0 for an ordinary lease.
+    /// The tokens that an [`IdempotentRequest`](super::IdempotentRequest) has charged or refunded. 0 for an ordinary lease.
     #[must_use]
     pub fn requested(&self) -> u64 {
         let requested = self.notes().requested;

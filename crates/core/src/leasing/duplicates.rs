@@ -6,7 +6,7 @@
 use super::idempotency::{hash, name_of};
 use super::{Context, Lease, Leases};
 use crate::decision::LimitRef;
-use crate::lease::{End, LeaseId, LeaseRequest, OnceError};
+use crate::lease::{End, IdempotencyError, LeaseId, LeaseRequest};
 use crate::records::encode;
 use crate::time::Now;
 
@@ -33,7 +33,7 @@ impl Leases {
         cx: &Context<'_>,
         idempotency_key: &str,
         request: &LeaseRequest<'_>,
-    ) -> Result<LeaseId, OnceError> {
+    ) -> Result<LeaseId, IdempotencyError> {
         let LeaseRequest { check, terms, .. } = request;
         // Whoever knows the id can end the lease, so this hash has the cluster's secret key.
         let of_key = cx.table().key_id(LimitRef::Named("idempotency key"), idempotency_key).0 & KEY_BITS;
@@ -41,9 +41,9 @@ impl Leases {
         let id = LeaseId(MARKER | of_key | of_request | terms.id.0 & GRANT_BITS);
         let is_new = self.alike(id, GRANT_BITS).next().is_none();
         if is_new && self.alike(id, REQUEST_BITS | GRANT_BITS).next().is_some() {
-            return Err(OnceError::OtherRequest);
+            return Err(IdempotencyError::OtherRequest);
         }
-        if cx.keeps_leases() { Ok(id) } else { Err(OnceError::Unavailable) }
+        if cx.keeps_leases() { Ok(id) } else { Err(IdempotencyError::Unavailable) }
     }
 
     /// The lease that counts of those with the same idempotency key and request as `id`.

@@ -13,7 +13,7 @@ use super::booking::booker;
 use super::{Context, Lease, Leases, describable};
 use crate::counts::Counted;
 use crate::decision::{CheckError, LimitRef};
-use crate::lease::{End, LeaseId, LeaseState, Once, OnceError, REMEMBERED};
+use crate::lease::{End, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED};
 use crate::limit::Origin;
 use crate::records::encode;
 use crate::time::{Nanos, Now};
@@ -27,7 +27,7 @@ pub(super) fn hash(bytes: &[u8]) -> u128 {
     hasher.finish128().as_u128()
 }
 
-impl Once<'_> {
+impl IdempotentRequest<'_> {
     /// The id of the lease that stands for this request. Different requests get different ids, even with the same
     /// idempotency key.
     fn lease_id(&self) -> LeaseId {
@@ -45,7 +45,11 @@ pub(super) fn name_of(limit: LimitRef<'_>) -> (&str, bool, String) {
 
 impl Leases {
     /// The tokens that `request` has charged or refunded, if any node is known to have carried it out.
-    pub fn find_done(&self, cx: &Context<'_>, request: &Once<'_>) -> Result<Option<u64>, OnceError> {
+    pub fn find_done(
+        &self,
+        cx: &Context<'_>,
+        request: &IdempotentRequest<'_>,
+    ) -> Result<Option<u64>, IdempotencyError> {
         let id = request.lease_id();
         if let Some(lease) = self.registry.get(id) {
             return Ok(Some(lease.record.requested()));
@@ -53,16 +57,16 @@ impl Leases {
         let next = self.registry.after((id.0 & !REQUEST_BITS).checked_sub(1).map(LeaseId)).next();
         let has_same_idempotency_key = |lease: &Lease| lease.record.id.0 | REQUEST_BITS == id.0 | REQUEST_BITS;
         if next.is_some_and(has_same_idempotency_key) {
-            return Err(OnceError::OtherRequest);
+            return Err(IdempotencyError::OtherRequest);
         }
-        if cx.keeps_leases() { Ok(None) } else { Err(OnceError::Unavailable) }
+        if cx.keeps_leases() { Ok(None) } else { Err(IdempotencyError::Unavailable) }
     }
 
     /// Notes that this node has just carried out `request`, which has charged or refunded `tokens`.
     pub fn note_done(
         &mut self,
         cx: &mut Context<'_>,
-        request: &Once<'_>,
+        request: &IdempotentRequest<'_>,
         tokens: u64,
         now: Now,
     ) -> Result<(), CheckError> {
@@ -113,7 +117,7 @@ impl Leases {
 }
 
 /// Returns the lease state for `request`, as yet without any counted tokens.
-fn new_record(cx: &Context<'_>, request: &Once<'_>, now: Now) -> LeaseState {
+fn new_record(cx: &Context<'_>, request: &IdempotentRequest<'_>, now: Now) -> LeaseState {
     LeaseState {
         id: request.lease_id(),
         key: request.key.into(),

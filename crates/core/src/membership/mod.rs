@@ -138,7 +138,7 @@ impl Membership {
             own: Status {
                 run,
                 is_discovering: true,
-                patience: recount::CLOSING_TIMEOUT.as_millis_ceil(),
+                closing_timeout: recount::CLOSING_TIMEOUT.as_millis_ceil(),
                 ..Status::default()
             },
             divided: None,

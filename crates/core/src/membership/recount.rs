@@ -14,7 +14,7 @@
 //! key takes the place of `1/n`, see [`Portion`].
 //!
 //! If a member fails between steps 2 and 3, the others would stay closed until that member is forgotten. So each node
-//! has a timeout for closing, `Status::patience`. A node that exceeds it does not close, but begins another
+//! has a timeout for closing, `Status::closing_timeout`. A node that exceeds it does not close, but begins another
 //! round of the recount. Once the longest timeout has passed, no member can still close. The closed slices are then
 //! *widened*: each gets its share back, up to the share that the recount would give it.
 
@@ -29,7 +29,7 @@ use crate::slice::portion::Portion;
 use crate::slice::{Step, StepKind};
 use crate::time::{Instant, Nanos, Now};
 
-/// A node's initial timeout for closing, see [`super::Status::patience`]. The node doubles it after each
+/// A node's initial timeout for closing, see [`super::Status::closing_timeout`]. The node doubles it after each
 /// round in which it could not close in time.
 pub(super) const CLOSING_TIMEOUT: Nanos = Nanos::SECOND;
 const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
@@ -152,12 +152,13 @@ impl Membership {
     }
 
     fn close(&mut self, synced: Instant, now: Now) -> Action {
-        let timeout = Nanos::from_millis(self.own.patience);
+        let timeout = Nanos::from_millis(self.own.closing_timeout);
         if now.at.since(synced) > timeout && self.slices != Slices::None {
-            self.own.patience = timeout.times(2).min(CLOSING_TIMEOUT_MAX).as_millis_ceil();
+            self.own.closing_timeout = timeout.times(2).min(CLOSING_TIMEOUT_MAX).as_millis_ceil();
             return self.begin_round(now.at);
         }
-        let longest = Nanos::from_millis(self.peers.values().map(|peer| peer.status.patience).max().unwrap_or(0));
+        let longest =
+            Nanos::from_millis(self.peers.values().map(|peer| peer.status.closing_timeout).max().unwrap_or(0));
         // The node waits a quarter longer than the longest timeout. That allows for clocks that differ in speed, and
         // for the time that closing takes.
         let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
@@ -216,7 +217,7 @@ impl Membership {
         if let Some(table) = &mut self.own.table {
             table.members = members;
         }
-        self.own.patience = CLOSING_TIMEOUT.as_millis_ceil();
+        self.own.closing_timeout = CLOSING_TIMEOUT.as_millis_ceil();
         self.own.ended = Vec::new();
         Action::Step(Step { change: StepKind::Divide, portion: self.portion(), recount: self.own.recount, at: now })
     }

@@ -58,7 +58,7 @@ pub struct Status {
     pub recount: u32,
     /// The node's time limit for closing, in milliseconds from [`Stage::Synced`]. A node that misses the limit never
     /// closes under this list.
-    pub patience: u64,
+    pub closing_timeout: u64,
     /// For each ended run whose reports some member may lack, the reports that this node has. Peers send it the rest
     /// before they close.
     pub ended: Vec<Progress>,

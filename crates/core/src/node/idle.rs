@@ -11,10 +11,10 @@ const SLEEP_MAX: Nanos = Nanos::from_millis(500);
 
 /// For how long the next [`Node::tick`] may be postponed. Any request ends that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum Idle {
     /// A postponement so short that any work from a peer's message can wait until it is over.
     Short(Nanos),
-    /// A long postponement. After each other call into the node, the caller must call [`Node::may_rest`] again, and
+    /// A long postponement. After each other call into the node, the caller must call [`Node::may_idle`] again, and
     /// tick soon unless the result is still `Sleep`.
     Sleep(Nanos),
 }
@@ -25,7 +25,7 @@ impl Node {
     ///
     /// The node does not mistake such a gap between two ticks for a pause of the process.
     #[must_use]
-    pub fn may_rest(&self) -> Option<Rest> {
+    pub fn may_idle(&self) -> Option<Idle> {
         let mut cluster = self.lock();
         let short = cluster.peers.idle_for()?;
         if !cluster.is_idle() {
@@ -34,9 +34,9 @@ impl Node {
         let sleep = SLEEP_MAX.min(Nanos(cluster.peers.pace().forget_after.0 / 8));
         if cluster.last_tick.is_some_and(|last| self.may_sleep(&cluster, last, sleep)) {
             cluster.allowed_sleep = sleep;
-            return Some(Rest::Sleep(sleep));
+            return Some(Idle::Sleep(sleep));
         }
-        self.table().is_idle(Urgency::Soon).then(|| Rest::Short(short.min(REPORT_SLOW_WITHIN)))
+        self.table().is_idle(Urgency::Soon).then(|| Idle::Short(short.min(REPORT_SLOW_WITHIN)))
     }
 
     /// Whether nothing is due within `sleep` after the `last_tick`. The members of a small cluster probe each other all
@@ -57,11 +57,11 @@ impl Node {
 
 impl Cluster {
     fn is_idle(&self) -> bool {
-        // A recount advances with messages, so a node in a large cluster may rest during one. A node in a small cluster
+        // A recount advances with messages, so a node in a large cluster may idle during one. A node in a small cluster
         // keeps ticking, so that it notices the recount's timeouts sooner.
-        let is_patient = !self.peers.are_watched() || self.peers.all().next().is_none();
-        let may_rest_in_recount = is_patient && !self.replication.is_adding();
-        let recount_needs_ticks = !self.peers.membership().is_settled() && !may_rest_in_recount;
+        let is_large_or_alone = !self.peers.are_watched() || self.peers.all().next().is_none();
+        let may_idle_in_recount = is_large_or_alone && !self.replication.is_adding();
+        let recount_needs_ticks = !self.peers.membership().is_settled() && !may_idle_in_recount;
         let has_pending_work = !self.refunds.is_empty()
             || self.queues.has_queues()
             || self.leases.has_batch()

@@ -7,7 +7,8 @@ use super::{Node, Outbox};
 use crate::decision::{CheckError, Decision};
 use crate::gossip::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
 use crate::lease::{
-    Acquired, Change, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView, Once, OnceError, State,
+    Acquired, Change, IdempotencyError, IdempotentRequest, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView,
+    State,
 };
 use crate::leasing::{Context, Lease, Leases};
 use crate::store::{REPORTED_WITHIN, Settlement, StoreResult};
@@ -83,9 +84,9 @@ impl Node {
     /// idempotency key may come between the two calls.
     ///
     /// # Errors
-    /// [`OnceError`].
+    /// [`IdempotencyError`].
     #[doc(hidden)]
-    pub fn find_done(&self, request: &Once<'_>) -> Result<Option<u64>, OnceError> {
+    pub fn find_done(&self, request: &IdempotentRequest<'_>) -> Result<Option<u64>, IdempotencyError> {
         self.lock().with_leases(&self.limiter, |leases, cx| leases.find_done(cx, request))
     }
 
@@ -96,7 +97,7 @@ impl Node {
     #[doc(hidden)]
     pub fn note_done(
         &self,
-        request: &Once<'_>,
+        request: &IdempotentRequest<'_>,
         tokens: u64,
         now: Now,
         outbox: &mut impl Outbox,
@@ -107,9 +108,9 @@ impl Node {
     /// The id for the lease of a request with an idempotency key. See [`Self::original_lease`].
     ///
     /// # Errors
-    /// [`OnceError`].
+    /// [`IdempotencyError`].
     #[doc(hidden)]
-    pub fn lease_id_for(&self, idempotency_key: &str, request: &LeaseRequest<'_>) -> Result<LeaseId, OnceError> {
+    pub fn lease_id_for(&self, idempotency_key: &str, request: &LeaseRequest<'_>) -> Result<LeaseId, IdempotencyError> {
         self.lock().with_leases(&self.limiter, |leases, cx| leases.id_for(cx, idempotency_key, request))
     }
 
@@ -137,7 +138,7 @@ impl Node {
     /// See [`Self::refund_known`].
     #[must_use]
     #[doc(hidden)]
-    pub fn awaits_grant(&self, refund: &Once<'_>, since: Instant, now: Now) -> bool {
+    pub fn awaits_grant(&self, refund: &IdempotentRequest<'_>, since: Instant, now: Now) -> bool {
         let summary = self.summary();
         let Ok(usage) = self.usage(refund.limit, refund.key, now) else { return false };
         let may_lack_grant = summary.members > 1 && usage.used < refund.cost && usage.rule.has_counts();

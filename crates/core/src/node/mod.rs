@@ -45,7 +45,7 @@ use self::cluster::Cluster;
 #[doc(hidden)]
 pub use self::heartbeats::Heartbeats;
 #[doc(hidden)]
-pub use self::idle::Rest;
+pub use self::idle::Idle;
 pub use self::metering::Metering;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
@@ -110,7 +110,7 @@ pub struct NodeConfig {
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
 ///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).
-///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans.
+///    [`note_denial`](Self::note_denial) with each final decision, if limits have bans.
 /// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
 ///    [`has_left`](Self::has_left).
 ///

@@ -24,9 +24,9 @@ impl Node {
     #[doc(hidden)]
     pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
         let merged = self.records.merge(records, now);
-        self.renew_keys(&merged.news, true, now);
+        self.renew_keys(&merged.updates, true, now);
         if source == Source::Own && self.limiter.is_clustered() {
-            self.exchange.queue(&merged.news);
+            self.exchange.queue(&merged.updates);
         }
         merged
     }
@@ -47,7 +47,7 @@ impl Node {
         let merge = |records| self.merge(records, Source::Copy, now);
         let send = |to: Option<&_>, bytes| outbox.send_records(to, bytes);
         let (merged, pulled) = self.exchange.receive(&self.records, (from, bytes), now.at, merge, send);
-        if merged.news.iter().any(|record| record.is_limit() || record.is_switch()) {
+        if merged.updates.iter().any(|record| record.is_limit() || record.is_switch()) {
             follow_limits();
         }
         if let Some(pulled) = pulled {
@@ -105,14 +105,14 @@ impl Node {
             None if self.limiter.is_clustered() => self.records.delete_in_transit(limit.ban_of(key), now),
             known => known,
         };
-        self.merge(vec![lifting?], Source::Own, now).news.pop()
+        self.merge(vec![lifting?], Source::Own, now).updates.pop()
     }
 
     /// Counts the final decision on a check toward a ban, if it is a denial for `over_limit` that the key's counts
     /// justify. A peek does not count. A denial that they don't justify is added to the limit's statistics.
     ///
     /// If that bans the key, extends the decision's `retry_after`, and returns the record that the caller has to save.
-    pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
+    pub fn note_denial(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
         let lacks_tokens = matches!(decision.reason, Some(Reason::OverLimit | Reason::Unconfirmed | Reason::Partition));
         if decision.allowed || decision.cost == 0 || !lacks_tokens {
             return None;
@@ -135,7 +135,7 @@ impl Node {
         let id = denials_of(hash);
         let stage = self.reset_stage();
         bans::forget_denials(&mut self.table().lock(id), id, stage, now);
-        self.merge(vec![ban], Source::Own, now).news.pop()
+        self.merge(vec![ban], Source::Own, now).updates.pop()
     }
 
     /// Returns what a key has used, and under which rule. If `limit` names no plan, the plan of the key's last check

@@ -34,8 +34,8 @@ impl Node {
     ///
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
-    pub fn count_refused(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
-        self.limiter.count_refused(check, denied, now)
+    pub fn count_denied(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
+        self.limiter.count_denied(check, denied, now)
     }
 
     /// Decides several requests, each by itself.

@@ -12,7 +12,7 @@ use crate::limit::Rule;
 use crate::requests::StoreResponse;
 use crate::store::{
     Changes, Debt, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
-    StoreReply, StoreResult, Surroundings, When, is_refused, limit_of,
+    StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
 use crate::time::Now;
@@ -239,7 +239,7 @@ impl Store<'_> {
     /// If the node then denies the request, its next query for the key gives the tokens back to the store.
     #[must_use]
     pub fn take_replies(&self, queries: &[StoreQuery], replies: &[StoreReply], now: Now) -> bool {
-        if is_refused(queries, replies) || !self.status().shares {
+        if is_denied(queries, replies) || !self.status().shares {
             return true;
         }
         for (query, reply) in queries.iter().zip(replies) {

@@ -29,8 +29,8 @@ impl Node {
         Ok(charged)
     }
 
-    /// See [`Self::count_refused`].
-    pub fn finish_refused(
+    /// See [`Self::count_denied`].
+    pub fn finish_denied(
         &self,
         check: &Check<'_>,
         denied: &Decision,
@@ -40,7 +40,7 @@ impl Node {
         if let Some(stored) = stored {
             return Ok(self.with_own_usage(check, stored, now).decision.after_denial(denied, check.cost));
         }
-        let decision = self.count_refused(check, denied, now)?;
+        let decision = self.count_denied(check, denied, now)?;
         self.owe(check, StoreOp::Charge, now);
         Ok(decision)
     }

@@ -14,7 +14,7 @@ const RETURN_EVERY: Nanos = Nanos::from_millis(50);
 
 impl Node {
     /// Does the periodic work. Must be called about every [`crate::gossip::Pace::interval`], but see
-    /// [`Self::may_rest`].
+    /// [`Self::may_idle`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
         self.tick_records(now, outbox);
         let mut guard = self.lock();

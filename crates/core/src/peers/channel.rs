@@ -144,7 +144,7 @@ impl Channel {
 
     /// Makes an owed response due at once if this node has sent nothing for twice `probing.waiting`. On an idle link,
     /// no other message would carry the response soon.
-    pub fn respond_after_rest(&mut self, now: Instant, probing: Probing) {
+    pub fn respond_if_idle(&mut self, now: Instant, probing: Probing) {
         let has_rested = now.since(self.sent_at) >= probing.waiting.times(2);
         if self.owes_response && has_rested {
             self.is_due = true;
@@ -313,7 +313,7 @@ impl Channel {
             replica,
             state,
             round_trip: self.trip,
-            news_age: self.heard.map(|heard| now.since(unheard_since(heard))),
+            update_age: self.heard.map(|heard| now.since(unheard_since(heard))),
             clock_offset: None,
             frames_sent: self.messages_sent,
             frames_received: self.messages_received,

@@ -79,7 +79,7 @@ impl Peers {
     pub fn end_message(&mut self, peer: PeerIndex, header: &Header, now: Instant) -> bool {
         let probing = self.probing();
         let link = &mut self.links[peer.0];
-        link.channel.respond_after_rest(now, probing);
+        link.channel.respond_if_idle(now, probing);
         self.membership.hear(&link.replica.node, &link.place, header.reports.run, now);
         header.reports.run == link.run
     }

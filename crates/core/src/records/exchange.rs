@@ -149,7 +149,7 @@ impl<P: Ord + Clone> Exchange<P> {
     ) -> (Merged, Option<PulledFrom>) {
         let (message, label) = match Message::from_bytes(bytes) {
             Ok(read) => read,
-            Err(error) => return (Merged { news: Vec::new(), refused: Some(error) }, None),
+            Err(error) => return (Merged { updates: Vec::new(), rejected: Some(error) }, None),
         };
         let is_starting = self.is_starting();
         let response = match message {

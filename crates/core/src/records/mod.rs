@@ -70,9 +70,9 @@ pub enum Source {
 #[derive(Debug, Default)]
 pub struct Merged {
     /// The records that have changed the store. The caller should write them to disk.
-    pub news: Vec<Record>,
+    pub updates: Vec<Record>,
     /// Why the message, or the last invalid record in it, was rejected. All valid records have been merged.
-    pub refused: Option<RecordError>,
+    pub rejected: Option<RecordError>,
 }
 
 /// All records of a node.
@@ -224,16 +224,16 @@ impl Records {
     }
 
     /// Takes in each record unless a later one is known.
-    pub(crate) fn merge(&self, mut news: Vec<Record>, now: Now) -> Merged {
-        let mut refused = None;
-        news.retain_mut(|record| match self.merge_one(record, now) {
+    pub(crate) fn merge(&self, mut updates: Vec<Record>, now: Now) -> Merged {
+        let mut rejected = None;
+        updates.retain_mut(|record| match self.merge_one(record, now) {
             Ok(is_update) => is_update,
             Err(error) => {
-                refused = Some(error);
+                rejected = Some(error);
                 false
             }
         });
-        Merged { news, refused }
+        Merged { updates, rejected }
     }
 
     /// Returns whether the store has changed. If so, `record` is what it has now.

@@ -66,7 +66,7 @@ fn pull_through(
                 to.merge(records, now)
             };
             let (merged, pulled) = joiner.receive(to, (&1, &response), now.at, merge, into(&mut requests));
-            assert_eq!(merged.refused, None);
+            assert_eq!(merged.rejected, None);
             if pulled == Some(PulledFrom::Running) {
                 return (trips, received);
             }
@@ -217,7 +217,7 @@ fn stored_limits_are_capped_and_deletions_do_not_count() {
     let of_peer =
         |n: usize| LimitChange { name: format!("p{n}"), limit: Some(large.clone()), ..LimitChange::default() };
     let merged = records.merge((0..100).map(|n| of_peer(n).record()).collect(), now);
-    assert!(merged.news.len() == 32 && merged.refused.is_some(), "{}", merged.news.len());
+    assert!(merged.updates.len() == 32 && merged.rejected.is_some(), "{}", merged.updates.len());
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn of_limits_with_the_same_version_the_same_one_wins_as_in_version_0_2_0() {
     let (records, wins) = (Records::default(), LimitChange { is_secret: true, ..change("b") });
     let merged =
         records.merge([change("aa"), wins.clone(), change("b"), change("aa")].map(|c| c.record()).into(), at(DAY));
-    assert_eq!((merged.news.len(), records.limit_changes()), (2, vec![wins]));
+    assert_eq!((merged.updates.len(), records.limit_changes()), (2, vec![wins]));
     let long = "x".repeat(AUTHOR_BYTES_MAX + 1);
     let wrong =
         [LimitChange { version: u64::MAX, ..change("c") }, LimitChange { at: u64::MAX, ..change("c") }, change(&long)];
@@ -298,7 +298,7 @@ proptest! {
         let records = Records::default();
         match Message::from_bytes(&[&[kind], &bytes[..]].concat()).map(|(message, _)| message) {
             Ok(Message::Changes(all) | Message::Part(all, _)) => {
-                let kept = records.merge(all, at(0)).news.len();
+                let kept = records.merge(all, at(0)).updates.len();
                 prop_assert!(records.counts().records <= kept);
             }
             Ok(Message::Pull(cursor, digests)) => {

@@ -325,7 +325,7 @@ impl Limiter {
     /// tokens that were taken.
     ///
     /// Takes nothing if the key is banned, or if a metered dry run has already taken the tokens.
-    pub(crate) fn count_refused(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
+    pub(crate) fn count_denied(&self, check: &Check<'_>, denied: &Decision, now: Now) -> Result<Decision, CheckError> {
         if denied.reason == Some(Reason::Banned) || self.summary.get().is_starting() {
             return Ok(*denied);
         }

@@ -8,7 +8,7 @@ use super::throttle;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason};
 use crate::key::KeyId;
-use crate::slice::central::{CentralLevel, Judgement};
+use crate::slice::central::{CentralLevel, DenialClass};
 use crate::slice::policy::overshoot_max;
 use crate::slice::share::WHOLE;
 use crate::slice::throttle::{POSTPONED_MAX, SPREAD_WITHIN};
@@ -76,21 +76,21 @@ impl Limiter {
         }
         // claims don't count, because a batch that has made one may yet be denied for another key
         let awaited = shard.queued().before(id, 0);
-        let judgement = if let Some(entry) = shard.find(id, now)
+        let class = if let Some(entry) = shard.find(id, now)
             && entry.rule.is_sliced()
         {
             classify(entry, check, denied, awaited, self.summary.at(now.at), now)
         } else if denied.has_tokens {
-            Judgement::Wrong
+            DenialClass::Wrong
         } else {
-            Judgement::Justified
+            DenialClass::Justified
         };
-        if judgement == Judgement::Wrong
+        if class == DenialClass::Wrong
             && let Ok(tally) = tally_of(shard, id, check, now)
         {
             shard.tallies().note_wrong_denial(tally);
         }
-        judgement == Judgement::Justified
+        class == DenialClass::Justified
     }
 
     /// See [`crate::node::Node::count_abandoned`].
@@ -106,7 +106,7 @@ impl Limiter {
         for (check, decision) in checks.iter().zip(decisions) {
             let is_countable = check.cost > 0 && decision.reason != Some(Reason::TooLarge);
             if !decision.allowed && is_countable {
-                self.count_refused(check, decision, now)?;
+                self.count_denied(check, decision, now)?;
             }
             let id = self.table.key_id(check.limit, check.key);
             let mut shard = self.table.lock(id);
@@ -153,7 +153,7 @@ fn classify(
     awaited: u64,
     summary: ClusterSummary,
     now: Now,
-) -> Judgement {
+) -> DenialClass {
     let rule = &entry.rule;
     let level = entry.levels(now).total;
     let needed = needed_level(rule, check.cost + rule.reserved(check.priority).unwrap_or(0));
@@ -163,17 +163,17 @@ fn classify(
         if summary.has_far_member() { without_pauses.confirm_wait(rule.spec(), true) } else { Nanos::ZERO };
     let slack = rule.fill().refilled(rule.whole(), longest_wait);
     let by_level = if denied.has_tokens {
-        Judgement::Wrong
+        DenialClass::Wrong
     } else if slack > Amount::ZERO && (level + slack).covers(needed + Amount::tokens(awaited)) {
-        Judgement::Doubtful
+        DenialClass::Doubtful
     } else {
-        Judgement::Justified
+        DenialClass::Justified
     };
     // the level of a window does not drift
-    let hardest =
-        if denied.has_tokens && rule.algorithm().windowed() { Judgement::Doubtful } else { Judgement::Justified };
+    let highest =
+        if denied.has_tokens && rule.algorithm().windowed() { DenialClass::Doubtful } else { DenialClass::Justified };
     let mut central = CentralLevel::after(entry.search().central(), rule, level, entry.granted, now.at);
-    let judgement = central.take(check.cost, needed, slack, by_level);
+    let class = central.take(check.cost, needed, slack, by_level);
     entry.search_mut().set_central(central);
-    judgement.min(hardest)
+    class.min(highest)
 }

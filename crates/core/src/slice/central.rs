@@ -14,7 +14,7 @@ const PUSHING_WITHIN: Nanos = Nanos::from_secs(10);
 
 /// Whether one central limiter would have made a denial too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Judgement {
+pub enum DenialClass {
     /// It would have allowed the request.
     Wrong,
     /// The key lacks tokens, but perhaps only because its earlier requests have waited, and were counted late.
@@ -32,8 +32,8 @@ pub struct CentralLevel {
     left: Amount,
     /// How many tokens this node had granted under the key at that time.
     granted: u64,
-    /// The hardest judgement so far. It holds for as long as the key keeps pushing.
-    judgement: Judgement,
+    /// The highest class so far. It holds for as long as the key keeps pushing.
+    class: DenialClass,
     /// See [`Self::is_flooded`].
     flooded_until: Instant,
 }
@@ -43,39 +43,39 @@ impl CentralLevel {
     /// `granted` the tokens that this node has granted for the key so far.
     pub fn after(earlier: Option<Self>, rule: &Rule, level: Amount, granted: u64, now: Instant) -> Self {
         let new =
-            Self { denied_at: now, left: level, granted, judgement: Judgement::Wrong, flooded_until: Instant::START };
+            Self { denied_at: now, left: level, granted, class: DenialClass::Wrong, flooded_until: Instant::START };
         let Some(earlier) = earlier else { return new };
         let refilled = rule.fill().refilled(rule.whole(), now.since(earlier.denied_at));
         let left = earlier.left + refilled - Amount::tokens(granted.saturating_sub(earlier.granted));
-        let judgement = if now.since(earlier.denied_at) < PUSHING_WITHIN { earlier.judgement } else { new.judgement };
-        Self { left: left.min(level), judgement, flooded_until: earlier.flooded_until, ..new }
+        let class = if now.since(earlier.denied_at) < PUSHING_WITHIN { earlier.class } else { new.class };
+        Self { left: left.min(level), class, flooded_until: earlier.flooded_until, ..new }
     }
 
     /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`, and classifies it.
     ///
-    /// `by_level` is the judgement by the key's level alone. `slack` is the most by which late counts have lowered it.
-    pub fn take(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: Judgement) -> Judgement {
+    /// `by_level` is the class by the key's level alone. `slack` is the most by which late counts have lowered it.
+    pub fn take(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: DenialClass) -> DenialClass {
         let by_denials = if self.left.covers(needed) {
-            Judgement::Wrong
+            DenialClass::Wrong
         } else if (self.left + slack).covers(needed) {
-            Judgement::Doubtful
+            DenialClass::Doubtful
         } else {
-            Judgement::Justified
+            DenialClass::Justified
         };
-        let judgement = by_level.max(by_denials);
-        if judgement != Judgement::Justified {
+        let class = by_level.max(by_denials);
+        if class != DenialClass::Justified {
             self.left -= Amount::tokens(cost);
         }
-        if by_level != Judgement::Wrong && self.is_flooded(self.denied_at) {
+        if by_level != DenialClass::Wrong && self.is_flooded(self.denied_at) {
             self.flooded_until = self.denied_at.plus(PUSHING_WITHIN);
         }
-        self.judgement = self.judgement.max(judgement);
-        self.judgement
+        self.class = self.class.max(class);
+        self.class
     }
 
     /// Notes that a caller has run into its timeout.
     pub fn note_timeout(&mut self) {
-        if self.judgement != Judgement::Wrong {
+        if self.class != DenialClass::Wrong {
             self.flooded_until = self.denied_at.plus(PUSHING_WITHIN);
         }
     }

@@ -397,7 +397,7 @@ impl Settlement {
 
 /// Whether a check or a batch with these replies is denied. A limit that is not enforced denies nothing.
 #[must_use]
-pub fn is_refused(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
+pub fn is_denied(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
     queries.iter().zip(replies).any(|(query, reply)| {
         let is_denied = !reply.granted && query.rule.spec().enforce;
         is_denied || query.op == StoreOp::Try

@@ -15,7 +15,7 @@ use crate::time::{Instant, Nanos, Now};
 /// A node without peers keeps a full key for this long after its last request, so that operators can see it.
 const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
 /// The longest time between two visits to an entry. The time is bounded because the wall clock may be set forward.
-const REST_MAX: Nanos = Nanos::from_secs(3600);
+const VISIT_INTERVAL_MAX: Nanos = Nanos::from_secs(3600);
 
 /// How often a sweep begins.
 const SWEEP_EVERY: Nanos = Nanos::SECOND;
@@ -141,7 +141,7 @@ impl Shard {
             // a borrowed share that could not be returned earlier may be returnable now
             self.note_surplus(key, now);
         }
-        self.entries.set_due(entry_index, now.at.plus(rest.min(REST_MAX)));
+        self.entries.set_due(entry_index, now.at.plus(rest.min(VISIT_INTERVAL_MAX)));
         Some(entry_index.0)
     }
 
@@ -179,7 +179,7 @@ impl Shard {
             return if entry.rule.has_periods() {
                 Nanos(entry.running().period().ends).since(Nanos(now.wall))
             } else {
-                REST_MAX
+                VISIT_INTERVAL_MAX
             };
         }
 

@@ -52,9 +52,9 @@ fn a_denied_batch_takes_no_tokens() {
 fn a_batch_gets_missing_tokens_from_peers() {
     let mut cluster = Cluster::formed(3, two_limits(Algorithm::TokenBucket, Accuracy::Strict));
     let batch = [check("api", "k", 80), check("small", "k", 5)];
-    let refused = cluster.call(0, |node, now, _| node.check_all(&batch, now, &[])).expect("decisions");
-    assert!(refused.iter().all(|d| !d.allowed && d.reason == Some(Reason::Unconfirmed)), "{refused:?}");
-    let ticket = cluster.wait(0, &batch, &refused, SECOND).expect("peers may have the tokens");
+    let denied = cluster.call(0, |node, now, _| node.check_all(&batch, now, &[])).expect("decisions");
+    assert!(denied.iter().all(|d| !d.allowed && d.reason == Some(Reason::Unconfirmed)), "{denied:?}");
+    let ticket = cluster.wait(0, &batch, &denied, SECOND).expect("peers may have the tokens");
     let decisions = cluster.answer(ticket);
     assert!(decisions.iter().all(|d| d.allowed), "{decisions:?}");
     cluster.run(SECOND);

@@ -26,10 +26,10 @@ impl Cluster {
     }
 
     /// Lets a denied request wait at the node. Returns its ticket, or `None` if waiting is useless.
-    pub fn wait(&mut self, i: usize, checks: &[Check<'_>], refused: &[Decision], wait: u64) -> Option<u64> {
-        refused.iter().find(|decision| decision.reason.is_some())?;
+    pub fn wait(&mut self, i: usize, checks: &[Check<'_>], denied: &[Decision], wait: u64) -> Option<u64> {
+        denied.iter().find(|decision| decision.reason.is_some())?;
         let ticket = self.ticket();
-        self.call(i, |node, now, _| node.wait(ticket, checks, refused, Nanos(wait), now)).then_some(ticket)
+        self.call(i, |node, now, _| node.wait(ticket, checks, denied, Nanos(wait), now)).then_some(ticket)
     }
 
     pub fn explain(&self, i: usize, key: &str) -> Option<Explanation> {

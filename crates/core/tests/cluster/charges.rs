@@ -25,9 +25,9 @@ fn a_charge_counts_in_full_and_all_nodes_deny_an_overdrawn_key() {
             cluster.run(SECOND);
             for i in 0..3 {
                 for cost in [0, 1] {
-                    let refused = cluster.request(i, KEY, cost, 0);
-                    assert!(!refused.allowed, "{algorithm:?}, {accuracy:?}, {cost} at {i}");
-                    assert!(refused.retry_after > Nanos::ZERO && refused.remaining == 0);
+                    let denied = cluster.request(i, KEY, cost, 0);
+                    assert!(!denied.allowed, "{algorithm:?}, {accuracy:?}, {cost} at {i}");
+                    assert!(denied.retry_after > Nanos::ZERO && denied.remaining == 0);
                 }
             }
         }

@@ -91,8 +91,8 @@ fn banning(rate: &str) -> Cluster {
 fn get_banned(cluster: &mut Cluster) -> Nanos {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
     assert!(cluster.ask(0, &check).allowed);
-    let mut refused = cluster.ask(0, &check);
-    cluster.call(0, |node, now, _| node.note_refusal(&check, &mut refused, now)).expect("a ban");
+    let mut denied = cluster.ask(0, &check);
+    cluster.call(0, |node, now, _| node.note_denial(&check, &mut denied, now)).expect("a ban");
     let banned = cluster.ask(0, &check);
     assert_eq!(banned.reason, Some(Reason::Banned));
     banned.retry_after
@@ -120,7 +120,7 @@ fn the_bans_of_applications_leave_room_for_those_of_a_limit() {
             now,
         ) {
             Ok(ban) if n < BANS_MAX / 4 => cluster.publish(vec![ban]),
-            refused => assert_eq!((n, refused.err()), (BANS_MAX / 4, Some(BanError::Full(n)))),
+            denied => assert_eq!((n, denied.err()), (BANS_MAX / 4, Some(BanError::Full(n)))),
         }
     }
     get_banned(&mut cluster);

@@ -15,7 +15,7 @@ fn refunded(meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
     cluster.call(1, |node, now, _| node.charge(API, "k", 500, now)).unwrap();
     cluster.run(SECOND);
     let result = cluster.call(0, |node, now, _| {
-        node.attach_store(When::Always { patience: Nanos::ZERO }, now);
+        node.attach_store(When::Always { join_timeout: Nanos::ZERO }, now);
         let (store, check) = (node.store().unwrap(), Check { limit: API, key: "k", cost: 500, priority: "normal" });
         let query = store.query(&check, StoreOp::Refund, now).unwrap().unwrap();
         let used = StoreUsage::Window { number: 0, current: 0 };

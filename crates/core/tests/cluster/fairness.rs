@@ -39,15 +39,15 @@ struct Workers {
     waiting: BTreeMap<u64, (usize, u64, u64)>,
     /// The tokens granted at each node to requests that have waited.
     got: BTreeMap<usize, u64>,
-    refused: u64,
+    denied: u64,
     longest: u64,
 }
 
 impl Workers {
     /// Lets a worker take tokens until it has to wait.
     fn begin(&mut self, cluster: &mut Cluster, i: usize, cost: u64) {
-        let refused = (0..).map(|_| cluster.ask(i, &check(cost))).find(|decision| !decision.allowed).unwrap();
-        let ticket = cluster.wait(i, &[check(cost)], &[refused], 60 * SECOND).expect("it waits");
+        let denied = (0..).map(|_| cluster.ask(i, &check(cost))).find(|decision| !decision.allowed).unwrap();
+        let ticket = cluster.wait(i, &[check(cost)], &[denied], 60 * SECOND).expect("it waits");
         self.waiting.insert(ticket, (i, cost, cluster.now));
     }
 
@@ -57,8 +57,8 @@ impl Workers {
             for (at, _, ticket, decisions) in std::mem::take(&mut cluster.answers) {
                 let (i, cost, since) = self.waiting.remove(&ticket).expect("one response");
                 *self.got.entry(i).or_default() += cost * u64::from(decisions[0].allowed);
-                (self.refused, self.longest) =
-                    (self.refused + u64::from(!decisions[0].allowed), self.longest.max(at - since));
+                (self.denied, self.longest) =
+                    (self.denied + u64::from(!decisions[0].allowed), self.longest.max(at - since));
                 self.begin(cluster, i, cost);
             }
         }
@@ -79,9 +79,9 @@ impl Workers {
 fn workers_at_all_nodes_get_their_turn() {
     for algorithm in Algorithm::ALL {
         let mut cluster = Cluster::formed(3, limits(limit(algorithm, "50/s", Accuracy::default())));
-        let Workers { got, refused, longest, .. } = Workers::measured(&mut cluster, [1; 12]);
+        let Workers { got, denied, longest, .. } = Workers::measured(&mut cluster, [1; 12]);
         let (least, most) = (got.values().min().unwrap(), got.values().max().unwrap());
-        assert!(got.len() == 3 && 3 * least > 2 * most && refused == 0, "{algorithm:?}: {got:?}");
+        assert!(got.len() == 3 && 3 * least > 2 * most && denied == 0, "{algorithm:?}: {got:?}");
         // in one queue, each would wait for a quarter of a second, or for the next window
         let most = if algorithm.windowed() { 1200 * MS } else { 500 * MS };
         assert!(longest < most, "{algorithm:?}: {longest} ns");
@@ -99,9 +99,9 @@ fn waiting_requests_get_97_percent_of_the_rate_with_any_burst() {
         (5, 2000, 20, 1000),
     ] {
         let mut cluster = bucket(nodes, &format!("{rate}/s"), burst);
-        let Workers { got, refused, .. } = Workers::measured(&mut cluster, vec![1; workers]);
+        let Workers { got, denied, .. } = Workers::measured(&mut cluster, vec![1; workers]);
         let sum: u64 = got.values().sum();
-        assert!(100 * sum >= 97 * 10 * rate && refused == 0, "{nodes} nodes, burst {burst}: {got:?}");
+        assert!(100 * sum >= 97 * 10 * rate && denied == 0, "{nodes} nodes, burst {burst}: {got:?}");
     }
 }
 
@@ -137,8 +137,8 @@ fn a_new_request_does_not_pass_one_that_waits() {
         let large = cluster.enqueue(0, &[check(8)], 2 * SECOND);
         cluster.run(500 * MS);
         for i in 0..nodes {
-            let refused = cluster.check(i, "k", 1);
-            assert!(!refused.allowed && refused.retry_after.0 > 100 * MS, "{refused:?}");
+            let denied = cluster.check(i, "k", 1);
+            assert!(!denied.allowed && denied.retry_after.0 > 100 * MS, "{denied:?}");
             assert!(cluster.check(i, "k", 0).allowed && cluster.request(i, "other", 1, 0).allowed);
         }
         cluster.run(350 * MS);

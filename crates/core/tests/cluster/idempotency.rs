@@ -2,7 +2,8 @@
 
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::lease::{
-    Acquired, Change, IDEMPOTENCY_KEYS_DEFAULT, LeaseId, LeaseRequest, Once, OnceError, REMEMBERED, Terms,
+    Acquired, Change, IDEMPOTENCY_KEYS_DEFAULT, IdempotencyError, IdempotentRequest, LeaseId, LeaseRequest, REMEMBERED,
+    Terms,
 };
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::Attempt;
@@ -11,21 +12,21 @@ use spillgate_core::time::Nanos;
 use crate::metering::{billed, monthly, rows};
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 
-const fn charge(idempotency_key: &str, cost: u64) -> Once<'_> {
-    Once { idempotency_key, limit: LimitRef::Named("api"), key: "k", cost, is_refund: false }
+const fn charge(idempotency_key: &str, cost: u64) -> IdempotentRequest<'_> {
+    IdempotentRequest { idempotency_key, limit: LimitRef::Named("api"), key: "k", cost, is_refund: false }
 }
 
-const fn refund(idempotency_key: &str, cost: u64) -> Once<'_> {
-    Once { is_refund: true, ..charge(idempotency_key, cost) }
+const fn refund(idempotency_key: &str, cost: u64) -> IdempotentRequest<'_> {
+    IdempotentRequest { is_refund: true, ..charge(idempotency_key, cost) }
 }
 
 /// Sends a request as the daemon does. Returns its tokens if it has been carried out before.
-fn send(cluster: &mut Cluster, i: usize, request: Once<'_>) -> Result<Option<u64>, OnceError> {
+fn send(cluster: &mut Cluster, i: usize, request: IdempotentRequest<'_>) -> Result<Option<u64>, IdempotencyError> {
     cluster.call(i, |node, now, output| {
         if let done @ Some(_) = node.find_done(&request)? {
             return Ok(done);
         }
-        let Once { limit, key, cost, .. } = request;
+        let IdempotentRequest { limit, key, cost, .. } = request;
         let tokens = match request.is_refund {
             true => node.refund_known(limit, key, cost, now).unwrap().refunded,
             false => node.charge(limit, key, cost, now).unwrap().0.cost,
@@ -43,8 +44,8 @@ fn every_node_detects_a_retry_and_rejects_another_request_with_its_idempotency_k
     cluster.run(50 * MS);
     for i in 0..3 {
         assert_eq!([charge("job", 100), refund("back", 500)].map(|one| send(cluster, i, one)), [Ok(Some(100)); 2]);
-        let others = [charge("job", 101), refund("job", 100), Once { key: "l", ..charge("job", 100) }];
-        assert_eq!(others.map(|other| send(cluster, i, other)), [Err(OnceError::OtherRequest); 3]);
+        let others = [charge("job", 101), refund("job", 100), IdempotentRequest { key: "l", ..charge("job", 100) }];
+        assert_eq!(others.map(|other| send(cluster, i, other)), [Err(IdempotencyError::OtherRequest); 3]);
     }
     assert_eq!(rows(cluster, "k"), []);
 }
@@ -221,7 +222,7 @@ fn a_refund_whose_grant_is_at_a_silent_peer_counts_when_it_is_sent_again() {
 fn a_joining_node_is_unavailable_for_idempotent_requests() {
     let cluster = &mut Cluster::new(2, limits(monthly(10)));
     cluster.boot(0, &Default::default());
-    assert_eq!(send(cluster, 0, charge("job", 100)), Err(OnceError::Unavailable));
+    assert_eq!(send(cluster, 0, charge("job", 100)), Err(IdempotencyError::Unavailable));
 }
 
 #[test]

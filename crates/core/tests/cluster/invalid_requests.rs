@@ -147,10 +147,10 @@ fn granted_tokens_are_counted_per_limit_without_those_of_denied_batches() {
     let decide = |key, cost| node.check(&check(key, cost, "normal"), now(2), Attempt::First).expect("a rule").allowed;
     assert!(decide("known1", 40) && decide("known1", 0) && !decide("known1", 60));
     let batch = [check("known2", 5, "normal"), check("known2", 99, "normal")];
-    let refused = node.check_all(&batch, now(2), &[]).expect("a rule");
-    assert!(refused.iter().all(|d| !d.allowed));
+    let rejected = node.check_all(&batch, now(2), &[]).expect("a rule");
+    assert!(rejected.iter().all(|d| !d.allowed));
     // the batch needs 104 of 100 tokens, so waiting is useless
-    assert_eq!((refused[1].reason, refused[1].retry_after), (Some(Reason::TooLarge), Nanos::MAX));
+    assert_eq!((rejected[1].reason, rejected[1].retry_after), (Some(Reason::TooLarge), Nanos::MAX));
     node.charge(LimitRef::Named("api"), "known1", 70, now(2)).expect("a rule");
     // the peek is no grant
     assert_eq!(counted(), (allowed + 2, granted + 110, 0));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, OnPartition, Origin, Rule, RuleSpec};
-use spillgate_core::node::Rest;
+use spillgate_core::node::Idle;
 use spillgate_core::slice::share::WHOLE;
 use spillgate_core::view::PeerState;
 
@@ -39,7 +39,7 @@ fn an_idle_node_sends_no_more_in_a_larger_cluster() {
         for i in 0..nodes {
             let summary = cluster.node(i).summary();
             assert_eq!((usize::from(summary.members), summary.silent), (nodes, 0));
-            assert!(cluster.node(i).may_rest().is_some());
+            assert!(cluster.node(i).may_idle().is_some());
         }
     }
 }
@@ -69,7 +69,7 @@ fn a_sleeping_node_confirms_a_report_and_reports_its_own_grant_in_time() {
     let mut cluster = strict(20, Algorithm::FixedWindow, "9000/d");
     for node in 0..5 {
         cluster.run(3 * SECOND + 70 * MS);
-        assert!(matches!(cluster.node(node).may_rest(), Some(Rest::Sleep(_))));
+        assert!(matches!(cluster.node(node).may_idle(), Some(Idle::Sleep(_))));
         assert!(cluster.check(node, "k", 1).allowed);
         cluster.run(70 * MS);
         assert_eq!(cluster.check(19, "k", 0).remaining, 8999 - node as u64);
@@ -81,9 +81,9 @@ fn a_sleeping_node_confirms_a_report_and_reports_its_own_grant_in_time() {
 #[test]
 fn a_node_with_an_unreported_grant_does_not_go_idle() {
     let mut cluster = strict(3, Algorithm::FixedWindow, "1000/d");
-    assert!(cluster.node(0).may_rest().is_some());
+    assert!(cluster.node(0).may_idle().is_some());
     assert!(cluster.check(0, "k", 1).allowed);
-    assert!(cluster.node(0).may_rest().is_none());
+    assert!(cluster.node(0).may_idle().is_none());
 }
 
 #[test]

@@ -140,7 +140,7 @@ fn random_heals_of_a_long_partition_lose_no_tokens() {
 }
 
 #[test]
-fn random_changes_of_members_refuse_no_request_that_waits_for_peers() {
+fn random_changes_of_members_deny_no_request_that_waits_for_peers() {
     spillgate_seeds::run(0..120, |seed| {
         let mut trial = Trial::new(seed);
         if seed % 5 < 2 {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use spillgate_core::decision::Decision;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Node, NodeConfig, Outbox, Rest};
+use spillgate_core::node::{Idle, Node, NodeConfig, Outbox};
 use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
@@ -244,13 +244,13 @@ impl Cluster {
     /// Gives node `i` the settings and bans of a peer. The simulator tests the exchange that does this in the daemon.
     fn pull_records(&self, i: usize, peer: usize) {
         let records = self.node(peer).records().chunks().flatten().collect();
-        assert_eq!(self.node(i).merge(records, Source::Copy, self.present(i)).refused, None);
+        assert_eq!(self.node(i).merge(records, Source::Copy, self.present(i)).rejected, None);
     }
 
     /// Gives changes of settings or bans to all running nodes.
     pub fn publish(&mut self, records: Vec<Record>) {
         for i in self.up() {
-            assert_eq!(self.call(i, |node, now, _| node.merge(records.clone(), Source::Copy, now)).refused, None);
+            assert_eq!(self.call(i, |node, now, _| node.merge(records.clone(), Source::Copy, now)).rejected, None);
         }
     }
 
@@ -366,8 +366,8 @@ impl Cluster {
     /// For how long the node may sleep.
     fn sleep(&self, i: usize) -> Option<u64> {
         // the question takes time, and a small cluster never sleeps
-        let rest = (self.machines.len() > 5).then(|| self.node(i).may_rest()).flatten();
-        if let Some(Rest::Sleep(time)) = rest { Some(time.0) } else { None }
+        let rest = (self.machines.len() > 5).then(|| self.node(i).may_idle()).flatten();
+        if let Some(Idle::Sleep(time)) = rest { Some(time.0) } else { None }
     }
 
     /// The next event: a tick, a message, or a waiting request that is due.

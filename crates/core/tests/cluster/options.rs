@@ -32,8 +32,8 @@ fn a_low_priority_leaves_the_reserved_tokens() {
             let mut cluster = Cluster::formed(nodes, limits(spec));
             let shares = ["batch", "low", "normal"].map(|priority| granted(&mut cluster, 0, priority));
             assert_eq!(shares, [50, 30, 20], "{algorithm:?}, {nodes} nodes");
-            let refused = request(&mut cluster, 0, 81, "low");
-            assert_eq!(refused.reason, Some(Reason::TooLarge), "priority low can never get that many");
+            let denied = request(&mut cluster, 0, 81, "low");
+            assert_eq!(denied.reason, Some(Reason::TooLarge), "priority low can never get that many");
         }
     }
 }
@@ -80,9 +80,9 @@ fn partitioned(on_partition: OnPartition) -> Cluster {
 fn on_partition_share_lets_each_side_use_the_tokens_that_it_holds() {
     let mut cluster = partitioned(OnPartition::Share);
     // the two nodes on that side never hold that many together
-    let refused = request(&mut cluster, 0, 70, "normal");
-    assert_eq!(refused.reason, Some(Reason::Partition));
-    assert!((300 * MS..10 * SECOND).contains(&refused.retry_after.0), "{refused:?}");
+    let denied = request(&mut cluster, 0, 70, "normal");
+    assert_eq!(denied.reason, Some(Reason::Partition));
+    assert!((300 * MS..10 * SECOND).contains(&denied.retry_after.0), "{denied:?}");
     assert_eq!([0, 1, 2].map(|i| granted(&mut cluster, i, "normal")), [66, 0, 33]);
     cluster.heal();
     cluster.run(SECOND);
@@ -97,9 +97,9 @@ fn on_partition_share_lets_each_side_use_the_tokens_that_it_holds() {
 fn on_partition_deny_denies_all_requests() {
     let mut cluster = partitioned(OnPartition::Deny);
     for i in 0..3 {
-        let refused = request(&mut cluster, i, 1, "normal");
-        assert_eq!((refused.allowed, refused.reason), (false, Some(Reason::Partition)));
-        assert!(refused.retry_after.0 >= 300 * MS, "{refused:?}");
+        let denied = request(&mut cluster, i, 1, "normal");
+        assert_eq!((denied.allowed, denied.reason), (false, Some(Reason::Partition)));
+        assert!(denied.retry_after.0 >= 300 * MS, "{denied:?}");
     }
     cluster.heal();
     cluster.run(SECOND);
@@ -138,8 +138,8 @@ fn a_leaky_bucket_returns_a_delay_for_each_request() {
     let mut cluster = Cluster::formed(1, limits(spec.clone()));
     let delays: Vec<u64> = (0..6).map(|_| cluster.check(0, "k", 1).delay.0).collect();
     assert_eq!(delays, [0, 333_333_334, 666_666_667, 1_000_000_000, 1_333_333_334, 1_666_666_667]);
-    let refused = cluster.check(0, "k", 1);
-    assert_eq!((refused.reason, refused.retry_after), (Some(Reason::OverLimit), Nanos(333_333_334)));
+    let denied = cluster.check(0, "k", 1);
+    assert_eq!((denied.reason, denied.retry_after), (Some(Reason::OverLimit), Nanos(333_333_334)));
     // `max_delay` limits the queue
     let mut cluster = Cluster::formed(1, limits(RuleSpec { max_delay: Some(Nanos(700 * MS)), ..spec.clone() }));
     assert_eq!((0..6).take_while(|_| cluster.check(0, "k", 1).allowed).count(), 3);

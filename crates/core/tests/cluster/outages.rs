@@ -240,9 +240,9 @@ fn a_retry_after_a_partition_is_due_when_the_silent_member_is_forgotten() {
     let mut cluster = quota(3);
     cluster.crash(2);
     cluster.run(50 * SECOND);
-    let refused = cluster.request(0, "k", 800, 50 * MS);
-    assert!(refused.reason == Some(Reason::Partition) && refused.retry_after <= Nanos(10 * SECOND), "{refused:?}");
-    cluster.run(refused.retry_after.0);
+    let denied = cluster.request(0, "k", 800, 50 * MS);
+    assert!(denied.reason == Some(Reason::Partition) && denied.retry_after <= Nanos(10 * SECOND), "{denied:?}");
+    cluster.run(denied.retry_after.0);
     assert!(cluster.request(0, "k", 800, 100 * MS).allowed);
 }
 

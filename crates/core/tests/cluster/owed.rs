@@ -20,7 +20,7 @@ fn query_in_vain(node: &Node, now: Now) -> i64 {
 
 fn without_store() -> Cluster {
     let mut cluster = Cluster::formed(3, limits(limit(Algorithm::SlidingWindow, "1000/365d", Accuracy::Strict)));
-    cluster.call(0, |node, now, _| node.attach_store(When::Always { patience: Nanos::ZERO }, now));
+    cluster.call(0, |node, now, _| node.attach_store(When::Always { join_timeout: Nanos::ZERO }, now));
     cluster
 }
 

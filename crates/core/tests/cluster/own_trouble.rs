@@ -58,8 +58,8 @@ fn an_excluded_node_is_unavailable_for_checks_leases_and_renewals() {
         let lease = cluster.lease(2, wanted("api", "held", 1, 0)).unwrap();
         cluster.run(10 * SECOND);
         assert_eq!(cluster.ready(), [0, 1]);
-        let refused = cluster.lease(2, wanted("api", "new", 1, 0)).unwrap_err();
-        assert!(refused.is_unavailable(), "{rate}: {refused:?}");
+        let denied = cluster.lease(2, wanted("api", "new", 1, 0)).unwrap_err();
+        assert!(denied.is_unavailable(), "{rate}: {denied:?}");
         assert_eq!(cluster.change(2, lease, Change::Renew).unwrap_err(), LeaseError::Unavailable, "{rate}");
     }
 }

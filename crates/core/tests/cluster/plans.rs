@@ -116,7 +116,7 @@ fn a_flood_of_bans_from_an_application_leaves_room_for_manual_bans() {
             let author =
                 if matches!(limit, LimitRef::Inline(_)) { bans::Author::Program } else { bans::Author::Administrator };
             let ban = bans::prepare(&node.limits(), node.records(), limit, key, Nanos::from_secs(60), author, now);
-            ban.map(|ban| assert_eq!(node.merge(vec![ban], Source::Copy, now).news.len(), 1))
+            ban.map(|ban| assert_eq!(node.merge(vec![ban], Source::Copy, now).updates.len(), 1))
         };
         (0..BANS_MAX / 4).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());
         assert_eq!(ban(LimitRef::Inline(&login), "next"), Err(BanError::Full(BANS_MAX / 4)));

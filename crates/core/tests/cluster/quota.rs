@@ -21,13 +21,13 @@ fn one_node_of_an_idle_cluster_grants_the_whole_quota() {
                     assert!(decision.allowed, "{algorithm:?}, {accuracy:?}, every {gap} ns: {n} granted, {decision:?}");
                     cluster.run(gap);
                 }
-                let refused = cluster.request(0, "k", 1, 0);
+                let denied = cluster.request(0, "k", 1, 0);
                 assert_eq!(
-                    (refused.reason, refused.remaining),
+                    (denied.reason, denied.remaining),
                     (Some(Reason::OverLimit), 0),
                     "{algorithm:?}, {accuracy:?}"
                 );
-                assert!(refused.retry_after > spillgate_core::time::Nanos::from_secs(600), "{refused:?}");
+                assert!(denied.retry_after > spillgate_core::time::Nanos::from_secs(600), "{denied:?}");
             }
         }
     }

@@ -107,9 +107,9 @@ fn random_retries_after_a_flood_are_granted_at_any_node() {
             cluster.request(node, "k", 1, 0)
         };
         for _ in 0..5 {
-            let refused = (0..).map(|_| request(&mut cluster)).find(|decision| !decision.allowed).unwrap();
-            cluster.run(refused.retry_after.as_millis_ceil() * MS);
-            assert_eq!(request(&mut cluster).reason, None, "{rate}, after {}", refused.retry_after);
+            let denied = (0..).map(|_| request(&mut cluster)).find(|decision| !decision.allowed).unwrap();
+            cluster.run(denied.retry_after.as_millis_ceil() * MS);
+            assert_eq!(request(&mut cluster).reason, None, "{rate}, after {}", denied.retry_after);
         }
     });
 }
@@ -188,8 +188,8 @@ fn a_denied_request_reports_no_remaining_token() {
     let mut cluster = emptied(bucket("600/m"));
     cluster.flood(100, 5);
     let decisions: Vec<_> = (0..5 * NODES).map(|n| cluster.ask(n % NODES, &CHECK)).collect();
-    let refused = decisions.iter().filter(|decision| decision.reason == Some(Reason::OverLimit));
-    assert_eq!(refused.map(|decision| decision.remaining).max(), Some(0));
+    let denied = decisions.iter().filter(|decision| decision.reason == Some(Reason::OverLimit));
+    assert_eq!(denied.map(|decision| decision.remaining).max(), Some(0));
 }
 
 #[test]

@@ -92,8 +92,8 @@ fn a_waiting_low_priority_request_does_not_block_a_normal_one() {
     assert!(cluster.check(0, "k", 10).allowed);
     let queue = |cluster: &mut Cluster, priority| {
         let check = Check { priority, ..check(1) };
-        let refused = cluster.ask(0, &check);
-        cluster.wait(0, &[check], &[refused], 10 * SECOND).expect("it waits")
+        let denied = cluster.ask(0, &check);
+        cluster.wait(0, &[check], &[denied], 10 * SECOND).expect("it waits")
     };
     let [_, normal] = ["batch", "normal"].map(|priority| queue(&mut cluster, priority));
     let limit = LimitRef::Named("api");

@@ -38,7 +38,7 @@ struct Response {
 
 impl Cluster {
     fn conclude(&mut self, node: usize, at: u64, mut decision: Decision) -> Response {
-        let ban = self.call(node, |node, now, _| node.note_refusal(&CHECK, &mut decision, now));
+        let ban = self.call(node, |node, now, _| node.note_denial(&CHECK, &mut decision, now));
         Response { node, at, decision, is_ban: ban.is_some() }
     }
 
@@ -180,9 +180,9 @@ fn few_punctual_retries_are_denied_again_at_any_distance() {
                     is_retry = !decision.allowed;
                     cluster.run(decision.retry_after.0 + MS);
                 }
-                let refused = retries.iter().filter(|is_allowed| !**is_allowed).count();
+                let denied = retries.iter().filter(|is_allowed| !**is_allowed).count();
                 let case = format!("{nodes} nodes, {trip_ms} ms, {rate}, {accuracy:?}");
-                assert!(refused <= retries.len().div_ceil(30), "{case}: {refused} of {}", retries.len());
+                assert!(denied <= retries.len().div_ceil(30), "{case}: {denied} of {}", retries.len());
             }
         }
     }
@@ -325,6 +325,6 @@ fn a_denial_behind_a_batch_that_may_yet_fail_leads_to_no_ban() {
     let ticket = cluster.wait(0, &batch, &refused, 0).unwrap();
     let mut denied = cluster.ask(0, &batch[0]);
     assert_eq!(denied.reason, Some(Reason::OverLimit));
-    assert_eq!(cluster.call(0, |node, now, _| node.note_refusal(&batch[0], &mut denied, now)), None);
+    assert_eq!(cluster.call(0, |node, now, _| node.note_denial(&batch[0], &mut denied, now)), None);
     assert!(!cluster.answer(ticket)[0].allowed);
 }

@@ -40,7 +40,7 @@ pub struct Cluster {
     /// Messages from the first node to the second are held back.
     pub late: Option<(usize, usize)>,
     /// How long a request may wait for tokens, unless the `confirm_wait` of its limit is longer.
-    pub patience: Nanos,
+    pub timeout: Nanos,
     /// The state of the random generator that picks the next message. With 0, messages arrive in the order of sending.
     pub dice: u64,
 }
@@ -78,7 +78,7 @@ impl Cluster {
     /// Nodes that have not met yet.
     pub fn begin(nodes: usize, limits: &Limits) -> Self {
         let nodes = (0..nodes).map(|i| Some(node(i, limits))).collect();
-        Self { nodes, now: Nanos::SECOND, output: Output::default(), tickets: 0, late: None, patience: WAIT, dice: 0 }
+        Self { nodes, now: Nanos::SECOND, output: Output::default(), tickets: 0, late: None, timeout: WAIT, dice: 0 }
     }
 
     pub fn meet(&mut self) {
@@ -167,10 +167,10 @@ impl Cluster {
     pub fn take(&mut self, i: usize, cost: u64) -> Decision {
         let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
         (self.tickets, self.output.answer) = (self.tickets + 1, None);
-        let (ticket, patience) = (self.tickets, self.patience);
+        let (ticket, timeout) = (self.tickets, self.timeout);
         let (decision, waits) = self.call(i, |node, now, _| {
             let decision = node.check(&check, now, Attempt::First).unwrap();
-            (decision, decision.reason.is_some() && node.wait(ticket, &[check], &[decision], patience, now))
+            (decision, decision.reason.is_some() && node.wait(ticket, &[check], &[decision], timeout, now))
         });
         while waits && self.output.answer.is_none() {
             self.pass(TICK);

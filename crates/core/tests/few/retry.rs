@@ -14,17 +14,17 @@ fn a_retry_after_the_returned_time_is_granted() {
     for nodes in [3, 7] {
         for (step, cost) in [(0, 1), (1, 1), (0, 60), (1, 60), (0, 7), (1, 7)] {
             let mut cluster = Cluster::new(nodes, &limits);
-            cluster.patience = Nanos::ZERO;
-            let (mut node, mut refused, mut waits, mut again, mut granted) = (0, false, 0, 0, 0);
+            cluster.timeout = Nanos::ZERO;
+            let (mut node, mut denied, mut waits, mut again, mut granted) = (0, false, 0, 0, 0);
             let (begin, end) = (cluster.now, cluster.now.plus(Nanos::from_secs(10)));
             while cluster.now < end {
                 // the client's own processing time
                 cluster.pass(Nanos(300_000));
                 let decision = cluster.take(node % nodes, cost);
-                waits += u32::from(refused);
-                again += u32::from(refused && !decision.allowed);
-                refused = !decision.allowed;
-                granted += if refused { 0 } else { cost };
+                waits += u32::from(denied);
+                again += u32::from(denied && !decision.allowed);
+                denied = !decision.allowed;
+                granted += if denied { 0 } else { cost };
                 node += step;
                 cluster.pass(decision.retry_after);
             }
@@ -40,7 +40,7 @@ fn a_retry_after_the_returned_time_is_granted() {
 #[test]
 fn retries_are_rare_while_a_peer_is_silent() {
     let mut cluster = Cluster::new(2, &limits(Algorithm::FixedWindow, 1000));
-    cluster.patience = Nanos::ZERO;
+    cluster.timeout = Nanos::ZERO;
     cluster.nodes[1] = None;
     let (mut waited, mut retries) = (Nanos::ZERO, 0);
     while waited < Nanos::from_millis(500) {

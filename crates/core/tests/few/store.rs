@@ -322,7 +322,7 @@ fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
         let retry = Attempt::Again(Some(Reason::Unconfirmed));
         cluster.call(0, |node, now, _| node.check(&check(45), now, retry)).unwrap().reason
     };
-    let refusals: Vec<Reason> = (0..10).map_while(|_| ask(&mut cluster)).collect();
-    assert!((1..10).contains(&refusals.len()), "{refusals:?}");
-    assert!(refusals.iter().all(|reason| *reason == Reason::Unconfirmed), "{refusals:?}");
+    let denials: Vec<Reason> = (0..10).map_while(|_| ask(&mut cluster)).collect();
+    assert!((1..10).contains(&denials.len()), "{denials:?}");
+    assert!(denials.iter().all(|reason| *reason == Reason::Unconfirmed), "{denials:?}");
 }

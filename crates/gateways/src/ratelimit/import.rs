@@ -110,7 +110,7 @@ impl Way {
         let known = key.to_ascii_lowercase().replace('-', "_");
         match (known.as_str(), value) {
             ("remote_address" | "masked_remote_address", None) => self.parts.push("address".to_owned()),
-            ("path", Some(path)) if path.starts_with(['/', '*']) && PathPattern::mistake(path).is_none() => {
+            ("path", Some(path)) if path.starts_with(['/', '*']) && PathPattern::problem(path).is_none() => {
                 self.path = Some(path.to_owned());
                 // each matching path has a counter of its own, unless they share one
                 if is_pattern && !descriptor.share_threshold {

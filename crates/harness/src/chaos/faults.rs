@@ -127,7 +127,9 @@ impl Faults {
         let mut who: Vec<usize> = (0..nodes).collect();
         who.shuffle(chance);
         let mut ms = |range: std::ops::Range<u64>| Duration::from_millis(chance.random_range(range));
-        let (lasts, begins, stands) = (ms(1000..4000), ms(0..1500), ms(300..3000));
+        let lasts = ms(1000..4000);
+        let begins = ms(0..1500);
+        let stands = ms(300..3000);
         Plan {
             warm: chance.random_bool(0.75),
             network: self.networks.draw(chance),

@@ -1,6 +1,6 @@
 //! The limits that get requests during the faults, and what each of them promises.
 
-use spillgate::cli::demo::measure::Answer;
+use spillgate::cli::demo::measure::Sample;
 
 use super::load::Grant;
 use crate::overshoot::certain_overshoot;
@@ -52,7 +52,7 @@ impl Limit {
         match self {
             Self::Roomy | Self::Quota => 0.0,
             Self::Strict | Self::Bounded => {
-                let response = |g: &Grant| Answer { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
+                let response = |g: &Grant| Sample { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
                 certain_overshoot(&of_it.map(response).collect::<Vec<_>>(), RATE, BURST)
             }
             Self::Window => {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::limits::{LIMITS, Limit};
 use crate::daemon::{DEADLINE, Daemon, until};
-use crate::http1::{Answer, Http1, request};
+use crate::http1::{Http1, Response, request};
 
 /// The number of callers for each node. They overload the limits even if the machine is busy.
 const CALLERS: usize = 4;
@@ -40,7 +40,7 @@ pub struct Grant {
 #[derive(Debug, Default)]
 pub struct Seen {
     pub grants: Vec<Grant>,
-    pub answers: u64,
+    pub responses: u64,
     /// The limits of requests without a response because the node's process ended. The node may have granted them.
     pub unanswered: Vec<Limit>,
     /// The longest wait for a response, without the time for which the test paused the node or the machine did not run
@@ -176,11 +176,13 @@ impl Shared {
 
         let body = format!(r#"{{"limit":"{}","key":"k"}}"#, limit.name());
         let bytes = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
-        let (sent, wall_sent) = (self.begun.elapsed(), wall());
+        let sent = self.begun.elapsed();
+        let wall_sent = wall();
         http.send_or_fail(bytes).await;
         let waiting = timeout(DEADLINE, response_of(pid, http)).await;
         let (response, kept) = waiting.unwrap_or_else(|_| panic!("node {node} is dumb"));
-        let (answered, wall_answered) = (self.begun.elapsed(), wall());
+        let answered = self.begun.elapsed();
+        let wall_answered = wall();
 
         let mut seen = self.seen.lock().unwrap();
         let Some(response) = response else {
@@ -188,7 +190,7 @@ impl Shared {
             *connection = None;
             return;
         };
-        seen.answers += 1;
+        seen.responses += 1;
         let took = (answered - sent).saturating_sub(self.halted(node, sent, answered) + kept);
         if took > seen.slowest {
             (seen.slowest, seen.slowest_response) = (took, format!("node {node}: {}", response.text()));
@@ -217,8 +219,8 @@ impl Shared {
 
 /// Returns the response, or `None` if the process ended without one. Also returns for how long the machine did not run
 /// the process after the response was late.
-async fn response_of(pid: i32, http: &mut Http1<TcpStream>) -> (Option<Answer>, Duration) {
-    let mut response = pin!(http.answer_or_end());
+async fn response_of(pid: i32, http: &mut Http1<TcpStream>) -> (Option<Response>, Duration) {
+    let mut response = pin!(http.response_or_end());
     if let Ok(response) = timeout(LATE, &mut response).await {
         return (response, Duration::ZERO);
     }

@@ -32,7 +32,6 @@ use crate::nodes::{behind, start_behind};
 use crate::redis_node::mode;
 use crate::redis_server::Redis;
 use crate::relay::Relay;
-use crate::seeds;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The number of rounds in a short run.
@@ -179,14 +178,15 @@ impl Run {
         println!(
             "  {}; {} answers, {} none, slowest {:?}, machine {late:?}, Redis {by_redis}",
             told.join(", "),
-            seen.answers,
+            seen.responses,
             seen.unanswered.len(),
             seen.slowest
         );
-        let (slowest, response) = (seen.slowest, &seen.slowest_response);
+        let slowest = seen.slowest;
+        let response = &seen.slowest_response;
         assert!(
             slowest <= latency_max,
-            "an answer took {slowest:?}, at most {latency_max:?} ({response}); {}",
+            "a response took {slowest:?}, at most {latency_max:?} ({response}); {}",
             self.story
         );
         self.slowest = self.slowest.max(seen.slowest);
@@ -218,7 +218,7 @@ impl Run {
 
 /// Runs the rounds of one seed.
 pub async fn run(seed: u64, with_redis: bool) {
-    let rounds = seeds::rounds(ROUNDS);
+    let rounds = rounds(ROUNDS);
     let mut run = Run::begin(seed, with_redis).await;
     run.story += &rounds.to_string();
     let mut faults = Faults::new(seed);
@@ -236,4 +236,15 @@ pub async fn run(seed: u64, with_redis: bool) {
         run.quotas, run.worst, run.slowest
     );
     run.load.finish().await;
+}
+
+/// The rounds of faults in a test of chaos. `SPILLGATE_CHAOS_ROUNDS` replaces the `usual` number.
+pub fn rounds(usual: u64) -> u64 {
+    std::env::var("SPILLGATE_CHAOS_ROUNDS").map_or(usual, |text| text.parse().expect("a number of rounds"))
+}
+
+/// Runs the `trial` of one seed in a runtime of its own.
+pub fn block_on(trial: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    runtime.block_on(trial);
 }

@@ -50,7 +50,8 @@ impl Quota {
 
     /// Waits until all nodes have the same level, and it matches the account.
     pub async fn all_have_counted(&mut self, daemons: &[Daemon], story: &str) {
-        let (path, deadline) = (format!("/v1/keys/{}/k", self.limit.name()), Instant::now() + DEADLINE);
+        let path = format!("/v1/keys/{}/k", self.limit.name());
+        let deadline = Instant::now() + DEADLINE;
         let right = self.left - self.unanswered..=self.left + self.unheard;
         loop {
             let mut levels = Vec::new();

@@ -28,7 +28,7 @@ pub struct Planned {
 
 /// A request that was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Answered {
+pub struct Completed {
     pub node: usize,
     pub cost: u64,
     /// The times of the request and of its response, since the start.
@@ -59,7 +59,7 @@ pub fn plan(streams: impl IntoIterator<Item = Vec<Planned>>) -> Vec<Planned> {
 }
 
 /// Sends each request of the plan to its daemon at its time after `start`.
-pub async fn offer(daemons: &[Daemon], planned: &[Planned], start: Instant) -> Vec<Answered> {
+pub async fn offer(daemons: &[Daemon], planned: &[Planned], start: Instant) -> Vec<Completed> {
     let mut asking = JoinSet::new();
     for (node, daemon) in daemons.iter().enumerate() {
         let mine: VecDeque<Planned> = planned.iter().filter(|p| p.node == node).copied().collect();
@@ -78,10 +78,10 @@ pub async fn offer(daemons: &[Daemon], planned: &[Planned], start: Instant) -> V
                     sleep_until(start + at).await;
                     let sent = start.elapsed();
                     connection.send(bytes).await;
-                    let response = connection.answer().await;
+                    let response = connection.response().await;
                     let answered = start.elapsed();
                     let reason = reason(&response.json());
-                    responses.push(Answered { node, cost, sent, answered, reason });
+                    responses.push(Completed { node, cost, sent, answered, reason });
                 }
             });
         }

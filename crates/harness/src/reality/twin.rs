@@ -12,7 +12,7 @@ use spillgate_sim::run::run;
 use spillgate_sim::scenario::{RecordedRequest, Scenario};
 use spillgate_sim::strategy;
 
-use super::arrivals::Answered;
+use super::arrivals::Completed;
 
 /// How many seeds are simulated, to see how much chance changes the result.
 const SEEDS: u64 = 8;
@@ -20,7 +20,7 @@ const SEEDS: u64 = 8;
 /// The scenario of a real run.
 pub struct Twin {
     scenario: Scenario,
-    answers: Vec<Answered>,
+    responses: Vec<Completed>,
 }
 
 fn nanos(time: Duration) -> Nanos {
@@ -28,28 +28,28 @@ fn nanos(time: Duration) -> Nanos {
 }
 
 impl Twin {
-    /// Creates the scenario from the requests in `answers`. `cluster` has everything except duration and requests.
-    pub fn new(cluster: &str, mut answers: Vec<Answered>) -> Self {
-        answers.sort_by_key(|a| a.sent);
-        let last = answers.last().expect("somebody asked").sent;
+    /// Creates the scenario from the requests in `responses`. `cluster` has everything except duration and requests.
+    pub fn new(cluster: &str, mut responses: Vec<Completed>) -> Self {
+        responses.sort_by_key(|a| a.sent);
+        let last = responses.last().expect("somebody asked").sent;
         let mut rows = BTreeMap::new();
         let mut text = format!("duration = '{}ns'\n{cluster}\n", last.as_nanos() + 1);
         // one workload for each node, even without requests, so that workloads and nodes have the same numbers
-        for node in 0..=answers.iter().map(|a| a.node).max().unwrap_or(0) {
-            let row = |a: &Answered| RecordedRequest { at: nanos(a.sent), key: "k".into(), cost: a.cost, node: None };
-            let requests: Vec<_> = answers.iter().filter(|a| a.node == node).map(row).collect();
+        for node in 0..=responses.iter().map(|a| a.node).max().unwrap_or(0) {
+            let row = |a: &Completed| RecordedRequest { at: nanos(a.sent), key: "k".into(), cost: a.cost, node: None };
+            let requests: Vec<_> = responses.iter().filter(|a| a.node == node).map(row).collect();
             let n = node + 1;
             writeln!(text, "[[workload]]\nnodes = 'n{n}'\ntrace = 'n{n}.csv'").unwrap();
             rows.insert(format!("n{n}.csv"), requests);
         }
         let read = |path: &std::path::Path| rows.get(path.to_str().unwrap()).cloned().ok_or_else(String::new);
         let scenario = Scenario::parse("twin", &text, &read).unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
-        Self { scenario, answers }
+        Self { scenario, responses }
     }
 
     /// The results of the real run, measured as the simulator does.
     fn measured(&self) -> Measures {
-        let requests = self.answers.iter().zip(1..).map(|(a, id)| Request {
+        let requests = self.responses.iter().zip(1..).map(|(a, id)| Request {
             id,
             first: id,
             attempt: 1,
@@ -63,8 +63,8 @@ impl Twin {
         let requests: Vec<Request> = requests.collect();
 
         let mut happened: Vec<(Nanos, usize, bool)> = Vec::new();
-        for (place, answer) in self.answers.iter().enumerate() {
-            happened.extend([(nanos(answer.sent), place, false), (nanos(answer.answered), place, true)]);
+        for (place, response) in self.responses.iter().enumerate() {
+            happened.extend([(nanos(response.sent), place, false), (nanos(response.answered), place, true)]);
         }
         happened.sort_by_key(|(at, place, answered)| (*at, *answered, *place));
 
@@ -72,7 +72,7 @@ impl Twin {
         for (at, place, answered) in happened {
             let request = requests[place];
             if answered {
-                let reason = self.answers[place].reason;
+                let reason = self.responses[place].reason;
                 let granted = reason == Reason::Granted;
                 let verdict = if granted { Verdict::ALLOWED } else { Verdict::denied(reason) };
                 measure.note(&Observation::Decided(&Decided { at, request, verdict }));
@@ -95,8 +95,8 @@ impl Twin {
     }
 
     /// By how many seconds the latest grant was later than the delay of its path explains.
-    pub fn late(&self, way: impl Fn(&Answered) -> Duration) -> f64 {
-        let granted = self.answers.iter().filter(|a| a.reason == Reason::Granted);
+    pub fn late(&self, way: impl Fn(&Completed) -> Duration) -> f64 {
+        let granted = self.responses.iter().filter(|a| a.reason == Reason::Granted);
         let late = granted.map(|a| (a.answered - a.sent).saturating_sub(way(a)));
         late.max().unwrap_or_default().as_secs_f64()
     }
@@ -111,7 +111,7 @@ pub struct Tolerance {
     /// phase.
     pub utilisation: f64,
     /// In percentage points of the requests that were denied for any reason.
-    pub refused: f64,
+    pub denied: f64,
     /// The same for each reason for which limits deny requests.
     pub reasons: f64,
 }
@@ -149,9 +149,9 @@ impl Comparison {
 
         let part = |m: &Measures, reason: Reason| 100.0 * figure(m, reason.as_str()) / m.offered.count as f64;
         let reasons = [Reason::OverLimit, Reason::Unconfirmed, Reason::Partition, Reason::Unreachable];
-        row("refused, % of requests".into(), tolerance.refused, &|m| reasons.iter().map(|r| part(m, *r)).sum());
+        row("refused, % of requests".into(), tolerance.denied, &|m| reasons.iter().map(|r| part(m, *r)).sum());
         for reason in reasons {
-            let by = if reason == Reason::Unreachable { tolerance.refused } else { tolerance.reasons };
+            let by = if reason == Reason::Unreachable { tolerance.denied } else { tolerance.reasons };
             row(format!("{}, % of requests", reason.as_str()), by, &|m| part(m, reason));
         }
 
@@ -176,7 +176,7 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let none = Tolerance { overshoot: 0.0, utilisation: 0.0, refused: 0.0, reasons: 0.0 };
+        let none = Tolerance { overshoot: 0.0, utilisation: 0.0, denied: 0.0, reasons: 0.0 };
         self.rows(&none).iter().try_for_each(|(name, real, least, most, _)| {
             writeln!(f, "  {name}: {real:.2}, predicted {least:.2} to {most:.2}")
         })

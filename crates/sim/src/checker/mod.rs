@@ -24,7 +24,7 @@ mod within_limit;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
-pub use self::tally::{Judged, Part, Tally, Unit};
+pub use self::tally::{Part, RuleCoverage, Tally, Unit};
 use crate::observe::Observation;
 use crate::scenario::Scenario;
 use crate::stage::Stage;

@@ -61,7 +61,7 @@ impl Checker for OwnTrouble<'_> {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 *self.granted.at(decided.request.limit, decided.request.key, &0) += decided.request.cost;
             }
-            Observation::RefusedWithoutShare { decided, was_ready, awaited } => self.check(decided, was_ready, awaited),
+            Observation::DeniedWithoutShare { decided, was_ready, awaited } => self.check(decided, was_ready, awaited),
             _ => {}
         }
     }

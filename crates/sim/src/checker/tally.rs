@@ -19,7 +19,8 @@ pub enum Unit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// How many were checked.
-    pub judged: u64,
+    #[serde(rename = "judged")]
+    pub checked: u64,
     /// How many there were.
     pub all: u64,
 }
@@ -28,13 +29,13 @@ impl Part {
     /// The checked part in percent. It is 0 if there was nothing to check.
     #[must_use]
     pub fn percent(self) -> f64 {
-        100.0 * self.judged as f64 / self.all.max(1) as f64
+        100.0 * self.checked as f64 / self.all.max(1) as f64
     }
 }
 
 /// How much of one run a checker has checked by one of its rules.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Judged {
+pub struct RuleCoverage {
     /// The checker.
     pub checker: String,
     /// The rule, in a few words.
@@ -66,7 +67,7 @@ pub struct Tally {
 impl Tally {
     pub(super) fn new(scenario: &Scenario, rule: &'static str, unit: Unit) -> Self {
         let interval = scenario.sample_every;
-        let intervals = Part { judged: 0, all: scenario.end().since(scenario.start()).0 / interval.0 + 1 };
+        let intervals = Part { checked: 0, all: scenario.end().since(scenario.start()).0 / interval.0 + 1 };
         Self { rule, unit, cases: Part::default(), intervals, interval, counted_until: Nanos::ZERO, tolerance: 0.0 }
     }
 
@@ -74,10 +75,10 @@ impl Tally {
     pub(super) fn should_check(&mut self, at: Nanos, is_checked: bool, tolerance: f64) -> bool {
         self.cases.all += 1;
         if is_checked {
-            self.cases.judged += 1;
+            self.cases.checked += 1;
             self.tolerance = self.tolerance.max(tolerance);
             if at >= self.counted_until {
-                self.intervals.judged += 1;
+                self.intervals.checked += 1;
                 self.counted_until = self.interval.times(at.0 / self.interval.0 + 1);
             }
         }
@@ -86,9 +87,9 @@ impl Tally {
 
     /// The result, once the run is over.
     #[must_use]
-    pub fn result(&self, checker: &str) -> Judged {
+    pub fn result(&self, checker: &str) -> RuleCoverage {
         let Self { cases, intervals, tolerance, unit, .. } = *self;
-        Judged { checker: checker.to_owned(), rule: self.rule.to_owned(), cases, intervals, tolerance, unit }
+        RuleCoverage { checker: checker.to_owned(), rule: self.rule.to_owned(), cases, intervals, tolerance, unit }
     }
 }
 
@@ -110,7 +111,7 @@ mod tests {
         for (ms, is_checked, tolerance) in [(0, true, 1.0), (99, true, 2.0), (100, false, 9.0), (200, true, 1.0)] {
             assert_eq!(tally.should_check(Nanos::from_millis(ms), is_checked, tolerance), is_checked);
         }
-        let Judged { cases, intervals, tolerance, .. } = tally.result("checker");
-        assert_eq!((cases, intervals, tolerance), (Part { judged: 3, all: 4 }, Part { judged: 2, all: 26 }, 2.0));
+        let RuleCoverage { cases, intervals, tolerance, .. } = tally.result("checker");
+        assert_eq!((cases, intervals, tolerance), (Part { checked: 3, all: 4 }, Part { checked: 2, all: 26 }, 2.0));
     }
 }

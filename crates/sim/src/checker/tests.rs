@@ -224,7 +224,7 @@ fn shares_that_add_up_to_more_than_the_whole_are_found() {
 #[test]
 fn a_denial_by_a_full_bucket_after_an_idle_time_is_found() {
     let scenario = scenario(&format!("{PLAIN}[network]\nlatency = '100us'\n"));
-    let refused = |ms, reason| Decided { verdict: Verdict::denied(reason), ..granted(ms, 1) };
+    let denied = |ms, reason| Decided { verdict: Verdict::denied(reason), ..granted(ms, 1) };
     let full = granted(0, 100);
     for (ms, reason, expected) in [
         (60_000, Reason::OverLimit, vec!["not-for-good"]),
@@ -233,7 +233,7 @@ fn a_denial_by_a_full_bucket_after_an_idle_time_is_found() {
         (5_000, Reason::OverLimit, vec![]),
         (60_000, Reason::Unreachable, vec![]),
     ] {
-        let probed = refused(ms, reason);
+        let probed = denied(ms, reason);
         let found = find(&scenario, "strict", &[Observation::Decided(&full), Observation::Probed(&probed)]);
         assert_eq!(names(&found), expected, "{ms} {reason:?}");
     }
@@ -247,9 +247,9 @@ fn a_denied_probe_is_excused_only_by_a_piece_that_it_may_have_missed() {
         Observation::Slice { at: Nanos::from_millis(ms), node, limit: 0, key: 0, slice }
     };
     let verdict = Verdict::denied(Reason::OverLimit);
-    let refused = Decided { at: Nanos::from_millis(60_300), request: request(60_250, 1, 1), verdict };
+    let denied = Decided { at: Nanos::from_millis(60_300), request: request(60_250, 1, 1), verdict };
     let is_found = |moves: &[Observation<'_>]| {
-        let seen = [&[slice(0, 0, WHOLE / 2)], moves, &[Observation::Probed(&refused)]].concat();
+        let seen = [&[slice(0, 0, WHOLE / 2)], moves, &[Observation::Probed(&denied)]].concat();
         names(&find(&scenario, "strict", &seen)) == ["not-for-good"]
     };
     let cut = slice(60_100, 0, 0);

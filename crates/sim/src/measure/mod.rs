@@ -4,11 +4,11 @@ mod durations;
 mod excess;
 mod holders;
 mod queue;
-mod refused;
 mod results;
+mod shortfall;
 mod stated;
 mod timeline;
-mod wrong_refusals;
+mod wrong_denials;
 
 use std::collections::BTreeSet;
 
@@ -19,11 +19,11 @@ pub use durations::{Durations, Spread};
 pub use excess::Excess;
 pub use holders::Holders;
 pub use queue::Queueing;
-pub use refused::Refused;
-pub use results::{KeyClass, LimitMeasures, Measures, RefusedKey, Volume};
+pub use results::{DeniedKey, KeyClass, LimitMeasures, Measures, Volume};
+pub use shortfall::Shortfall;
 pub use stated::{Stated, Uncovered};
 pub use timeline::{Span, TimeSlice, slice_length};
-pub use wrong_refusals::WrongRefusals;
+pub use wrong_denials::WrongDenials;
 
 use crate::bucket::Buckets;
 use crate::cluster::WALL_AT_START;
@@ -32,7 +32,7 @@ use crate::scenario::{KeyIndex, LimitIndex, Scenario};
 use holders::Queues;
 use queue::CentralWaits;
 use timeline::Spans;
-use wrong_refusals::KeyRequests;
+use wrong_denials::KeyRequests;
 
 /// What was requested and admitted under one key.
 #[derive(Clone, Debug)]
@@ -298,14 +298,14 @@ impl<'s> Measure<'s> {
             let uncovered = self.stated[limit].uncovered();
             self.exceeded(limit, uncovered);
             self.classify(limit);
-            self.measures.limits[limit].most_refused = self.most_refused(limit);
+            self.measures.limits[limit].most_refused = self.most_denied(limit);
             let keys = self.accounts[limit].iter().map(|account| account.requests);
-            self.measures.limits[limit].wrong_refusals = WrongRefusals::of(keys);
+            self.measures.limits[limit].wrong_refusals = WrongDenials::of(keys);
             self.measures.limits[limit].forgotten = self.accounts[limit].iter().map(|a| a.forgotten).max().unwrap_or(0);
             // all plots of a scenario have the same length, whatever was observed last
             let last = Nanos(end.0.saturating_sub(1));
             self.slice(limit, last);
-            self.measures.limits[limit].refused = Refused::of(&self.measures.limits[limit].slices, self.slice);
+            self.measures.limits[limit].refused = Shortfall::of(&self.measures.limits[limit].slices, self.slice);
         }
 
         let counts = Reason::ALL.iter().zip(self.reasons);
@@ -318,7 +318,7 @@ impl<'s> Measure<'s> {
         Measures {
             reasons: counts.map(|(reason, count)| (reason.as_str().to_owned(), count)).collect(),
             over_admitted: over,
-            wrong_refusals: WrongRefusals::of(self.accounts.iter().flatten().map(|account| account.requests)),
+            wrong_refusals: WrongDenials::of(self.accounts.iter().flatten().map(|account| account.requests)),
             fairness: served(|s| s.admitted),
             fairness_oracle: served(|s| s.central),
             share_error: share_error(&self.served),
@@ -332,12 +332,12 @@ impl<'s> Measure<'s> {
         }
     }
 
-    fn most_refused(&self, limit: LimitIndex) -> Vec<RefusedKey> {
+    fn most_denied(&self, limit: LimitIndex) -> Vec<DeniedKey> {
         const NAMED_MAX: usize = 5;
         let keys = self.accounts[limit].iter().map(|account| account.requests).zip(0..);
         let mut refused: Vec<_> = keys.filter(|(requests, _)| requests.refused > 0).collect();
         refused.sort_by_key(|(requests, _)| std::cmp::Reverse(requests.refused));
-        let named = |(KeyRequests { all, refused, .. }, key)| RefusedKey {
+        let named = |(KeyRequests { all, refused, .. }, key)| DeniedKey {
             key: self.scenario.shown_key(limit, key).into_owned(),
             requests: all,
             refused,

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::durations::Spread;
 use super::queue::Queueing;
-use super::refused::Refused;
+use super::shortfall::Shortfall;
 use super::timeline::{Span, TimeSlice};
-use super::wrong_refusals::WrongRefusals;
+use super::wrong_denials::WrongDenials;
 use crate::names::MEASURES;
 use crate::observe::Reason;
 
@@ -24,7 +24,7 @@ pub struct Measures {
     pub false_refusals: Volume,
     /// The denials of keys that one central limiter would never have denied.
     #[serde(default)]
-    pub wrong_refusals: WrongRefusals,
+    pub wrong_refusals: WrongDenials,
     /// Tokens that keys got beyond what the central bucket would have admitted, summed over all keys.
     pub over_admitted: u64,
     /// How many requests were answered for each reason, in the order of [`Reason::ALL`].
@@ -87,7 +87,7 @@ pub struct LimitMeasures {
     pub overshoot_percent: f64,
     /// The denials of keys that one central limiter would never have denied.
     #[serde(default)]
-    pub wrong_refusals: WrongRefusals,
+    pub wrong_refusals: WrongDenials,
     /// The most tokens of one key whose grants died with their nodes. The key can exceed the limit by that much.
     #[serde(default)]
     pub forgotten: u64,
@@ -96,12 +96,12 @@ pub struct LimitMeasures {
     pub holders_max: u64,
     /// For how long, and to what part, requests were denied that a central limiter grants.
     #[serde(default)]
-    pub refused: Refused,
+    pub refused: Shortfall,
     /// The key that exceeded the limit most, if any did.
     pub worst_key: Option<String>,
     /// The keys with the most denials, the worst first.
     #[serde(default)]
-    pub most_refused: Vec<RefusedKey>,
+    pub most_refused: Vec<DeniedKey>,
     /// Tokens admitted.
     pub admitted: u64,
     /// Tokens that one central bucket for each key would have admitted.
@@ -121,7 +121,7 @@ pub struct LimitMeasures {
 
 /// A key that had requests denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedKey {
+pub struct DeniedKey {
     /// Its text, or the end of that if it is secret.
     pub key: String,
     /// All its requests.
@@ -209,7 +209,7 @@ impl Measures {
     }
 
     /// The number of denied requests for each reason that occurred.
-    pub fn refusals(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub fn denials(&self) -> impl Iterator<Item = (&str, u64)> {
         let granted = Reason::Granted.as_str();
         let all = self.reasons.iter().map(|(reason, count)| (reason.as_str(), *count));
         all.filter(move |(reason, count)| *reason != granted && *count > 0)

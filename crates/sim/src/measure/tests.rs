@@ -60,8 +60,8 @@ fn a_denial_is_false_only_while_enough_tokens_are_left() {
         (measures.value("unconfirmed"), measures.value("over_limit"), measures.value("unanswered")),
         (Some(1.0), Some(1.0), Some(1.0))
     );
-    let refusals: Vec<_> = measures.refusals().collect();
-    assert_eq!(refusals, [("over_limit", 1), ("unconfirmed", 1), ("unanswered", 1)]);
+    let denials: Vec<_> = measures.denials().collect();
+    assert_eq!(denials, [("over_limit", 1), ("unconfirmed", 1), ("unanswered", 1)]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::words::{most_refused, outcome, part_of, wrapped};
+use super::words::{most_denied, outcome, part_of, wrapped};
 use super::{Align, aligned, rivals, value, violations};
 use crate::run::RunResult;
 
@@ -56,7 +56,7 @@ fn sentences(runs: &[&RunResult]) -> Vec<String> {
         sentences.push(format!("spillgate's accuracy {name}{seed} {}.", outcome(worst)));
     }
     if !has_seeds {
-        sentences.extend(most_refused(first));
+        sentences.extend(most_denied(first));
     }
     sentences
 }

@@ -2,7 +2,7 @@
 
 use super::words::short;
 use super::{Align, aligned};
-use crate::checker::{Judged, Part, Unit};
+use crate::checker::{Part, RuleCoverage, Unit};
 use crate::run::RunResult;
 
 /// How much of many runs a checker has checked by one of its rules.
@@ -14,11 +14,11 @@ pub struct Coverage<'r> {
     pub rule: &'r str,
     /// The runs that had checkers. A run counts as checked if one of its cases was.
     pub runs: Part,
-    /// The intervals of those runs, see [`Judged::intervals`].
+    /// The intervals of those runs, see [`RuleCoverage::intervals`].
     pub time: Part,
     /// The cases of those runs.
     pub cases: Part,
-    /// The median and the maximum of [`Judged::tolerance`] over the checked runs. `None` if there are none.
+    /// The median and the maximum of [`RuleCoverage::tolerance`] over the checked runs. `None` if there are none.
     pub tolerance: Option<(f64, f64)>,
     /// The unit of the tolerance.
     pub unit: Unit,
@@ -27,27 +27,27 @@ pub struct Coverage<'r> {
 /// The coverage of each rule, in the order of the checkers.
 #[must_use]
 pub fn coverage(results: &[RunResult]) -> Vec<Coverage<'_>> {
-    let mut rules: Vec<Vec<&Judged>> = Vec::new();
-    for judged in results.iter().flat_map(|result| &result.judged) {
-        match rules.iter_mut().find(|runs| runs[0].checker == judged.checker && runs[0].rule == judged.rule) {
-            Some(runs) => runs.push(judged),
-            None => rules.push(vec![judged]),
+    let mut rules: Vec<Vec<&RuleCoverage>> = Vec::new();
+    for checked in results.iter().flat_map(|result| &result.checked) {
+        match rules.iter_mut().find(|runs| runs[0].checker == checked.checker && runs[0].rule == checked.rule) {
+            Some(runs) => runs.push(checked),
+            None => rules.push(vec![checked]),
         }
     }
     rules.iter().map(|runs| add_up(runs)).collect()
 }
 
-fn add_up<'r>(runs: &[&'r Judged]) -> Coverage<'r> {
-    let sum = |of: fn(&Judged) -> Part| Part {
-        judged: runs.iter().map(|run| of(run).judged).sum(),
+fn add_up<'r>(runs: &[&'r RuleCoverage]) -> Coverage<'r> {
+    let sum = |of: fn(&RuleCoverage) -> Part| Part {
+        checked: runs.iter().map(|run| of(run).checked).sum(),
         all: runs.iter().map(|run| of(run).all).sum(),
     };
-    let mut tolerances: Vec<f64> = runs.iter().filter(|run| run.cases.judged > 0).map(|run| run.tolerance).collect();
+    let mut tolerances: Vec<f64> = runs.iter().filter(|run| run.cases.checked > 0).map(|run| run.tolerance).collect();
     tolerances.sort_by(f64::total_cmp);
     Coverage {
         checker: &runs[0].checker,
         rule: &runs[0].rule,
-        runs: Part { judged: tolerances.len() as u64, all: runs.len() as u64 },
+        runs: Part { checked: tolerances.len() as u64, all: runs.len() as u64 },
         time: sum(|run| run.intervals),
         cases: sum(|run| run.cases),
         tolerance: tolerances.last().map(|largest| (tolerances[tolerances.len() / 2], *largest)),
@@ -72,10 +72,10 @@ pub fn coverage_table(results: &[RunResult]) -> String {
         };
         let tolerance = match tolerance {
             Some((median, largest)) => format!("{} {unit}, {} {unit}", short(median), short(largest)),
-            None => "nothing judged".to_owned(),
+            None => "nothing checked".to_owned(),
         };
         let [runs, time, cases] = [runs, time, cases].map(|part| format!("{:.1}", part.percent()));
         rows.push(vec![checker.to_owned(), rule.to_owned(), runs, time, cases, tolerance]);
     }
-    format!("what the checkers judged in {}\n{}", results[0].scenario, aligned(&layout, &rows))
+    format!("what was checked in {}\n{}", results[0].scenario, aligned(&layout, &rows))
 }

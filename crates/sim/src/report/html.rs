@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::over_time::over_the_run;
 use super::plot::{bars, escape, figure, histogram};
-use super::words::{most_refused, sentence, short};
-use super::{refusals, value};
+use super::words::{most_denied, sentence, short};
+use super::{denials, value};
 use crate::run::RunResult;
 
 const STYLE: &str = include_str!("style.css");
@@ -94,13 +94,13 @@ fn row(out: &mut String, result: &RunResult) {
         format!("<td{class} data-head=\"{head}\">{text}</td>")
     });
     let words = told(result);
-    let refused = escape(&refusals(&result.measures));
+    let denied = escape(&denials(&result.measures));
     let seed = result.seed;
     let cells = cells.concat();
     let _ = write!(
         out,
         "<tr><td class=\"words\">{words}</td><td data-head=\"seed\">{seed}</td>{cells}\
-         <td class=\"words small\" data-head=\"all denials\">{refused}</td></tr>"
+         <td class=\"words small\" data-head=\"all denials\">{denied}</td></tr>"
     );
 }
 
@@ -151,7 +151,7 @@ fn run(out: &mut String, result: &RunResult) {
     let strategy = escape(&result.strategy);
     let scenario = escape(&result.scenario);
     let _ = write!(out, "<h2>{strategy}<small>{scenario}, seed {}</small></h2><p>{}</p>", result.seed, told(result));
-    out.extend(most_refused(result).map(|text| format!("<p>{}</p>", escape(&text))));
+    out.extend(most_denied(result).map(|text| format!("<p>{}</p>", escape(&text))));
     out.push_str("<div class=\"plots\">");
     for limit in result.measures.limits.iter().take(LIMITS_MAX) {
         over_the_run(out, result, limit);

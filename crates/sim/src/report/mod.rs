@@ -64,7 +64,7 @@ pub fn terminal(results: &[RunResult]) -> String {
 fn terminal_row(result: &RunResult) -> Vec<String> {
     let mut row = vec![result.strategy.clone(), result.seed.to_string()];
     row.extend(COLUMNS.map(|(_, name, digits)| format!("{:.digits$}", value(&result.measures, name))));
-    row.push(refusals(&result.measures));
+    row.push(denials(&result.measures));
     row
 }
 
@@ -123,8 +123,8 @@ fn value(measures: &Measures, name: &str) -> f64 {
     measures.value(name).unwrap_or(f64::NAN)
 }
 
-fn refusals(measures: &Measures) -> String {
-    let all: Vec<String> = measures.refusals().map(|(reason, count)| format!("{reason} {count}")).collect();
+fn denials(measures: &Measures) -> String {
+    let all: Vec<String> = measures.denials().map(|(reason, count)| format!("{reason} {count}")).collect();
     if all.is_empty() { "none".to_owned() } else { all.join(", ") }
 }
 

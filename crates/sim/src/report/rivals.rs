@@ -74,5 +74,5 @@ pub(super) fn sentence(results: &[RunResult]) -> String {
 pub(super) fn described(rival: &Rival<'_>) -> String {
     let wait = value(&rival.other.measures, "wait_median_ms");
     let name = &rival.other.strategy;
-    if wait > 0.0 { format!("{name} (answers take {wait:.0} ms)") } else { name.clone() }
+    if wait > 0.0 { format!("{name} (responses take {wait:.0} ms)") } else { name.clone() }
 }

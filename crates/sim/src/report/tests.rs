@@ -99,8 +99,8 @@ fn coverage_counts_only_checked_cases() {
     let coverage = coverage(&all);
     let of = |checker| coverage.iter().find(|one| one.checker == checker).expect("it has run");
     // the oracle has no checkers, and gossip guarantees nothing
-    let [gossip, strict] = [1, 2].map(|run| all[run].judged[0].cases);
-    assert!(gossip.judged == 0 && strict.judged >= all[2].measures.admitted.count, "{gossip:?} {strict:?}");
+    let [gossip, strict] = [1, 2].map(|run| all[run].checked[0].cases);
+    assert!(gossip.checked == 0 && strict.checked >= all[2].measures.admitted.count, "{gossip:?} {strict:?}");
     assert_eq!((of("promise").runs.percent(), of("promise").cases.all), (50.0, gossip.all + strict.all));
     assert_eq!((of("memory").time.percent(), of("holders").tolerance), (100.0, None));
 }

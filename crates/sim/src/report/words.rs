@@ -51,7 +51,7 @@ pub(super) fn sentence(result: &RunResult) -> String {
 }
 
 /// Names the keys with the most denials. `None` if the run has no denials, or only one key.
-pub(super) fn most_refused(result: &RunResult) -> Option<String> {
+pub(super) fn most_denied(result: &RunResult) -> Option<String> {
     let limits = &result.measures.limits;
     let mut keys: Vec<_> = limits.iter().flat_map(|limit| &limit.most_refused).collect();
     keys.sort_by_key(|key| std::cmp::Reverse(key.refused));

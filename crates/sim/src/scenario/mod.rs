@@ -64,7 +64,7 @@ const PROBE_EVERY: Nanos = Nanos::from_millis(250);
 /// All nodes get their last requests within this time.
 const PROBING: Nanos = Nanos::from_millis(1500);
 /// How long a run goes on after its last request, so that waiting requests get their responses.
-const ANSWERING: Nanos = Nanos::from_millis(500);
+const DRAIN_TIME: Nanos = Nanos::from_millis(500);
 const SETTLE_DEFAULT: Nanos = Nanos::from_secs(2);
 const SAMPLE_EVERY_DEFAULT: Nanos = Nanos::from_millis(100);
 /// How many keys are observed closely.
@@ -217,7 +217,7 @@ impl Scenario {
     /// When the run ends, on the run's clock.
     #[must_use]
     pub fn end(&self) -> Nanos {
-        self.probe_at(self.nodes.all.len() - 1).plus(ANSWERING)
+        self.probe_at(self.nodes.all.len() - 1).plus(DRAIN_TIME)
     }
 
     /// The limits and keys that are observed closely: the first key of each workload, at most four in all. None

@@ -16,7 +16,7 @@ pub(super) const CALL_TIMEOUT: Nanos = Nanos::from_millis(500);
 pub(super) const LEAVE: u64 = 0;
 /// About how many bytes a request and a response take, with framing but without the key.
 const ASK_BYTES: usize = 64;
-const ANSWER_BYTES: usize = 48;
+const RESPONSE_BYTES: usize = 48;
 
 /// A message about a request that another endpoint decides.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub(crate) enum Call {
     /// The receiver is asked to decide this request.
     Ask(Request),
     /// The request is decided.
-    Answer(Request, Verdict),
+    Response(Request, Verdict),
 }
 
 /// The requests of all nodes that wait for a response of another endpoint.
@@ -42,7 +42,7 @@ impl Calls {
 
     /// Sends a response back.
     pub fn reply(world: &mut World<'_, Call>, by: Endpoint, request: &Request, verdict: Verdict) {
-        world.send(by, request.node, Message::stream(ANSWER_BYTES, Call::Answer(*request, verdict)));
+        world.send(by, request.node, Message::stream(RESPONSE_BYTES, Call::Response(*request, verdict)));
     }
 
     /// Answers the client, unless the response came too late.

@@ -42,7 +42,7 @@ impl Strategy for Central {
                 let verdict = self.store.decide(world.rule(request), now, request.limit, request.key, request.cost);
                 Calls::reply(world, to, request, verdict);
             }
-            Call::Answer(request, verdict) => self.calls.answered(world, request, *verdict),
+            Call::Response(request, verdict) => self.calls.answered(world, request, *verdict),
         }
     }
 

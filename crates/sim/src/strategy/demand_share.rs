@@ -29,7 +29,7 @@ const ALPHA: f64 = 0.5;
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     run: u64,
-    answer: bool,
+    is_response: bool,
     demands: Arc<[(Key, f64)]>,
 }
 
@@ -123,7 +123,7 @@ impl Strategy for DemandShare {
         let peer = &mut self.nodes[to].others[from];
         peer.heard = Some(world.clock(to).at.since_start());
         peer.demands = report.demands.iter().copied().collect();
-        if !report.answer {
+        if !report.is_response {
             self.tell(world, to, from, true);
         }
     }
@@ -172,7 +172,7 @@ impl DemandShare {
         self.peers.members(node) + held.count()
     }
 
-    fn tell(&self, world: &mut World<'_, Report>, node: Endpoint, peer: Endpoint, answer: bool) {
+    fn tell(&self, world: &mut World<'_, Report>, node: Endpoint, peer: Endpoint, is_response: bool) {
         let most = world.scenario().network.datagram_bytes.saturating_sub(HEADER_BYTES) / ENTRY_BYTES;
         let hot = self.nodes[node].keys.iter().filter(|(_, key)| key.primary);
         let mut demands: Vec<(Key, f64)> = hot.map(|(key, hot)| (*key, hot.demand)).collect();
@@ -180,7 +180,7 @@ impl DemandShare {
         demands.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
         demands.truncate(most);
         let bytes = HEADER_BYTES + ENTRY_BYTES * demands.len();
-        let report = Report { run: world.incarnation(node), answer, demands: demands.into() };
+        let report = Report { run: world.incarnation(node), is_response, demands: demands.into() };
         world.send(node, peer, Message::datagram(bytes, report));
     }
 

@@ -60,8 +60,8 @@ mod tests {
         let mut bucket = Fluid::full(5.0, Nanos::ZERO);
         assert!(bucket.take(5, 10.0).allowed);
         bucket.settle(Nanos::from_millis(150), 10.0, 5.0);
-        let refused = bucket.take(2, 10.0);
-        assert_eq!((refused.allowed, refused.retry_after), (false, Nanos::from_millis(50)));
+        let denied = bucket.take(2, 10.0);
+        assert_eq!((denied.allowed, denied.retry_after), (false, Nanos::from_millis(50)));
         bucket.settle(Nanos::from_secs(9), 10.0, 5.0);
         assert!(bucket.take(5, 10.0).allowed && !bucket.take(1, 10.0).allowed);
         bucket.settle(Nanos::from_secs(10), -10.0, 5.0);

@@ -52,7 +52,7 @@ impl Strategy for Owner {
                 let verdict = self.nodes[to].decide(world.rule(request), world.clock(to), request);
                 Calls::reply(world, to, request, verdict);
             }
-            Call::Answer(request, verdict) => self.calls.answered(world, request, *verdict),
+            Call::Response(request, verdict) => self.calls.answered(world, request, *verdict),
         }
     }
 

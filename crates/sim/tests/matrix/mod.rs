@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use spillgate_sim::judge::failures;
+use spillgate_sim::expectations::failures;
 use spillgate_sim::run::RunResult;
 use spillgate_sim::scenario::Scenario;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
-use spillgate_core::lease::Once;
+use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Knowledge, NodeConfig};
 use spillgate_core::time::Nanos;
@@ -79,7 +79,7 @@ impl Stage {
         }
 
         for id in 0..10_000 {
-            let charge = Once {
+            let charge = IdempotentRequest {
                 idempotency_key: &id.to_string(),
                 limit: LimitRef::Named("api"),
                 key: "other",

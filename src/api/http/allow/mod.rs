@@ -43,7 +43,7 @@ pub const PATH: &str = "/v1/allow/";
     responses((status = 200, description = "Allowed."), (status = 404),
         (status = "4XX", description = "Denied, with the rule's `deny_status`."),
         (status = "5XX", description = "Denied, with the rule's `deny_status`.")))]
-pub async fn answer(
+pub async fn respond(
     api: &Api,
     remote: Remote,
     method: &Method,

@@ -12,8 +12,8 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, UNKNOWN_ADDRESS, Unavailable};
 use tokio::time::timeout;
 
-use crate::api::answer::{self, Answer, LimitKind};
 use crate::api::decide::reached;
+use crate::api::render::{self, Decided, LimitKind};
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::cork::Eof;
 use crate::api::unavailable::require_decisions;
@@ -32,7 +32,7 @@ pub(super) struct Visit<'r> {
 }
 
 /// Why a request is denied without a check.
-enum Refusal {
+enum Denial {
     MissingLimit,
     TooManyKeys,
 }
@@ -53,8 +53,8 @@ impl<'r> Visit<'r> {
     pub async fn respond_by_limits(&self, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
         let wanted = match self.checks() {
             Ok(wanted) => wanted,
-            Err(Refusal::MissingLimit) => return (self.undecided(), true),
-            Err(Refusal::TooManyKeys) => return (self.deny("too_many_keys"), true),
+            Err(Denial::MissingLimit) => return (self.undecided(), true),
+            Err(Denial::TooManyKeys) => return (self.deny("too_many_keys"), true),
         };
         self.warn_if_without_address(&wanted);
 
@@ -80,7 +80,7 @@ impl<'r> Visit<'r> {
     }
 
     /// The checks that the rule makes of the request.
-    fn checks(&self) -> Result<Vec<CheckRequest<'r>>, Refusal> {
+    fn checks(&self) -> Result<Vec<CheckRequest<'r>>, Denial> {
         let Self { api, rule, limits, client, .. } = *self;
         let is_known = |limit: &str, key: &str| {
             let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
@@ -92,12 +92,12 @@ impl<'r> Visit<'r> {
             let name = counted.limit.as_str();
             let limit = match limits.find(name) {
                 Some(limit) => limit,
-                None if rule.unavailable == Unavailable::Deny => return Err(Refusal::MissingLimit),
+                None if rule.unavailable == Unavailable::Deny => return Err(Denial::MissingLimit),
                 None => continue,
             };
             let keys = match rule.keys(counted, client, |key| is_known(name, key)) {
                 Ok(keys) => keys,
-                Err(_) if self.kind_of(LimitRef::Named(name)) != LimitKind::DryRun => return Err(Refusal::TooManyKeys),
+                Err(_) if self.kind_of(LimitRef::Named(name)) != LimitKind::DryRun => return Err(Denial::TooManyKeys),
                 Err(_) => continue,
             };
 
@@ -166,10 +166,10 @@ impl<'r> Visit<'r> {
         let enforced = checks.iter().zip(&decisions).filter(|(check, decision)| {
             !decision.allowed && decision.reason.is_some() || self.kind_of(check.limit) != LimitKind::DryRun
         });
-        let answers: Vec<_> =
-            enforced.map(|(check, decision)| Answer { limit: check.limit, key: check.key, decision }).collect();
-        let Some(delay) = answers.iter().map(|answer| answer.decision.delay).max() else { return response };
-        answer::describe_all(response.headers_mut(), &answers, Mode::All, |limit| self.kind_of(limit));
+        let results: Vec<_> =
+            enforced.map(|(check, decision)| Decided { limit: check.limit, key: check.key, decision }).collect();
+        let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return response };
+        render::describe_all(response.headers_mut(), &results, Mode::All, |limit| self.kind_of(limit));
 
         if allowed && rule.delays && delay > Nanos::ZERO {
             // ends early if the gateway has given up

@@ -70,7 +70,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         };
 
         let in_progress = ResponseInProgress::new(activity, Version::HTTP_11);
-        let (response, next) = answer(api, remote, head.as_ref(), &eof).await;
+        let (response, next) = respond(api, remote, head.as_ref(), &eof).await;
         output.clear();
         writer.whole(&response, &mut output);
         if head.is_some_and(|head| head.method == Method::HEAD) {
@@ -105,10 +105,10 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stoppin
 }
 
 /// Handles a request, whose `head` is `None` if it is too large.
-async fn answer(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) -> (Response<Bytes>, Next) {
+async fn respond(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) -> (Response<Bytes>, Next) {
     let (answered, next) = match head {
         Some(head) => {
-            (allow::answer(api, remote, &head.method, &head.headers, None, head.asked, Some(eof)).await, head.next)
+            (allow::respond(api, remote, &head.method, &head.headers, None, head.asked, Some(eof)).await, head.next)
         }
         None => {
             let detail = format!("the path and the headers have more than {HEAD_BYTES_MAX} bytes");

@@ -55,19 +55,19 @@ impl Protocol for Router {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let answer = move |request: Request<Counted<Incoming>>| {
+        let respond = move |request: Request<Counted<Incoming>>| {
             let response = self.clone().oneshot(request.map(Body::new));
             async move { response.await.unwrap_or_else(|never| match never {}) }
         };
-        serve(answer, None, stream, shutdown, timeouts).await;
+        serve(respond, None, stream, shutdown, timeouts).await;
     }
 }
 
 /// Serves one connection. With `handlers`, it answers [fast-path](fast_path) requests and those of a [gateway] by itself.
-/// `answer` answers all others, through hyper. hyper decides pipelined requests one after another. So it gets only one
+/// `respond` handles all others, through hyper. hyper decides pipelined requests one after another. So it gets only one
 /// request if the length of that is known, and otherwise keeps the connection.
 pub async fn serve<S, A, F, B>(
-    answer: A,
+    respond: A,
     handlers: Option<&Handlers<'_>>,
     stream: S,
     mut shutdown: watch::Receiver<bool>,
@@ -89,7 +89,7 @@ pub async fn serve<S, A, F, B>(
         {
             return;
         }
-        let served = Box::pin(serve_by_hyper(&answer, api, &corked, &cork, &activity, &mut shutdown, timeouts));
+        let served = Box::pin(serve_by_hyper(&respond, api, &corked, &cork, &activity, &mut shutdown, timeouts));
         if !(served.await && corked.resume()) {
             return;
         }
@@ -98,7 +98,7 @@ pub async fn serve<S, A, F, B>(
 
 /// Lets hyper read requests until `corked` ends. Returns whether it has answered them without an error.
 async fn serve_by_hyper<S, A, F, B>(
-    answer: &A,
+    respond: &A,
     api: Option<&Api>,
     corked: &Corked<Watched<S>>,
     cork: &Cork<Watched<S>>,
@@ -126,7 +126,7 @@ where
         }
 
         let received = (request.version() == Version::HTTP_2).then(|| bodies.open());
-        let response = answer(request.map(|body| Counted { body, received: received.clone() }));
+        let response = respond(request.map(|body| Counted { body, received: received.clone() }));
         async move {
             let _open = (in_progress, received);
             let mut response = response.await;

@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::time::Nanos;
 
-use crate::api::answer::{Answer, LIMIT, LimitKind, POLICY, left, numbered, policy, quote};
+use crate::api::render::{Decided, LIMIT, LimitKind, POLICY, left, numbered, policy, quote};
 
 /// Writes the responses of one connection. It keeps the parts that are probably the same in the next response.
 #[derive(Default)]
@@ -20,16 +20,16 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes the response to one check, like [`one`](crate::api::answer::one). Calls `kind_of` only to build a new
+    /// Writes the response to one check, like [`one`](crate::api::render::one). Calls `kind_of` only to build a new
     /// head: for another limit, and once a second.
-    pub fn one(&mut self, answer: Answer<'_>, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind, wire: &mut Vec<u8>) {
+    pub fn one(&mut self, decided: Decided<'_>, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind, wire: &mut Vec<u8>) {
         self.body.clear();
-        answer.json(&mut self.body);
+        decided.json(&mut self.body);
         self.date.update();
-        let common_head = self.common_head.of(answer, self.date.second, kind_of);
+        let common_head = self.common_head.of(decided, self.date.second, kind_of);
         wire.extend_from_slice(&common_head.text);
-        left(answer, common_head.kind, wire);
-        if let Some(seconds) = answer.retry_after() {
+        left(decided, common_head.kind, wire);
+        if let Some(seconds) = decided.retry_after() {
             numbered(b"\r\nretry-after: ", seconds, wire);
         }
         self.end(self.body.len(), wire);
@@ -79,10 +79,10 @@ struct CommonHead {
 }
 
 impl CommonHead {
-    fn of(&mut self, answer: Answer<'_>, second: u64, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind) -> &Self {
-        let name = answer.limit.name();
-        let decision = answer.decision;
-        let own = match answer.limit {
+    fn of(&mut self, decided: Decided<'_>, second: u64, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind) -> &Self {
+        let name = decided.limit.name();
+        let decision = decided.decision;
+        let own = match decided.limit {
             LimitRef::Named(_) | LimitRef::Plan(..) => None,
             LimitRef::Inline(rule) => Some(LimitKind::of_rule(rule)),
         };
@@ -91,7 +91,7 @@ impl CommonHead {
 
         if self.limit != name || known != asked || self.text.is_empty() {
             (self.capacity, self.window, self.own, self.second) = asked;
-            self.kind = kind_of(answer.limit);
+            self.kind = kind_of(decided.limit);
             name.clone_into(&mut self.limit);
             self.text.clear();
             self.text.extend_from_slice(b"HTTP/1.1 200 OK\r\ncontent-type: application/json");
@@ -142,8 +142,8 @@ mod tests {
     use spillgate_core::limit::{Origin, Rule, RuleSpec};
 
     use super::*;
-    use crate::api::answer;
-    use crate::api::answer::tests::{decision, denied};
+    use crate::api::render;
+    use crate::api::render::tests::{decision, denied};
 
     /// The status line, the headers and the body that `write` produces. Checks the date and removes it.
     fn written(write: impl FnOnce(&mut Vec<u8>)) -> (String, HeaderMap, String) {
@@ -186,9 +186,9 @@ mod tests {
 
         for limit in limits {
             for (decision, key) in decisions.iter().flat_map(|d| [(d, "k"), (d, "\"q\\\n\u{1}ü")]) {
-                let answer = Answer { limit, key, decision };
-                let (status, fields, body) = written(|wire| writer.one(answer, kind_of, wire));
-                let response = answer::one(answer, kind_of);
+                let decided = Decided { limit, key, decision };
+                let (status, fields, body) = written(|wire| writer.one(decided, kind_of, wire));
+                let response = render::one(decided, kind_of);
                 assert_eq!((status.as_str(), body.as_bytes()), ("HTTP/1.1 200 OK", &response.body()[..]));
                 let read: serde_json::Value = serde_json::from_str(&body).unwrap();
                 assert_eq!((&read["key"], &read["remaining"]), (&key.into(), &decision.remaining.into()));

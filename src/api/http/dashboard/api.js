@@ -55,9 +55,9 @@
 
 /**
  * What each round asks for anyway. With `all`, a view also asks for what changes seldom, or takes the node longer.
- * @typedef {{ cluster: Cluster, history: History, all: boolean }} News
+ * @typedef {{ cluster: Cluster, history: History, all: boolean }} Update
  */
-/** @typedef {{ look(news: News): Promise<void> | void }} View */
+/** @typedef {{ look(update: Update): Promise<void> | void }} View */
 
 /** The most rows of a list that the page asks for. */
 export const ROWS = 100;

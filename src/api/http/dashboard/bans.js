@@ -1,6 +1,6 @@
 /** The keys that are banned, in the whole cluster. */
 
-/** @import { Ban, News } from './api.js' */
+/** @import { Ban, Update } from './api.js' */
 
 import { ROWS, get } from './api.js';
 import { moment, time, visible } from './format.js';
@@ -16,7 +16,7 @@ export class Bans {
     this.more = more('bans-more', FEW, () => this.show());
   }
 
-  /** @param {News} news */
+  /** @param {Update} update */
   async look({ all }) {
     if (all) {
       this.page = await get(`v1/bans?n=${ROWS}`);

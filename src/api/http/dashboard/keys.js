@@ -1,6 +1,6 @@
 /** The keys that are denied most, that are busiest, and for which requests wait. */
 
-/** @import { BusyClient, News, TopKey } from './api.js' */
+/** @import { BusyClient, Update, TopKey } from './api.js' */
 
 import { fragment } from './address.js';
 import { ROWS, get } from './api.js';
@@ -63,7 +63,7 @@ export class Keys {
     });
   }
 
-  /** @param {News} news */
+  /** @param {Update} update */
   async look({ all }) {
     this.waiting = (await get(`v1/top?by=waiting&n=${ROWS}`)).keys;
     if (all) {

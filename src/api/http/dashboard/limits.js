@@ -1,6 +1,6 @@
 /** The limits: what each has granted and denied in the last minutes. */
 
-/** @import { History, InlineLimit, Limit, LimitHistory, News, OffLimit, Series } from './api.js' */
+/** @import { History, InlineLimit, Limit, LimitHistory, Update, OffLimit, Series } from './api.js' */
 
 import { get } from './api.js';
 import { chart, draw, drawPeaks, markMinutes } from './chart.js';
@@ -75,7 +75,7 @@ export class Limits {
     return document.querySelector('input[name=scope][value=node]:checked') ? 'node' : 'cluster';
   }
 
-  /** @param {News} news */
+  /** @param {Update} update */
   async look({ cluster, history, all }) {
     [this.history, this.received] = [history, Date.now()];
     try {
@@ -137,10 +137,10 @@ export class Limits {
     const unit = (/** @type {number} */ value) => `${number(value * per)}/${name}`;
     // rare requests make no rate in some seconds: a rate a minute is always that of a whole minute
     const last = per === 1 ? 1 : per / seconds;
-    const refusals = added(Object.values(series.denied), intervals);
-    const [granted, refused] = [means(series.granted, last), means(refusals, last)];
+    const denials = added(Object.values(series.denied), intervals);
+    const [granted, denied] = [means(series.granted, last), means(denials, last)];
     const present = (/** @type {number[]} */ rates) => means(rates, Math.max(last, PRESENT)).at(-1) ?? 0;
-    const [grantedNow, refusedNow, undecidedNow] = [present(series.granted), present(refusals), present(series.unavailable)];
+    const [grantedNow, deniedNow, undecidedNow] = [present(series.granted), present(denials), present(series.unavailable)];
     // many keys have the limit many times, also those that were in use a while ago; and a long window's tokens may all be used
     // at its start
     const burst = each * seconds + (rule?.capacity ?? 0);
@@ -153,7 +153,7 @@ export class Limits {
     const about = rule ? `${rule.rate}${many}, ${rule.accuracy}${dry}${changed}` : aboutUnconfigured(limit.name);
     say(row.querySelector('.rule'), about);
     say(row.querySelector('.now span'), single ? `${unit(grantedNow)} of ${unit(each)}` : unit(grantedNow));
-    say(row.querySelector('.now .bad'), refusedNow > 0 ? `${unit(refusedNow)} denied` : '');
+    say(row.querySelector('.now .bad'), deniedNow > 0 ? `${unit(deniedNow)} denied` : '');
     say(row.querySelector('.now .near'), undecidedNow > 0 ? `${unit(undecidedNow)} unavailable` : '');
     say(row.querySelector('.why'), why(series, seconds));
     const axis = row.querySelector('.axis');
@@ -167,7 +167,7 @@ export class Limits {
       say(grantedChart.querySelector('.most'), unit(most));
       // the line at that figure is a little below the edge, beside the figure
       draw(grantedChart, granted, PLACES, most * 1.1, single ? each : null, `granted now: ${unit(grantedNow)}`);
-      drawPeaks(deniedChart, refused, PLACES, 'denied', unit);
+      drawPeaks(deniedChart, denied, PLACES, 'denied', unit);
       drawPeaks(undecidedChart, means(series.unavailable, last), PLACES, 'unavailable', unit);
       undecidedChart.toggleAttribute('hidden', series.unavailable.length === 0);
     }

@@ -1,4 +1,4 @@
-/** Shows the view that the address names, and asks the node for its news. */
+/** Shows the view that the address names, and asks the node for an update. */
 
 /** @import { Cluster, View } from './api.js' */
 

@@ -1,6 +1,6 @@
 /** The nodes, and what is wrong with each. */
 
-/** @import { Cluster, Member, News, NodeRates } from './api.js' */
+/** @import { Cluster, Member, Update, NodeRates } from './api.js' */
 
 import { age, compareNames, number, some, time, visible } from './format.js';
 import { fill, table } from './page.js';
@@ -28,7 +28,7 @@ function troubles({ self, unreached, differing_limits: differing, clock_offset_m
 }
 
 export class Nodes {
-  /** @param {News} news */
+  /** @param {Update} update */
   look({ cluster, history }) {
     const rows = cluster.members.map((member) => {
       const rates = history.nodes.find(({ node }) => node === member.node);

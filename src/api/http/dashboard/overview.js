@@ -1,6 +1,6 @@
 /** The overview: the main figures of the other views, on one screen. */
 
-/** @import { Cluster, History, News, Series, TopKey } from './api.js' */
+/** @import { Cluster, History, Update, Series, TopKey } from './api.js' */
 
 import { ROWS, get } from './api.js';
 import { chart, drawPeaks, markMinutes } from './chart.js';
@@ -79,7 +79,7 @@ export class Overview {
     find('requests', HTMLElement).append(...CHARTS.map(([kind]) => chart(kind)), axis);
   }
 
-  /** @param {News} news */
+  /** @param {Update} update */
   async look({ cluster, history, all }) {
     // first, because a joining node has only these
     showNodes(cluster);

@@ -1,6 +1,6 @@
 /** What keys have used under metered limits, in the whole cluster. */
 
-/** @import { Limit, News, UsagePage, UsageRow } from './api.js' */
+/** @import { Limit, Update, UsagePage, UsageRow } from './api.js' */
 
 import { fragment } from './address.js';
 import { ROWS, TokenError, get } from './api.js';
@@ -72,7 +72,7 @@ export class Usage {
 
   /**
    * Offers the metered limits, and renews the list if that is due.
-   * @param {News} news
+   * @param {Update} update
    */
   async look({ all }) {
     if (!all) {

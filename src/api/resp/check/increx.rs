@@ -61,7 +61,7 @@ pub fn wanted<'a>(args: &'a Args, bytes: &'a [u8], rules: &Rules) -> Result<Chec
 }
 
 /// Replies with the count, and with the increment that was applied.
-pub fn answer(decision: &Decision, reply: &mut Reply<'_>) {
+pub fn write_reply(decision: &Decision, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.unsigned(decision.used);
     reply.unsigned(if decision.allowed { decision.cost } else { 0 });

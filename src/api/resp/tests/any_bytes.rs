@@ -10,7 +10,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Sends these pieces one after another, and returns all replies.
-async fn answers(pieces: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+async fn replies(pieces: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut client = Client::new();
     for piece in pieces {
         // the daemon may have closed the connection
@@ -85,7 +85,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_answered_and_nothing_panics(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
-        let seen = run(answers([bytes]));
+        let seen = run(replies([bytes]));
         prop_assert!(seen.is_empty() || seen.ends_with(b"\r\n"));
     }
 
@@ -95,10 +95,10 @@ proptest! {
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..5),
     ) {
         let bytes = commands.concat();
-        let whole = run(answers([bytes.clone()]));
+        let whole = run(replies([bytes.clone()]));
         let mut cuts: Vec<usize> = cuts.iter().map(|c| c.index(bytes.len())).chain([0, bytes.len()]).collect();
         cuts.sort_unstable();
-        let pieces = run(answers(cuts.windows(2).map(|w| bytes[w[0]..w[1]].to_vec())));
+        let pieces = run(replies(cuts.windows(2).map(|w| bytes[w[0]..w[1]].to_vec())));
         prop_assert_eq!(timeless(&whole), timeless(&pieces));
     }
 }

@@ -14,9 +14,9 @@ use crate::driver::{CentralStore, Driver, StoreDecisions};
 /// Denies keys that begin with "no", leaves keys that begin with "own" to the node, and grants the rest.
 #[derive(Default)]
 struct Strict {
-    /// Whether it waits for `answers` before it decides.
+    /// Whether it waits for `replies` before it decides.
     slow: bool,
-    answers: Notify,
+    replies: Notify,
     asked: Mutex<Vec<Vec<String>>>,
 }
 
@@ -31,7 +31,7 @@ impl CentralStore for Strict {
         Box::pin(async move {
             self.asked.lock().push(checks.iter().map(|c| c.key.to_owned()).collect());
             if self.slow {
-                self.answers.notified().await;
+                self.replies.notified().await;
             }
 
             let decide = |check: &Check<'_>| {
@@ -58,7 +58,7 @@ impl CentralStore for Strict {
 
 fn with_store(store: &Arc<Strict>) -> Arc<Resp> {
     let resp = resp(Readiness::Ready, None);
-    resp.api.driver.set_central_store(store.clone(), When::Always { patience: Nanos::ZERO });
+    resp.api.driver.set_central_store(store.clone(), When::Always { join_timeout: Nanos::ZERO });
     resp.api.driver.set_suspended(Suspension::AwaitingStore, false);
     resp
 }

@@ -7,8 +7,8 @@ async fn commands_between_multi_and_exec_run_at_exec_and_are_answered_together()
     let mut client = Client::new();
     client.send("MULTI\r\nTHROTTLE k 2 1 3600\r\nTHROTTLE k 2 1 3600 2\r\nSELECT 1\r\nEXEC\r\nPING\r\n").await;
     let queued = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n";
-    let answers = "*3\r\n*5\r\n:1\r\n:2\r\n:1\r\n:3600\r\n:0\r\n*5\r\n:0\r\n:2\r\n:1\r\n";
-    client.expect(&format!("{queued}{answers}")).await;
+    let replies = "*3\r\n*5\r\n:1\r\n:2\r\n:1\r\n:3600\r\n:0\r\n*5\r\n:0\r\n:2\r\n:1\r\n";
+    client.expect(&format!("{queued}{replies}")).await;
     let rest = client.until("+PONG\r\n").await;
     assert!(rest.contains("-ERR DB index is out of range"), "{rest}");
     client.ask("MULTI\r\nEXEC", "+OK\r\n*0\r\n").await;
@@ -21,8 +21,8 @@ async fn discarded_commands_do_not_run_and_held_replies_keep_their_place() {
     client.ask(discarded, "+OK\r\n+QUEUED\r\n+OK\r\n*5\r\n:1\r\n:2\r\n:2\r\n").await;
     client.until("\r\n:0\r\n").await;
     client.send("SPILLGATE.CHECK quick q\r\nMULTI\r\nSPILLGATE.CHECK quick q WAIT 60000\r\nPING\r\nEXEC\r\n").await;
-    let answers = client.until("+PONG\r\n").await;
-    assert_eq!(answers.matches("$7\r\nallowed\r\n:1\r\n").count(), 2, "{answers}");
+    let replies = client.until("+PONG\r\n").await;
+    assert_eq!(replies.matches("$7\r\nallowed\r\n:1\r\n").count(), 2, "{replies}");
 }
 
 #[tokio::test]

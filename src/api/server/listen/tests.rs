@@ -77,7 +77,7 @@ async fn read_to<S: AsyncRead + Unpin>(stream: &mut S, end: &str) -> String {
     let mut seen = Vec::new();
     let mut buf = [0; 4096];
     while !String::from_utf8_lossy(&seen).ends_with(end) {
-        let n = timeout(DEADLINE, stream.read(&mut buf)).await.expect("no answer in time").unwrap();
+        let n = timeout(DEADLINE, stream.read(&mut buf)).await.expect("no response in time").unwrap();
         assert!(n > 0, "closed after {:?}", String::from_utf8_lossy(&seen));
         seen.extend_from_slice(&buf[..n]);
     }
@@ -108,9 +108,9 @@ async fn connections_are_kept_and_requests_may_be_pipelined() {
         assert!(read_to(&mut stream, "hello").await.starts_with("HTTP/1.1 200 OK"));
     }
     stream.write_all(&GET.repeat(3)).await.unwrap();
-    let mut answers = String::new();
-    while answers.matches("hello").count() < 3 {
-        answers += &read_to(&mut stream, "hello").await;
+    let mut responses = String::new();
+    while responses.matches("hello").count() < 3 {
+        responses += &read_to(&mut stream, "hello").await;
     }
     drop(stream);
     server.end().await;
@@ -190,10 +190,10 @@ async fn garbage_is_answered_or_closed_and_harms_nobody() {
         let mut stream = server.connect().await;
         // the server may close the connection during the write
         let _ = stream.write_all(garbage).await;
-        let mut answer = Vec::new();
-        let _ = timeout(DEADLINE, stream.read_to_end(&mut answer)).await.expect("still open");
-        let answer = String::from_utf8_lossy(&answer);
-        assert!(answer.is_empty() || answer.contains(" 4") || !answer.starts_with("HTTP/1"), "{answer}");
+        let mut response = Vec::new();
+        let _ = timeout(DEADLINE, stream.read_to_end(&mut response)).await.expect("still open");
+        let response = String::from_utf8_lossy(&response);
+        assert!(response.is_empty() || response.contains(" 4") || !response.starts_with("HTTP/1"), "{response}");
     }
     let mut stream = server.connect().await;
     stream.write_all(GET).await.unwrap();
@@ -214,9 +214,9 @@ async fn a_client_that_sends_too_much_can_still_read_the_error() {
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.write_all(&vec![b' '; size]).await.expect("all of it must be taken");
         stream.write_all(tail.as_bytes()).await.expect("all of it must be taken");
-        let answer = read_to(&mut stream, "}").await;
-        assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
-        assert!(answer.contains("urn:spillgate:problem:body-too-large"), "{answer}");
+        let response = read_to(&mut stream, "}").await;
+        assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+        assert!(response.contains("urn:spillgate:problem:body-too-large"), "{response}");
     }
     server.end().await;
 }
@@ -227,9 +227,9 @@ async fn a_response_is_not_delayed_by_bytes_after_its_request() {
     for tail in [&b"\r\n"[..], b"GET /hal", b"\x00garbage\r\n\r\n"] {
         let mut stream = server.connect().await;
         stream.write_all(&[GET, tail].concat()).await.unwrap();
-        let mut answer = vec![0; b"HTTP/1.1 200 OK".len()];
-        timeout(DEADLINE, stream.read_exact(&mut answer)).await.expect("held back").expect("lost");
-        assert_eq!(String::from_utf8_lossy(&answer), "HTTP/1.1 200 OK");
+        let mut response = vec![0; b"HTTP/1.1 200 OK".len()];
+        timeout(DEADLINE, stream.read_exact(&mut response)).await.expect("held back").expect("lost");
+        assert_eq!(String::from_utf8_lossy(&response), "HTTP/1.1 200 OK");
     }
     server.end().await;
 }
@@ -241,8 +241,8 @@ async fn a_client_that_expects_100_continue_learns_that_its_body_is_too_large() 
     let head = b"POST /length HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\ncontent-length: 9999999\r\n\r\n";
     stream.write_all(head).await.unwrap();
     // the server must not send 100 (Continue) first
-    let answer = read_to(&mut stream, "}").await;
-    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+    let response = read_to(&mut stream, "}").await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     server.end().await;
 }
 
@@ -279,8 +279,8 @@ async fn a_shutdown_finishes_requests_in_flight_and_closes_idle_connections() {
     until("the port is closed", || std::net::TcpStream::connect(server.address).is_err()).await;
     assert!(!server.task.is_finished(), "a request was still being answered");
     server.release.notify_waiters();
-    let answer = read_to(&mut busy, "late").await;
-    assert!(answer.to_lowercase().contains("connection: close"), "{answer}");
+    let response = read_to(&mut busy, "late").await;
+    assert!(response.to_lowercase().contains("connection: close"), "{response}");
     assert_closed(&mut busy).await;
     timeout(DEADLINE, server.task).await.expect("the listener must end").unwrap();
 }

@@ -27,8 +27,8 @@ async fn an_isolated_node_keeps_to_its_share_while_redis_is_paused() {
     };
     let spends = async {
         for _ in 0..50 {
-            let answer = check(&daemons[2], "api", "k", 60).await;
-            assert_eq!(answer["allowed"], false, "a third of 100 is c's: {answer}");
+            let response = check(&daemons[2], "api", "k", 60).await;
+            assert_eq!(response["allowed"], false, "a third of 100 is c's: {response}");
         }
     };
     tokio::join!(goes_on, spends);

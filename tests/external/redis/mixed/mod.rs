@@ -20,11 +20,12 @@ use spillgate_harness::nodes::{behind, start_behind};
 use spillgate_harness::redis_node::ALWAYS;
 use spillgate_harness::redis_server::Redis;
 use spillgate_harness::relay::Relay;
-use spillgate_harness::seeds;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use self::reference::{Account, CAPACITY, GOLD, Kind};
+
+use crate::seeds;
 
 const ALGORITHMS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
@@ -100,7 +101,7 @@ impl Trial {
         for setup in &mut setups {
             setup.node = format!("data_dir = {:?}", directory.path().join(&setup.name));
             if layout == Layout::Always {
-                setup.cluster = super::agreement::PATIENT.to_owned();
+                setup.cluster = super::agreement::LONG_STALE_AFTER.to_owned();
             }
         }
         let mut daemons = Vec::new();

@@ -39,12 +39,12 @@ fn change(node: &Records, kind: u8, text: &str, now: Now) -> Record {
         if settings == KeySettings::default() { Some(0) } else { node.get(KEY, now).and_then(|value| value.ends) };
     let whole = node.make(KEY, settings.encode(), ends, now);
     let record = named.map(|named| node.narrow(&whole, named)).unwrap_or(whole);
-    assert_eq!(node.merge(vec![record.clone()], now).news, std::slice::from_ref(&record));
+    assert_eq!(node.merge(vec![record.clone()], now).updates, std::slice::from_ref(&record));
     record
 }
 
 fn pull(to: &Records, from: &Records, now: Now) {
-    assert_eq!(to.merge(from.chunks().flatten().collect(), now).refused, None);
+    assert_eq!(to.merge(from.chunks().flatten().collect(), now).rejected, None);
 }
 
 proptest! {
@@ -74,7 +74,7 @@ fn a_merged_record_wins_at_a_node_that_compares_whole_records() {
     let [a, b]: [Records; 2] = Default::default();
     change(&a, 0, "gold", at(1));
     let later = change(&b, 2, "day", at(2));
-    let merged = a.merge(vec![later.clone()], at(2)).news[0].value().unwrap();
+    let merged = a.merge(vec![later.clone()], at(2)).updates[0].value().unwrap();
     assert!(merged.version > later.value().unwrap().version);
     assert_eq!(KeySettings::decode(&merged.content).unwrap().plan.as_deref(), Some("gold"));
 }

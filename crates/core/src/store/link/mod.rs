@@ -26,7 +26,7 @@ pub enum When {
     /// Always.
     Always {
         /// How long a starting node waits for the store before it is ready without it.
-        patience: Nanos,
+        join_timeout: Nanos,
     },
     /// While the node is cut off from its cluster.
     CutOff {
@@ -242,8 +242,8 @@ impl Link {
     }
 
     fn stop_waiting_if_due(&mut self, now: Instant) -> bool {
-        if let (Some(until), When::Always { patience }) = (&mut self.awaited_until, self.when) {
-            *until = now.plus(patience).min(*until);
+        if let (Some(until), When::Always { join_timeout }) = (&mut self.awaited_until, self.when) {
+            *until = now.plus(join_timeout).min(*until);
         }
         self.awaited_until.take_if(|until| now >= *until).is_some()
     }

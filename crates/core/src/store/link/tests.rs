@@ -2,7 +2,7 @@ use super::*;
 use crate::view::ReplicaId;
 
 const STEP: Nanos = Nanos::from_millis(50);
-const ALWAYS: When = When::Always { patience: Nanos::from_secs(5) };
+const ALWAYS: When = When::Always { join_timeout: Nanos::from_secs(5) };
 
 /// A node with the peer `b`, and a store that responds with `reply`.
 struct Trial {
@@ -18,7 +18,7 @@ impl Trial {
             replica: ReplicaId { node: "b".into(), incarnation: 1 },
             state: PeerState::Alive,
             round_trip: None,
-            news_age: None,
+            update_age: None,
             clock_offset: None,
             frames_sent: 0,
             frames_received: 0,

@@ -21,7 +21,7 @@ pub(super) fn guarded() -> RuleSpec {
 #[derive(Debug, Default)]
 pub(super) struct Abuser {
     is_used: bool,
-    refusals: u64,
+    denials: u64,
     banned_until: u64,
 }
 
@@ -41,7 +41,7 @@ impl Trial {
             self.cluster.call(i, |node, now, _| node.lift_ban(CHECK.limit, CHECK.key, now))
         } else {
             let mut decision = self.send(i, &[CHECK], 0)[0];
-            let record = self.cluster.call(i, |node, now, _| node.note_refusal(&CHECK, &mut decision, now));
+            let record = self.cluster.call(i, |node, now, _| node.note_denial(&CHECK, &mut decision, now));
             assert_eq!((decision.reason, record.is_some()), self.abuser.request(self.wall()), "{:?}", self.abuser);
             record
         };
@@ -75,10 +75,10 @@ impl Abuser {
         if !std::mem::replace(&mut self.is_used, true) {
             return (None, false);
         }
-        self.refusals = (self.refusals + 1) % BAN.after;
-        if self.refusals == 0 {
+        self.denials = (self.denials + 1) % BAN.after;
+        if self.denials == 0 {
             self.banned_until = wall + BAN.time.0;
         }
-        (Some(Reason::OverLimit), self.refusals == 0)
+        (Some(Reason::OverLimit), self.denials == 0)
     }
 }

@@ -125,7 +125,7 @@ impl Trial {
             }
             let [i, j] = [self.pick(&up), self.pick(&up)];
             let all = (left > 0).then(|| self.cluster.lease(i, wanted(limit, "k", left, SECOND)));
-            let all = all.transpose().unwrap_or_else(|refused| panic!("{limit} has lost some of {left}: {refused:?}"));
+            let all = all.transpose().unwrap_or_else(|denied| panic!("{limit} has lost some of {left}: {denied:?}"));
             assert!(self.cluster.lease(j, wanted(limit, "k", 1, 0)).is_err(), "{limit} has more than {left}");
             all.inspect(|id| _ = self.cluster.change(i, *id, Change::Release).unwrap());
         }

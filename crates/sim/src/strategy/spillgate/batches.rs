@@ -24,7 +24,7 @@ impl Spillgate {
         let ticket = batch[0].id;
         let mut out = Out::default();
         if !process.node.wait(ticket, &checks, &decisions, wait_of(scenario, request), now) {
-            out.answers.push((ticket, decisions));
+            out.responses.push((ticket, decisions));
         }
         self.carry(world, request.node, out);
     }

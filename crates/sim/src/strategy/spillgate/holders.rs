@@ -36,7 +36,7 @@ impl Spillgate {
         let mut out = Out::default();
         let now = super::time(world, request.node, &process.node);
         match process.node.acquire(&LeaseRequest { check, wait, terms }, Some(request.id), now, &mut out) {
-            Ok(Acquired::Decided(decision)) => out.answers.push((request.id, vec![decision])),
+            Ok(Acquired::Decided(decision)) => out.responses.push((request.id, vec![decision])),
             Ok(Acquired::Waiting(_)) => {}
             Ok(Acquired::NeedsCheck) | Err(_) => return world.decide(request, super::TOO_MANY),
         }

@@ -1,7 +1,6 @@
 //! `bounded`, `strict` and `gossip`: spillgate itself. The core's node decides, joins, leaves and waits as it does in
 //! the daemon. This module only gives it a clock, a network and callers.
 
-mod answers;
 mod batches;
 mod billing;
 mod disk;
@@ -11,6 +10,7 @@ mod processes;
 mod reach;
 mod records;
 mod redis;
+mod responses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use spillgate_core::store::{StoreOp, StoreQuery};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
-use self::answers::Standing;
 use self::billing::Callers;
 use self::disk::Disk;
 use self::holders::Holder;
 use self::redis::{Client, RedisMessage, Server, Task};
+use self::responses::Standing;
 use super::Strategy;
 use super::sides::{Side, Sides};
 use crate::observe::{Fault, Observation, Reason, Request, Verdict};
@@ -129,7 +129,7 @@ struct Out {
     /// A message without a receiver is for all peers.
     messages: Vec<(Option<ReplicaId>, Topic, Vec<u8>)>,
     carries_records: bool,
-    answers: Vec<(u64, Vec<Decision>)>,
+    responses: Vec<(u64, Vec<Decision>)>,
 }
 
 impl Outbox for Out {
@@ -143,7 +143,7 @@ impl Outbox for Out {
     }
 
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
-        self.answers.push((ticket, decisions));
+        self.responses.push((ticket, decisions));
     }
 }
 
@@ -377,7 +377,7 @@ impl Spillgate {
         call(&process.node, time(world, at, &process.node), &mut out);
         // first, because the responses may come from slices of the new side, or from a piece that has just arrived
         self.tell_side(world, at);
-        if !out.answers.is_empty() {
+        if !out.responses.is_empty() {
             self.tell_slices(world, at);
         }
         self.carry(world, at, out);
@@ -437,13 +437,13 @@ impl Spillgate {
             process.node.ask_peers(now, &mut out);
         }
         let answered = |(id, decision)| Some((process.waiting.remove(&id)?, decision));
-        let answers: Vec<(Request, Decision)> =
-            out.answers.iter().flat_map(batches::by_request).filter_map(answered).collect();
+        let responses: Vec<(Request, Decision)> =
+            out.responses.iter().flat_map(batches::by_request).filter_map(answered).collect();
         let sooner = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due));
         process.due = sooner.or(process.due);
 
         let evictions = self.report_evictions(world, from);
-        for (request, decision) in &answers {
+        for (request, decision) in &responses {
             self.answer(world, request, decision);
             // the core does not say whether these came before or after the grant
             evictions.iter().for_each(|evicted| world.observe(evicted));
@@ -453,7 +453,7 @@ impl Spillgate {
             // no timer is finer than this, and on a fast clock a shorter one could seem not to have passed
             world.timer(from, next.since(now.at).max(Nanos(1000)), DUE);
         }
-        for (request, _) in answers.iter().filter(|(_, decision)| decision.allowed) {
+        for (request, _) in responses.iter().filter(|(_, decision)| decision.allowed) {
             self.begin_work(world, request);
         }
         let own = world.incarnation(from);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 
-use super::answers::Standing;
+use super::responses::Standing;
 use super::{LOOK, PeerMessage, Process, SAVE, Spillgate, TICK, disk, records, time};
 use crate::observe::Observation;
 use crate::scenario::Endpoint;

@@ -16,13 +16,13 @@ use tower::ServiceExt as _;
 
 use super::reader::{FastRequest, Kind, RESET};
 use crate::api::Api;
-use crate::api::answer::Answer;
 use crate::api::decide::FirstResult;
 use crate::api::http::connection::wire::Writer;
 use crate::api::http::idempotency::IDEMPOTENCY_KEY;
 use crate::api::http::{checks, leases};
 use crate::api::pipeline::KeyUse;
 use crate::api::problem::Problem;
+use crate::api::render::Decided;
 use crate::api::request::{self, CheckRequest, Limit};
 use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
@@ -64,8 +64,8 @@ impl Handlers<'_> {
     }
 
     /// Appends the response to `output` if the request is a check that is decided at once. Such a check needs no
-    /// future. Any other request continues with [`Self::answer`], which gets the result as `first`.
-    pub(super) fn answer_at_once(
+    /// future. Any other request continues with [`Self::respond`], which gets the result as `first`.
+    pub(super) fn respond_at_once(
         &self,
         request: &FastRequest<'_>,
         writer: &mut Writer,
@@ -101,12 +101,12 @@ impl Handlers<'_> {
         writer: &mut Writer,
         output: &mut Vec<u8>,
     ) {
-        let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision };
-        writer.one(answer, |limit| self.api.kind_of(limit), output);
+        let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision };
+        writer.one(decided, |limit| self.api.kind_of(limit), output);
     }
 
     /// Appends the response to `output`, and returns that. `first` is the first result of a check that has begun.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         &self,
         request: &FastRequest<'_>,
         first: Option<FirstResult>,

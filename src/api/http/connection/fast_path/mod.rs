@@ -85,20 +85,21 @@ where
                     read.start += request.bytes;
                     output.clear();
                     activity.note_request();
-                    let Continue(first) = handlers.answer_at_once(&request, &mut writer, &mut output) else {
+                    let Continue(first) = handlers.respond_at_once(&request, &mut writer, &mut output) else {
                         stream.write_all(&output).await?;
                         continue;
                     };
 
-                    let mut answer = pin!(handlers.answer(&request, first, eof, &mut writer, mem::take(&mut output)));
-                    if let Some(response) = poll_immediate(&mut answer).await {
+                    let mut responding =
+                        pin!(handlers.respond(&request, first, eof, &mut writer, mem::take(&mut output)));
+                    if let Some(response) = poll_immediate(&mut responding).await {
                         output = response;
                         stream.write_all(&output).await?;
                     } else {
                         let input = input[mem::take(&mut read)].to_vec();
                         let pipelined =
                             Pipelined { handlers, stream, activity, reader: &mut reader, input, eof, has_ended };
-                        Box::pin(pipelined.serve(&request, answer)).await?;
+                        Box::pin(pipelined.serve(&request, responding)).await?;
                     }
                 }
                 Parsed::Partial => break reserve_space(&mut input, &mut read),

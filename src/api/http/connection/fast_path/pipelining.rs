@@ -31,7 +31,7 @@ pub struct Pipelined<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
-    /// Handles the `first` request, for which `answer` waits, and later ones until none waits any more. Puts the rest
+    /// Handles the `first` request, for which `responding` waits, and later ones until none waits any more. Puts the rest
     /// of the input back into the stream.
     ///
     /// # Errors
@@ -39,13 +39,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
     pub async fn serve(
         mut self,
         first: &FastRequest<'_>,
-        answer: impl Future<Output = Vec<u8>> + Send + 'a,
+        responding: impl Future<Output = Vec<u8>> + Send + 'a,
     ) -> io::Result<()> {
         let mut pipeline = Pipeline::default();
         let mut output = Vec::new();
         let uses = self.handlers.key_uses(first);
         let may_go_on = uses.is_some();
-        pipeline.push(uses.unwrap_or_default(), Size { requests: 1, bytes: first.bytes }, answer);
+        pipeline.push(uses.unwrap_or_default(), Size { requests: 1, bytes: first.bytes }, responding);
 
         while !pipeline.is_empty() {
             let needs_input = may_go_on && self.begin_all(&mut pipeline);
@@ -103,7 +103,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
         pipeline.push(uses, Size { requests: 1, bytes }, async move {
             let [authorization, idempotency_key] = headers.each_ref().map(Option::as_deref);
             let request = FastRequest { kind, hold, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
-            handlers.answer(&request, None, eof, &mut Writer::default(), Vec::new()).await
+            handlers.respond(&request, None, eof, &mut Writer::default(), Vec::new()).await
         });
     }
 

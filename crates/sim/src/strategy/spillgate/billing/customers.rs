@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef};
-use spillgate_core::lease::{Change, LeaseId, LeaseRequest, Once, Terms};
+use spillgate_core::lease::{Change, IdempotentRequest, LeaseId, LeaseRequest, Terms};
 use spillgate_core::metering::Row;
 use spillgate_core::node::{Attempt, Node};
 use spillgate_core::store::StoreOp;
 use spillgate_core::time::{Nanos, Now};
 
-use super::super::answers::Ruling;
+use super::super::responses::Ruling;
 use super::super::{Out, PeerMessage, Spillgate, time};
 use super::administrator::{PLANS, Settings};
 use super::{one_of, tell};
@@ -73,10 +73,10 @@ impl Order {
     }
 
     /// Passes the order to `call` as a charge with an idempotency key.
-    fn as_once<T>(&self, call: impl FnOnce(&Once<'_>) -> T) -> T {
+    fn with_request<T>(&self, call: impl FnOnce(&IdempotentRequest<'_>) -> T) -> T {
         let idempotency_key = &format!("{}-{}", self.customer, self.grant);
         let limit = LimitRef::Named(BILLED_LIMIT).or_plan(self.plan);
-        call(&Once { idempotency_key, limit, key: &self.key, cost: cost_of(self.grant), is_refund: false })
+        call(&IdempotentRequest { idempotency_key, limit, key: &self.key, cost: cost_of(self.grant), is_refund: false })
     }
 
     /// Whether the customer sends it to this node. Nothing is sent to a node at which the limit is not metered.
@@ -156,7 +156,7 @@ impl Spillgate {
         let (Some((grant, plan)), Some(process)) = (wanted, &self.processes[at]) else { return };
 
         let mut order = Order { wish, customer, grant, plan, key: customer.to_string(), last_plan: None };
-        if wish == Wish::ChargeOnce && order.as_once(|once| process.node.find_done(once)) != Ok(None) {
+        if wish == Wish::ChargeOnce && order.with_request(|once| process.node.find_done(once)) != Ok(None) {
             return;
         }
         if self.asks_redis(at) {
@@ -265,7 +265,7 @@ fn apply_order(
             if !order.grant(node, ruling, now, out) {
                 return None;
             }
-            order.as_once(|once| node.note_done(once, once.cost, now, out)).expect("the limit exists");
+            order.with_request(|once| node.note_done(once, once.cost, now, out)).expect("the limit exists");
             if is_repeated {
                 Some(BillingEvent::Repeated { customer, grant })
             } else {

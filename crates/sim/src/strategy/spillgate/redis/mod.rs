@@ -15,7 +15,7 @@ use spillgate_redis::{Call, Caller, presences, replies};
 pub(super) use self::requests::Task;
 use self::server::Connection;
 pub(super) use self::server::Server;
-use super::answers::Ruling;
+use super::responses::Ruling;
 use super::{BEAT, FIRST_TIMEOUT, PeerMessage, REDIS_TICK, Spillgate, time};
 use crate::observe::Observation;
 use crate::scenario::{Endpoint, Redis};
@@ -93,7 +93,7 @@ impl Spillgate {
         let when = if redis.is_fallback {
             When::CutOff { min_peers: redis.min_peers, expected: world.nodes() > 1 }
         } else {
-            When::Always { patience: self.join_timeout }
+            When::Always { join_timeout: self.join_timeout }
         };
 
         node.attach_store(when, time(world, at, node));

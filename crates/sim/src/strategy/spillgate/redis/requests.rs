@@ -6,8 +6,8 @@ use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::waiting;
 
-use super::super::answers::Ruling;
 use super::super::billing::Order;
+use super::super::responses::Ruling;
 use super::super::{PeerMessage, Spillgate, check_of, time, wait_of};
 use super::store_of;
 use crate::observe::Request;
@@ -133,7 +133,7 @@ impl Spillgate {
                     };
                 });
                 let decision = decided.expect("limit, key and cost were checked when the scenario was read");
-                self.answer_or_hold(world, request, since, &decision);
+                self.respond_or_hold(world, request, since, &decision);
             }
             Task::Order(order) => self.finish_order(world, at, &order, ruling),
             Task::Settlement(settlement) => self.call(world, at, |node, now, out| {
@@ -143,7 +143,7 @@ impl Spillgate {
     }
 
     /// Answers a request that has come at `since`, or holds it for another attempt.
-    fn answer_or_hold(
+    fn respond_or_hold(
         &mut self,
         world: &mut World<'_, PeerMessage>,
         request: Request,

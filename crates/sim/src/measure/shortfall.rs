@@ -7,18 +7,18 @@ use super::timeline::TimeSlice;
 
 /// A second counts as a shortfall if more than this part of the central limiter's tokens is missing. Less is the noise
 /// of moving shares.
-const REFUSING_PART: f64 = 0.1;
+const SHORTFALL_PART: f64 = 0.1;
 
 /// The worst shortfall of one limit against a central limiter, taken second by second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Refused {
+pub struct Shortfall {
     /// The longest time in which more than a tenth was missing in every second, in seconds.
     pub seconds: f64,
     /// The largest part that was missing in one second, in percent of what the central limiter granted.
     pub percent: f64,
 }
 
-impl Refused {
+impl Shortfall {
     /// Measures a timeline whose slices have that length. A slice that is longer than a second stays whole.
     pub(super) fn of(slices: &[TimeSlice], length: Nanos) -> Self {
         let joined = Nanos::SECOND.0.div_ceil(length.0);
@@ -28,7 +28,7 @@ impl Refused {
             let sum = |of: fn(&TimeSlice) -> u64| second.iter().map(of).sum::<u64>();
             let central = sum(|slice| slice.central);
             let part = central.saturating_sub(sum(|slice| slice.admitted)) as f64 / central.max(1) as f64;
-            lasted = if part > REFUSING_PART { lasted + length.times(second.len() as u64).as_secs_f64() } else { 0.0 };
+            lasted = if part > SHORTFALL_PART { lasted + length.times(second.len() as u64).as_secs_f64() } else { 0.0 };
             worst = Self { seconds: worst.seconds.max(lasted), percent: worst.percent.max(100.0 * part) };
         }
         worst
@@ -43,7 +43,7 @@ mod tests {
     fn the_longest_time_and_the_largest_part_may_come_from_different_faults() {
         let admitted = [50, 50, 0, 0, 50, 45, 40, 40, 25, 25, 30, 30, 60, 60];
         let slices = admitted.map(|admitted| TimeSlice { admitted, central: 50, ..TimeSlice::default() });
-        assert_eq!(Refused::of(&slices, Nanos::from_millis(500)), Refused { seconds: 3.0, percent: 100.0 });
-        assert_eq!(Refused::of(&slices[4..6], Nanos::from_millis(500)), Refused { seconds: 0.0, percent: 5.0 });
+        assert_eq!(Shortfall::of(&slices, Nanos::from_millis(500)), Shortfall { seconds: 3.0, percent: 100.0 });
+        assert_eq!(Shortfall::of(&slices[4..6], Nanos::from_millis(500)), Shortfall { seconds: 0.0, percent: 5.0 });
     }
 }

@@ -6,5 +6,5 @@
 mod targets;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    targets::plain(bytes);
+    targets::fast_path(bytes);
 });

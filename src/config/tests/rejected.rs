@@ -6,7 +6,7 @@ use super::super::{Config, Overrides};
 use super::{problem, problems_with};
 
 /// Asserts that `text` has exactly one problem, which is on `line` and contains all `parts`.
-pub(super) fn refused(text: &str, line: usize, parts: &[&str]) {
+pub(super) fn rejected(text: &str, line: usize, parts: &[&str]) {
     let (at, message) = problem(text);
     assert_eq!(at, line, "{message} of:\n{text}");
     for part in parts {
@@ -38,19 +38,19 @@ fn settings_that_do_not_work_with_a_concurrency_are_rejected_with_the_reason() {
         ("[[rule]]\nname = 'web'\nlimits = [{ limit = 'jobs' }]", 6, "does not say when a request has ended"),
         ("[redis]\nurl = 'redis://127.0.0.1'", 4, "Redis keeps no leases"),
     ] {
-        refused(&jobs(more), line, &[part]);
+        rejected(&jobs(more), line, &[part]);
     }
 }
 
 #[test]
 fn invalid_toml_is_rejected() {
-    refused("[node]\nid = 'a'\nid = 'b'\n", 3, &["not TOML: duplicate key", "at id"]);
-    refused("[node]\n\n[node]\n", 3, &["not TOML: duplicate key"]);
-    refused("\n[http]\nlisten = \n", 3, &["not TOML: "]);
-    refused("[node]\nid = \"a\nb\"\n", 2, &["not TOML: invalid basic string, expected `\"`"]);
-    refused("[[limit]]\nname = 'a'\nrate = 100/s\n", 3, &["not TOML: string values must be quoted", "at 100/s"]);
-    refused("[node\nid = 'a'\n", 1, &["not TOML: unclosed table"]);
-    refused("[[limit]]\nname = \"api\nrate = '1/s'", 2, &["not TOML: "]);
+    rejected("[node]\nid = 'a'\nid = 'b'\n", 3, &["not TOML: duplicate key", "at id"]);
+    rejected("[node]\n\n[node]\n", 3, &["not TOML: duplicate key"]);
+    rejected("\n[http]\nlisten = \n", 3, &["not TOML: "]);
+    rejected("[node]\nid = \"a\nb\"\n", 2, &["not TOML: invalid basic string, expected `\"`"]);
+    rejected("[[limit]]\nname = 'a'\nrate = 100/s\n", 3, &["not TOML: string values must be quoted", "at 100/s"]);
+    rejected("[node\nid = 'a'\n", 1, &["not TOML: unclosed table"]);
+    rejected("[[limit]]\nname = \"api\nrate = '1/s'", 2, &["not TOML: "]);
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn other_formats_in_place_of_toml_are_rejected_with_a_hint() {
         ("[node]\nid = “a”\n", 2, "the quotes of this line are curly"),
         ("[node]\nid\u{a0}= 'a'\n", 2, "a space (U+00A0) that is none in TOML"),
     ] {
-        refused(text, line, &["not TOML: ", part]);
+        rejected(text, line, &["not TOML: ", part]);
     }
-    refused("[node]\nid = 'a:b\n", 2, &["not TOML: invalid literal string"]);
+    rejected("[node]\nid = 'a:b\n", 2, &["not TOML: invalid literal string"]);
 }
 
 #[test]
@@ -82,78 +82,78 @@ fn a_file_that_is_not_text_is_rejected() {
 
 #[test]
 fn unknown_keys_are_rejected_with_a_suggestion() {
-    refused("[node]\nmaxkeys = 1", 2, &["node.maxkeys is not a known key", "did you mean \"max_keys\"?"]);
-    refused(&cluster("gosip-interval = '1ms'"), 3, &["cluster.gosip-interval", "did you mean \"gossip_interval\"?"]);
-    refused("[[limits]]\nname = 'a'", 1, &["limits is not a known key", "did you mean \"limit\"?"]);
-    refused(&limit("Burst = 5"), 8, &["limit \"api\": Burst is not", "did you mean \"burst\"?"]);
+    rejected("[node]\nmaxkeys = 1", 2, &["node.maxkeys is not a known key", "did you mean \"max_keys\"?"]);
+    rejected(&cluster("gosip-interval = '1ms'"), 3, &["cluster.gosip-interval", "did you mean \"gossip_interval\"?"]);
+    rejected("[[limits]]\nname = 'a'", 1, &["limits is not a known key", "did you mean \"limit\"?"]);
+    rejected(&limit("Burst = 5"), 8, &["limit \"api\": Burst is not", "did you mean \"burst\"?"]);
     let unlike = limit("[[limit.override]]\nkey = 'k'\nburst = 1\nzzz = 5");
-    refused(&unlike, 11, &["limit \"api\" override \"k\": zzz is not", "known here: key, rate, "]);
+    rejected(&unlike, 11, &["limit \"api\" override \"k\": zzz is not", "known here: key, rate, "]);
 }
 
 #[test]
 fn keys_in_the_wrong_table_are_rejected() {
-    refused(
+    rejected(
         "listen = '127.0.0.1:1'",
         1,
         &["listen is not a known key", "it belongs under [http] or [resp] or [cluster]"],
     );
-    refused("[node]\nid = 'a'\ngossip_interval = '1ms'", 3, &["it belongs under [cluster]"]);
+    rejected("[node]\nid = 'a'\ngossip_interval = '1ms'", 3, &["it belongs under [cluster]"]);
 }
 
 #[test]
 fn tables_in_the_wrong_brackets_are_rejected() {
-    refused("[limit]\nname = 'api'\nrate = '1/s'", 1, &["its header must be [[limit]]"]);
-    refused("[[node]]\nid = 'a'", 1, &["its header must be [node]"]);
-    refused(&limit("[limit.override]\nkey = 'a'\nburst = 1"), 8, &["its header must be [[limit.override]]"]);
-    refused("\nhttp = 5", 2, &["http 5 must be a table"]);
-    refused("limit = [\n5 ]", 1, &["its header must be [[limit]]"]);
+    rejected("[limit]\nname = 'api'\nrate = '1/s'", 1, &["its header must be [[limit]]"]);
+    rejected("[[node]]\nid = 'a'", 1, &["its header must be [node]"]);
+    rejected(&limit("[limit.override]\nkey = 'a'\nburst = 1"), 8, &["its header must be [[limit.override]]"]);
+    rejected("\nhttp = 5", 2, &["http 5 must be a table"]);
+    rejected("limit = [\n5 ]", 1, &["its header must be [[limit]]"]);
 }
 
 #[test]
 fn invalid_node_settings_are_rejected() {
-    refused("[node]\nid = 5", 2, &["node.id 5 must be 1 to 253 letters"]);
+    rejected("[node]\nid = 5", 2, &["node.id 5 must be 1 to 253 letters"]);
     for id in ["", "a b", "-a", "a.", "ä", &"a".repeat(254)] {
-        refused(&format!("[node]\n\nid = '{id}'"), 3, &["node.id '", "must be 1 to 253 letters"]);
+        rejected(&format!("[node]\n\nid = '{id}'"), 3, &["node.id '", "must be 1 to 253 letters"]);
     }
     for keys in ["0", "999", "-1", "1_000_000_001", "1e6", "'999'", "99999999999999999999"] {
-        refused(&format!("[node]\nmax_keys = {keys}"), 2, &["node.max_keys ", keys, "from 1000 to 1000000000"]);
+        rejected(&format!("[node]\nmax_keys = {keys}"), 2, &["node.max_keys ", keys, "from 1000 to 1000000000"]);
     }
 }
 
 #[test]
 fn invalid_listeners_are_rejected() {
     for listen in ["'localhost:8470'", "'127.0.0.1'", "'127.0.0.1:99999'", "8470"] {
-        refused(&format!("[http]\nlisten = {listen}"), 2, &["http.listen ", listen, "an IP address and a port"]);
+        rejected(&format!("[http]\nlisten = {listen}"), 2, &["http.listen ", listen, "an IP address and a port"]);
     }
     let open = "[http]\nlisten = '0.0.0.0:8470'";
-    refused(open, 2, &["http.listen 0.0.0.0:8470 ", "needs token_file (--token-file)", "127.0.0.1:8470"]);
+    rejected(open, 2, &["http.listen 0.0.0.0:8470 ", "needs token_file (--token-file)", "127.0.0.1:8470"]);
     let open = "[resp]\nlisten = '0.0.0.0:8472'";
-    refused(open, 2, &["resp.listen 0.0.0.0:8472 ", "needs [http] token_file (--token-file)", "127.0.0.1:8472"]);
-    refused("[http]\nread_token_file = 'read'", 2, &["http.read_token_file needs token_file"]);
-    refused("[http]\nhosts = ['gate:8470']", 2, &["http.hosts", "without a port"]);
-    refused("[http]\nlisten = '0.0.0.0:8470'\ntoken_file = ''", 3, &["http.token_file '' must be a path"]);
-    refused(&format!("[http]\nunix = '/{}'", "a".repeat(120)), 2, &["http.unix has 121 bytes", "at most 103"]);
+    rejected(open, 2, &["resp.listen 0.0.0.0:8472 ", "needs [http] token_file (--token-file)", "127.0.0.1:8472"]);
+    rejected("[http]\nread_token_file = 'read'", 2, &["http.read_token_file needs token_file"]);
+    rejected("[http]\nhosts = ['gate:8470']", 2, &["http.hosts", "without a port"]);
+    rejected("[http]\nlisten = '0.0.0.0:8470'\ntoken_file = ''", 3, &["http.token_file '' must be a path"]);
+    rejected(&format!("[http]\nunix = '/{}'", "a".repeat(120)), 2, &["http.unix has 121 bytes", "at most 103"]);
 }
 
 #[test]
 fn invalid_cluster_settings_are_rejected() {
-    refused(
+    rejected(
         "\n[cluster]\nname = 'a'",
         2,
         &["secret_file (--secret-file) or [cluster.tls] is missing", "`spillgate secret"],
     );
     let both = cluster("\n[cluster.tls]\nca = 'a'\ncert = 'b'\nkey = 'c'");
-    refused(&both, 4, &["cluster.tls and secret_file exclude each other"]);
-    refused("[cluster.tls]\nca = 'a'\nkey = 'c'", 1, &["cluster.tls.cert is missing; it must be a path"]);
-    refused(&cluster("name = 'a/b'"), 3, &["cluster.name 'a/b' must be"]);
-    refused(&cluster("seeds = 'a:1'"), 3, &["cluster.seeds 'a:1' must be a list of hosts with ports"]);
+    rejected(&both, 4, &["cluster.tls and secret_file exclude each other"]);
+    rejected("[cluster.tls]\nca = 'a'\nkey = 'c'", 1, &["cluster.tls.cert is missing; it must be a path"]);
+    rejected(&cluster("name = 'a/b'"), 3, &["cluster.name 'a/b' must be"]);
+    rejected(&cluster("seeds = 'a:1'"), 3, &["cluster.seeds 'a:1' must be a list of hosts with ports"]);
     for seed in ["a", ":1", "a:0", "a:65536", "a:+1", "a b:1", "[::1]", "http://a:1"] {
         let text = cluster(&format!("seeds = [\n  'good:1',\n  '{seed}',\n]"));
-        refused(&text, 5, &["cluster.seeds item", seed, "must be a host and a port"]);
+        rejected(&text, 5, &["cluster.seeds item", seed, "must be a host and a port"]);
     }
     for advertise in ["0.0.0.0:1", "[::]:1", "10.0.0.1:0", "224.0.0.1:1"] {
         let text = cluster(&format!("advertise = '{advertise}'"));
-        refused(&text, 3, &["cluster.advertise ", advertise, "other nodes can dial"]);
+        rejected(&text, 3, &["cluster.advertise ", advertise, "other nodes can dial"]);
     }
 }
 
@@ -161,45 +161,45 @@ fn invalid_cluster_settings_are_rejected() {
 fn invalid_cluster_intervals_and_timeouts_are_rejected() {
     for time in ["10", "'ten'", "'10'", "'0s'", "'999us'", "'1001ms'", "'1 d'"] {
         let text = cluster(&format!("gossip_interval = {time}"));
-        refused(&text, 3, &["cluster.gossip_interval ", time, "a duration from 1ms to 1s like \"500ms\""]);
+        rejected(&text, 3, &["cluster.gossip_interval ", time, "a duration from 1ms to 1s like \"500ms\""]);
     }
-    refused(&cluster("stale_after = '199ms'"), 3, &["stale_after 199ms must be at least 200ms", "keep-alive"]);
-    refused(&cluster("gossip_interval = '51ms'"), 3, &["stale_after 200ms must be at least 204ms", "(51ms)"]);
+    rejected(&cluster("stale_after = '199ms'"), 3, &["stale_after 199ms must be at least 200ms", "keep-alive"]);
+    rejected(&cluster("gossip_interval = '51ms'"), 3, &["stale_after 200ms must be at least 204ms", "(51ms)"]);
     let both = cluster("stale_after = '200ms'\ngossip_interval = '51ms'");
-    refused(&both, 3, &["stale_after 200ms must be at least 204ms"]);
-    refused(&cluster("forget_after = '1s'\nstale_after = '501ms'"), 3, &["forget_after 1s must be at least 1002ms"]);
-    refused(&cluster("stale_after = '31s'"), 3, &["forget_after 1m must be at least 62s", "stale_after (31s)"]);
-    refused(&cluster("join_timeout = '11m'"), 3, &["cluster.join_timeout '11m' must be", "from 0s to 10m"]);
+    rejected(&both, 3, &["stale_after 200ms must be at least 204ms"]);
+    rejected(&cluster("forget_after = '1s'\nstale_after = '501ms'"), 3, &["forget_after 1s must be at least 1002ms"]);
+    rejected(&cluster("stale_after = '31s'"), 3, &["forget_after 1m must be at least 62s", "stale_after (31s)"]);
+    rejected(&cluster("join_timeout = '11m'"), 3, &["cluster.join_timeout '11m' must be", "from 0s to 10m"]);
 }
 
 #[test]
 fn limits_without_required_keys_are_rejected() {
-    refused("\n[[limit]]\nname = 'api'\n", 2, &["limit \"api\": rate is missing", "\"100/s\""]);
-    refused("[[limit]]\nname = 'a'\nrate = '1/s'\n[[limit]]\nrate = '1/s'\n", 4, &["limit #2: name is missing"]);
-    refused(&limit("[[limit.override]]\nburst = 1"), 8, &["limit \"api\" override #1: key is missing"]);
-    refused(&limit("[[limit.override]]\nkey = 'k'"), 9, &["override \"k\": the override changes nothing"]);
+    rejected("\n[[limit]]\nname = 'api'\n", 2, &["limit \"api\": rate is missing", "\"100/s\""]);
+    rejected("[[limit]]\nname = 'a'\nrate = '1/s'\n[[limit]]\nrate = '1/s'\n", 4, &["limit #2: name is missing"]);
+    rejected(&limit("[[limit.override]]\nburst = 1"), 8, &["limit \"api\" override #1: key is missing"]);
+    rejected(&limit("[[limit.override]]\nkey = 'k'"), 9, &["override \"k\": the override changes nothing"]);
 }
 
 #[test]
 fn limits_with_values_out_of_range_are_rejected() {
-    refused("[[limit]]\nname = 'api'\nrate = '100/x'", 3, &["limit \"api\": rate \"100/x\" is not like \"100/s\""]);
-    refused("[[limit]]\nname = 'api'\nrate = '2000G/s'", 3, &["rate \"2000G/s\" must give from 1"]);
-    refused("[[limit]]\nname = 'api'\nrate = '0/s'\nburst = 5", 4, &["burst 5 has no meaning for a rate of 0/s"]);
-    refused("[[limit]]\nname = 'api'\nrate = '1/40000d'", 3, &["the period of rate \"1/40000d\" must be from"]);
-    refused("[[limit]]\nname = 'api'\nrate = 100", 3, &["rate 100 must be a rate like"]);
-    refused("[[limit]]\nname = 'a b'\nrate = '1/s'", 2, &["limit name \"a b\" must be 1 to 128 letters"]);
+    rejected("[[limit]]\nname = 'api'\nrate = '100/x'", 3, &["limit \"api\": rate \"100/x\" is not like \"100/s\""]);
+    rejected("[[limit]]\nname = 'api'\nrate = '2000G/s'", 3, &["rate \"2000G/s\" must give from 1"]);
+    rejected("[[limit]]\nname = 'api'\nrate = '0/s'\nburst = 5", 4, &["burst 5 has no meaning for a rate of 0/s"]);
+    rejected("[[limit]]\nname = 'api'\nrate = '1/40000d'", 3, &["the period of rate \"1/40000d\" must be from"]);
+    rejected("[[limit]]\nname = 'api'\nrate = 100", 3, &["rate 100 must be a rate like"]);
+    rejected("[[limit]]\nname = 'a b'\nrate = '1/s'", 2, &["limit name \"a b\" must be 1 to 128 letters"]);
     for burst in ["0", "-1", "1.5", "'many'", "1000000000001"] {
-        refused(&limit(&format!("burst = {burst}")), 8, &["limit \"api\": burst ", burst, "from 1 to 1000000000000"]);
+        rejected(&limit(&format!("burst = {burst}")), 8, &["limit \"api\": burst ", burst, "from 1 to 1000000000000"]);
     }
     for part in ["0", "'0%'", "'101%'", "1.5", "nan", "'5'", "'%'", "true"] {
-        refused(&limit(&format!("max_overshoot = {part}")), 8, &["max_overshoot ", part, "\"5%\" or 0.05"]);
+        rejected(&limit(&format!("max_overshoot = {part}")), 8, &["max_overshoot ", part, "\"5%\" or 0.05"]);
     }
-    refused(&limit("confirm_wait = '1h'"), 8, &["limit \"api\": confirm_wait '1h' must be", "from 0s to 10s"]);
-    refused(&limit("enforce = 'no'"), 8, &["limit \"api\": enforce 'no' must be true or false"]);
-    refused(&limit("algorithm = 5"), 8, &["algorithm 5 must be one of \"token-bucket\", "]);
+    rejected(&limit("confirm_wait = '1h'"), 8, &["limit \"api\": confirm_wait '1h' must be", "from 0s to 10s"]);
+    rejected(&limit("enforce = 'no'"), 8, &["limit \"api\": enforce 'no' must be true or false"]);
+    rejected(&limit("algorithm = 5"), 8, &["algorithm 5 must be one of \"token-bucket\", "]);
     let near = ["algorithm \"token_bucket\" must be one of", "did you mean \"token-bucket\"?"];
-    refused(&limit("algorithm = 'token_bucket'"), 8, &near);
-    refused(
+    rejected(&limit("algorithm = 'token_bucket'"), 8, &near);
+    rejected(
         &limit("on_partition = 'allow'"),
         8,
         &["on_partition 'allow' must be one of \"share\", \"continue\", \"deny\""],
@@ -208,34 +208,34 @@ fn limits_with_values_out_of_range_are_rejected() {
 
 #[test]
 fn limits_with_conflicting_settings_are_rejected() {
-    refused(&limit("burst = 5\nalgorithm = 'fixed-window'"), 8, &["burst 5 has no meaning for fixed-window"]);
+    rejected(&limit("burst = 5\nalgorithm = 'fixed-window'"), 8, &["burst 5 has no meaning for fixed-window"]);
     let strict = limit("max_overshoot = '5%'\naccuracy = 'strict'");
-    refused(&strict, 8, &["max_overshoot has no meaning for accuracy = \"strict\""]);
+    rejected(&strict, 8, &["max_overshoot has no meaning for accuracy = \"strict\""]);
     let windowed = limit("algorithm = 'fixed-window'\n[[limit.override]]\nkey = 'k'\nburst = 5");
-    refused(&windowed, 11, &["limit \"api\" override \"k\": burst 5 has no meaning for fixed-window"]);
+    rejected(&windowed, 11, &["limit \"api\" override \"k\": burst 5 has no meaning for fixed-window"]);
 }
 
 #[test]
 fn invalid_reserves_are_rejected() {
-    refused(&limit("reserve = 0.2"), 8, &["reserve 0.2 must be a table of priorities and parts"]);
-    refused(&limit("reserve = { low = 2 }"), 8, &["reserve.low 2 must be a part from 0% to 100%"]);
-    refused(&limit("reserve = { normal = 0.2 }"), 8, &["reserve.normal: requests of priority normal"]);
-    refused(&limit("[limit.reserve]\nlow = 0.1\n'b c' = 0.1"), 10, &["priority \"b c\" must be 1 to 253 letters"]);
+    rejected(&limit("reserve = 0.2"), 8, &["reserve 0.2 must be a table of priorities and parts"]);
+    rejected(&limit("reserve = { low = 2 }"), 8, &["reserve.low 2 must be a part from 0% to 100%"]);
+    rejected(&limit("reserve = { normal = 0.2 }"), 8, &["reserve.normal: requests of priority normal"]);
+    rejected(&limit("[limit.reserve]\nlow = 0.1\n'b c' = 0.1"), 10, &["priority \"b c\" must be 1 to 253 letters"]);
 }
 
 #[test]
 fn duplicate_limit_names_and_override_keys_are_rejected() {
     let text = limit("[[limit]]\nname = 'first'\nrate = '1/s'");
-    refused(&text, 9, &["limit \"first\": the name \"first\" stands already on line 2"]);
+    rejected(&text, 9, &["limit \"first\": the name \"first\" stands already on line 2"]);
     let text = limit("[[limit.override]]\nkey = 'k*'\nburst = 1\n[[limit.override]]\nkey = 'k*'\nburst = 2");
-    refused(&text, 12, &["limit \"api\" override \"k*\": the key \"k*\" stands already on line 9"]);
+    rejected(&text, 12, &["limit \"api\" override \"k*\": the key \"k*\" stands already on line 9"]);
 }
 
 #[test]
 fn override_keys_that_cannot_match_are_rejected() {
     for key in ["", "a*b", "**", &"k".repeat(1025)] {
         let text = limit(&format!("[[limit.override]]\nkey = '{key}'\nburst = 1"));
-        refused(&text, 9, &["override key ", "must be 1 to 1024 bytes with '*' at most once, at the end"]);
+        rejected(&text, 9, &["override key ", "must be 1 to 1024 bytes with '*' at most once, at the end"]);
     }
 }
 

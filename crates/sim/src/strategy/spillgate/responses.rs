@@ -53,7 +53,7 @@ impl Spillgate {
             let waiting = self.processes.iter().flatten().flat_map(|process| process.waiting.values());
             let of_key = waiting.filter(|other| (other.limit, other.key) == (request.limit, request.key));
             let awaited = of_key.map(|other| other.cost).sum();
-            world.observe(&Observation::RefusedWithoutShare { decided, was_ready, awaited });
+            world.observe(&Observation::DeniedWithoutShare { decided, was_ready, awaited });
         }
     }
 }

@@ -20,8 +20,8 @@ pub struct Failure<'r> {
 #[must_use]
 pub fn failures<'r>(scenario: &'r Scenario, result: &'r RunResult) -> Vec<Failure<'r>> {
     let mine = scenario.expects.iter().filter(|e| e.strategies.contains(&result.strategy));
-    let judged = mine.map(|expect| Failure { expect, result, found: result.measures.value(&expect.measure) });
-    judged.filter(|f| !f.found.is_some_and(|found| f.expect.holds(found))).collect()
+    let checked = mine.map(|expect| Failure { expect, result, found: result.measures.value(&expect.measure) });
+    checked.filter(|f| !f.found.is_some_and(|found| f.expect.holds(found))).collect()
 }
 
 impl fmt::Display for Failure<'_> {

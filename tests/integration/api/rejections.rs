@@ -24,10 +24,10 @@ impl Subject {
         Self { daemon, connection }
     }
 
-    async fn refused(&mut self, path: &str, body: impl AsRef<[u8]>, status: u16, kind: &str, parts: &[&str]) {
-        let answer = self.connection.post(path, body).await;
-        answer.assert_problem(status, kind, parts);
-        assert_eq!(answer.header("connection"), None, "the connection must stay");
+    async fn rejected(&mut self, path: &str, body: impl AsRef<[u8]>, status: u16, kind: &str, parts: &[&str]) {
+        let response = self.connection.post(path, body).await;
+        response.assert_problem(status, kind, parts);
+        assert_eq!(response.header("connection"), None, "the connection must stay");
     }
 
     /// Checks that only one check was counted, and that there are no other keys.
@@ -73,16 +73,16 @@ async fn an_invalid_json_body_is_rejected_as_malformed() {
     for (body, part) in cases {
         // each error gives its position and shows a correct request
         let parts = [part, "line 1 column", r#"send for example {"limit":"api","key":"user:42","cost":1}"#];
-        subject.refused("/v1/check", body, 400, "malformed", &parts).await;
+        subject.rejected("/v1/check", body, 400, "malformed", &parts).await;
     }
 
     for path in ["/v1/checks", "/v1/refund", "/v1/reset"] {
         for body in ["", "{", "[]", deep[0].as_str(), r#"{"unknown":1}"#] {
-            subject.refused(path, body, 400, "malformed", &["send for example"]).await;
+            subject.rejected(path, body, 400, "malformed", &["send for example"]).await;
         }
     }
     let latin = b"{\"limit\":\"api\",\"key\":\"\xfc\"}";
-    subject.refused("/v1/check", latin, 400, "malformed", &["invalid unicode"]).await;
+    subject.rejected("/v1/check", latin, 400, "malformed", &["invalid unicode"]).await;
     subject.assert_untouched().await;
 }
 
@@ -101,34 +101,34 @@ async fn numbers_out_of_range_are_rejected_with_their_value() {
     ] {
         for path in ["/v1/check", "/v1/refund"] {
             let body = format!(r#"{{"limit":"api","key":"k","cost":{cost}}}"#);
-            subject.refused(path, body, 422, "invalid-value", &[shown]).await;
+            subject.rejected(path, body, 422, "invalid-value", &[shown]).await;
         }
         let body = format!(r#"{{"checks":[{{"limit":"api","key":"new"}},{{"limit":"api","key":"k","cost":{cost}}}]}}"#);
-        subject.refused("/v1/checks", body, 422, "invalid-value", &[shown]).await;
+        subject.rejected("/v1/checks", body, 422, "invalid-value", &[shown]).await;
     }
 
     // only a charge or a refund may be as large as a quota
     for path in ["/v1/check", "/v1/count"] {
         let body = r#"{"limit":"api","key":"k","cost":1000000001}"#;
-        subject.refused(path, body, 422, "invalid-value", &["cost 1000000001"]).await;
+        subject.rejected(path, body, 422, "invalid-value", &["cost 1000000001"]).await;
     }
 
     for wait in ["-1", "60001", "0.5"] {
         let body = format!(r#"{{"limit":"api","key":"k","wait_ms":{wait}}}"#);
-        subject.refused("/v1/check", body, 422, "invalid-value", &[&format!("wait_ms {wait}"), "60000"]).await;
+        subject.rejected("/v1/check", body, 422, "invalid-value", &[&format!("wait_ms {wait}"), "60000"]).await;
     }
 
     // costs above the burst, or for a low priority above what it may take
     let parts = ["cost 101 is above the capacity 100", "\"api\"", "can never be granted", "ask for less"];
-    subject.refused("/v1/check", r#"{"limit":"api","key":"k","cost":101}"#, 422, "never-granted", &parts).await;
+    subject.rejected("/v1/check", r#"{"limit":"api","key":"k","cost":101}"#, 422, "never-granted", &parts).await;
     let body = r#"{"limit":"api","key":"new","cost":1000000000,"wait_ms":60000}"#;
-    subject.refused("/v1/check", body, 422, "never-granted", &["cost 1000000000"]).await;
+    subject.rejected("/v1/check", body, 422, "never-granted", &["cost 1000000000"]).await;
     let body = r#"{"limit":"api","key":"k","cost":81,"priority":"low"}"#;
-    subject.refused("/v1/check", body, 422, "never-granted", &["cost 81", "reserves from that priority"]).await;
+    subject.rejected("/v1/check", body, 422, "never-granted", &["cost 81", "reserves from that priority"]).await;
 
     // 1e3 and 5.0 are whole numbers, however they are written
-    let answer = subject.connection.post("/v1/check", r#"{"limit":"api","key":"k","cost":0e3}"#).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = subject.connection.post("/v1/check", r#"{"limit":"api","key":"k","cost":0e3}"#).await;
+    assert_eq!(response.status, 200, "{}", response.text());
     subject.assert_untouched().await;
 }
 
@@ -140,11 +140,11 @@ async fn keys_must_have_1_to_1024_bytes_in_bodies_and_paths() {
         let parts = [&*format!("the key has {} bytes", key.len()), "1 to 1024"];
         for path in ["/v1/check", "/v1/refund", "/v1/reset"] {
             let body = json!({"limit": "api", "key": key}).to_string();
-            subject.refused(path, body, 422, "invalid-value", &parts).await;
+            subject.rejected(path, body, 422, "invalid-value", &parts).await;
         }
         let body = json!({"checks": [{"limit": "api", "key": "new"}, {"limit": "api", "key": key}]}).to_string();
         let parts = ["checks[1]: ", parts[0], parts[1]];
-        subject.refused("/v1/checks", body, 422, "invalid-value", &parts).await;
+        subject.rejected("/v1/checks", body, 422, "invalid-value", &parts).await;
     }
 
     let escaped = "%C3%BC".repeat(513);
@@ -158,9 +158,9 @@ async fn keys_must_have_1_to_1024_bytes_in_bodies_and_paths() {
     let longest = ["k".repeat(1024), "k".repeat(1023)];
     let keys = ["x", "\0", "a\nb", "a\u{301}", "á", "\u{202e}", &longest[0], &longest[1]];
     for (i, key) in keys.iter().enumerate() {
-        let answer =
+        let response =
             subject.connection.post("/v1/check", json!({"limit": "api", "key": key, "cost": i + 1}).to_string());
-        assert_eq!(answer.await.json()["remaining"], 99 - i, "{key:?}");
+        assert_eq!(response.await.json()["remaining"], 99 - i, "{key:?}");
     }
 
     for (i, key) in keys.iter().enumerate() {
@@ -178,23 +178,23 @@ async fn unknown_names_are_rejected_with_a_list_of_the_known_ones() {
     let mut subject = Subject::start().await;
     let known = ["unknown limit \"apii\"", "known are api, daily, dry, mail, quick"];
     for path in ["/v1/check", "/v1/refund", "/v1/reset"] {
-        subject.refused(path, r#"{"limit":"apii","key":"k"}"#, 404, "unknown-limit", &known).await;
+        subject.rejected(path, r#"{"limit":"apii","key":"k"}"#, 404, "unknown-limit", &known).await;
         let long = json!({"limit": "x".repeat(100_000), "key": "k"}).to_string();
-        subject.refused(path, long, 404, "unknown-limit", &["known are"]).await;
-        subject.refused(path, r#"{"limit":"","key":"k"}"#, 404, "unknown-limit", &["unknown limit \"\""]).await;
+        subject.rejected(path, long, 404, "unknown-limit", &["known are"]).await;
+        subject.rejected(path, r#"{"limit":"","key":"k"}"#, 404, "unknown-limit", &["unknown limit \"\""]).await;
     }
 
     for mode in ["each", "all"] {
         let body = json!({"checks": [{"limit": "api", "key": "new"}, {"limit": "apii", "key": "k"}], "mode": mode});
         let parts = ["checks[1]: unknown limit \"apii\""];
-        subject.refused("/v1/checks", body.to_string(), 404, "unknown-limit", &parts).await;
+        subject.rejected("/v1/checks", body.to_string(), 404, "unknown-limit", &parts).await;
         let body = json!({"checks": [{"limit": "api", "key": "new"}, {"limit": "api", "key": "k", "priority": "lo"}],
             "mode": mode});
         let parts = ["checks[1]: limit \"api\" has no priority \"lo\"", "it has: normal, low"];
-        subject.refused("/v1/checks", body.to_string(), 422, "invalid-value", &parts).await;
+        subject.rejected("/v1/checks", body.to_string(), 422, "invalid-value", &parts).await;
     }
     let body = json!({"limit": "api", "key": "new", "priority": "x".repeat(1000)}).to_string();
-    subject.refused("/v1/check", body, 422, "invalid-value", &["it has: normal, low"]).await;
+    subject.rejected("/v1/check", body, 422, "invalid-value", &["it has: normal, low"]).await;
 
     let own = |rule: serde_json::Value| json!({"limit": rule, "key": "k"}).to_string();
     for (rule, parts) in [
@@ -205,7 +205,7 @@ async fn unknown_names_are_rejected_with_a_list_of_the_known_ones() {
         (json!({"name": "own", "rate": "1/s", "algorithm": "bucket"}), ["algorithm \"bucket\" must be one of"]),
         (json!({"name": "own", "rate": "1/s", "accuracy": "exact"}), ["accuracy \"exact\" must be one of"]),
     ] {
-        subject.refused("/v1/check", own(rule), 422, "invalid-value", &parts).await;
+        subject.rejected("/v1/check", own(rule), 422, "invalid-value", &parts).await;
     }
     subject.assert_untouched().await;
 }
@@ -216,11 +216,11 @@ async fn batches_have_1_to_1000_checks() {
     let many = |n: usize| json!({"checks": vec![json!({"limit": "api", "key": "new"}); n]}).to_string();
     for n in [0, 1001, 20_000] {
         let parts = [&*format!("there are {n} checks"), "1 to 1000"];
-        subject.refused("/v1/checks", many(n), 422, "invalid-value", &parts).await;
+        subject.rejected("/v1/checks", many(n), 422, "invalid-value", &parts).await;
     }
     let body = r#"{"checks":[{"limit":"api","key":"new"}],"mode":"any"}"#;
-    subject.refused("/v1/checks", body, 422, "invalid-value", &["mode \"any\" must be \"each\" or \"all\""]).await;
-    subject.refused("/v1/checks", r#"{"checks":{"limit":"api"}}"#, 400, "malformed", &["expected a sequence"]).await;
+    subject.rejected("/v1/checks", body, 422, "invalid-value", &["mode \"any\" must be \"each\" or \"all\""]).await;
+    subject.rejected("/v1/checks", r#"{"checks":{"limit":"api"}}"#, 400, "malformed", &["expected a sequence"]).await;
     subject.assert_untouched().await;
 }
 
@@ -229,9 +229,9 @@ async fn bodies_that_are_not_json_or_exceed_a_mebibyte_are_rejected() {
     let mut subject = Subject::start().await;
     let body = br#"{"limit":"api","key":"k"}"#;
     for kind in ["text/plain", "application/x-www-form-urlencoded", "application/jsonp", "", "application/json5"] {
-        let answer = subject.connection.ask("POST", "/v1/check", &[("content-type", kind)], body).await;
+        let response = subject.connection.ask("POST", "/v1/check", &[("content-type", kind)], body).await;
         let parts = [&*format!("content type {kind:?} is not JSON"), "-H 'content-type: application/json'"];
-        answer.assert_problem(415, "unsupported-media-type", &parts);
+        response.assert_problem(415, "unsupported-media-type", &parts);
     }
 
     let pad = |bytes: usize| {
@@ -256,7 +256,7 @@ async fn bodies_that_are_not_json_or_exceed_a_mebibyte_are_rejected() {
             connection.send([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat()).await;
         }
         connection.send(b"0\r\n\r\n").await;
-        connection.answer().await.assert_problem(413, "body-too-large", &["split it"]);
+        connection.response().await.assert_problem(413, "body-too-large", &["split it"]);
     }
 
     subject.assert_untouched().await;
@@ -278,12 +278,12 @@ async fn a_request_of_http_1_1_has_exactly_one_host() {
             [format!("GET /healthz HTTP/1.1\r\n{hosts}\r\n"), format!("POST /v1/check HTTP/1.1\r\n{hosts}{check}")]
         {
             subject.connection.send(rest).await;
-            subject.connection.answer().await.assert_problem(400, "malformed", &[part, "Host: localhost"]);
+            subject.connection.response().await.assert_problem(400, "malformed", &[part, "Host: localhost"]);
         }
     }
     for hosts in ["host:\r\n", "host: [::1]:8470\r\n", "host: spillgate.internal\r\n"] {
         subject.connection.send(format!("GET /healthz HTTP/1.1\r\n{hosts}\r\n")).await;
-        assert_eq!(subject.connection.answer().await.status, 200, "{hosts}");
+        assert_eq!(subject.connection.response().await.status, 200, "{hosts}");
     }
     subject.assert_untouched().await;
 }
@@ -296,7 +296,7 @@ async fn a_web_page_cannot_drain_reload_reset_or_refund() {
         for (host, cause) in [("127.0.0.1", "Origin"), ("evil.example", "hosts in [http]")] {
             let head = format!("POST {path} HTTP/1.1\r\nhost: {host}\r\norigin: http://evil.example\r\n");
             subject.connection.send(format!("{head}content-length: 2\r\n\r\n{{}}")).await;
-            subject.connection.answer().await.assert_problem(403, "forbidden", &[cause]);
+            subject.connection.response().await.assert_problem(403, "forbidden", &[cause]);
         }
     }
     subject.assert_untouched().await;

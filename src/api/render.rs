@@ -20,7 +20,7 @@ use crate::responses;
 use headers::describe;
 
 pub use super::limit_kind::LimitKind;
-pub use decided::{Answer, numbered};
+pub use decided::{Decided, numbered};
 pub use headers::{LIMIT, POLICY, describe_all, left, policy, quote};
 
 /// A response with status 200 and `value` as JSON.
@@ -30,7 +30,7 @@ pub fn json(value: &impl Serialize) -> Response {
 
 /// Like [`json`], with its whole body.
 pub fn whole(value: &impl Serialize) -> axum::http::Response<Bytes> {
-    of_json(serde_json::to_vec(value).expect("answers are made of names, numbers and lists"))
+    of_json(serde_json::to_vec(value).expect("responses are made of names, numbers and lists"))
 }
 
 fn of_json(text: Vec<u8>) -> axum::http::Response<Bytes> {
@@ -42,78 +42,78 @@ fn of_json(text: Vec<u8>) -> axum::http::Response<Bytes> {
 }
 
 /// The response to one check. `kind_of` returns the kind of a limit.
-pub fn one(answer: Answer<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
+pub fn one(decided: Decided<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    answer.json(&mut text);
+    decided.json(&mut text);
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
+    describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
 }
 
 /// The response to a charge. `left` is the number of tokens that the key has left; a debt is negative.
 pub fn charged(
-    answer: Answer<'_>,
+    decided: Decided<'_>,
     left: i64,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    answer.json_with(left, &mut text);
+    decided.json_with(left, &mut text);
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
+    describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
 }
 
 /// The response to a count.
-pub fn counted(answer: Answer<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
+pub fn counted(decided: Decided<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    answer.json(&mut text);
+    decided.json(&mut text);
     text.pop();
-    numbered(br#","used":"#, answer.decision.used, &mut text);
+    numbered(br#","used":"#, decided.decision.used, &mut text);
     text.push(b'}');
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
+    describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
 }
 
 /// The response to a request for a lease. If that is allowed, `lease` has the lease's id and its life.
 pub fn leased(
-    answer: Answer<'_>,
+    decided: Decided<'_>,
     lease: Option<(LeaseId, Nanos)>,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(320);
-    answer.json(&mut text);
+    decided.json(&mut text);
     if let Some((id, ttl)) = lease {
         text.pop();
         text.extend_from_slice(format!(r#","lease":"{id}","expires_in_ms":{}}}"#, ttl.as_millis_ceil()).as_bytes());
     }
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
+    describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
 }
 
 /// The response to several checks, in their order. `kind_of` returns the kind of a limit.
 pub fn many(
-    answers: &[Answer<'_>],
+    results: &[Decided<'_>],
     mode: Mode,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
-    let mut text = Vec::with_capacity(256 * answers.len());
-    let allowed = answers.iter().all(|a| a.decision.allowed);
+    let mut text = Vec::with_capacity(256 * results.len());
+    let allowed = results.iter().all(|a| a.decision.allowed);
     text.extend_from_slice(if allowed {
         br#"{"allowed":true,"results":["#
     } else {
         br#"{"allowed":false,"results":["#
     });
-    for (i, answer) in answers.iter().enumerate() {
+    for (i, decided) in results.iter().enumerate() {
         if i > 0 {
             text.push(b',');
         }
-        answer.json(&mut text);
+        decided.json(&mut text);
     }
     text.extend_from_slice(b"]}");
     let mut response = of_json(text);
-    describe_all(response.headers_mut(), answers, mode, kind_of);
+    describe_all(response.headers_mut(), results, mode, kind_of);
     response
 }
 

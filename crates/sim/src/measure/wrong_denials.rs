@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// How the keys that keep their limit have fared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrongRefusals {
+pub struct WrongDenials {
     /// The requests of these keys that were denied.
     pub requests: u64,
     /// All requests of these keys.
@@ -29,7 +29,7 @@ impl KeyRequests {
     pub const NONE: Self = Self { all: 0, refused: 0, keeps_limit: true };
 }
 
-impl WrongRefusals {
+impl WrongDenials {
     pub(super) fn of(keys: impl Iterator<Item = KeyRequests>) -> Self {
         let mut sum = Self::default();
         for key in keys.filter(|key| key.all > 0 && key.keeps_limit) {

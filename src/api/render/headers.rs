@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::time::Nanos;
 
-use super::decided::{Answer, numbered};
+use super::decided::{Decided, numbered};
 use crate::api::limit_kind::LimitKind;
 use crate::api::request::Mode;
 
@@ -24,19 +24,19 @@ const LIMITS_SHOWN: usize = 20;
 /// Adds the headers that describe several checks.
 pub fn describe_all(
     headers: &mut HeaderMap,
-    answers: &[Answer<'_>],
+    results: &[Decided<'_>],
     mode: Mode,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) {
-    if mode == Mode::Each || answers.iter().all(|a| a.decision.allowed) {
+    if mode == Mode::Each || results.iter().all(|a| a.decision.allowed) {
         // a check that can never be granted doesn't keep the caller from repeating the others
-        let retry_after = answers.iter().filter_map(Answer::retry_after).max();
-        describe(headers, &tightest(answers), retry_after, kind_of);
+        let retry_after = results.iter().filter_map(Decided::retry_after).max();
+        describe(headers, &tightest(results), retry_after, kind_of);
     } else {
         // the other checks don't tell when the batch may be granted
-        let at_fault = |a: &&Answer<'_>| !a.decision.allowed && a.decision.reason.is_some();
-        let at_fault: Vec<_> = answers.iter().filter(at_fault).copied().collect();
-        let times: Option<Vec<u64>> = at_fault.iter().map(Answer::retry_after).collect();
+        let at_fault = |a: &&Decided<'_>| !a.decision.allowed && a.decision.reason.is_some();
+        let at_fault: Vec<_> = results.iter().filter(at_fault).copied().collect();
+        let times: Option<Vec<u64>> = at_fault.iter().map(Decided::retry_after).collect();
         describe(headers, &tightest(&at_fault), times.and_then(|times| times.into_iter().max()), kind_of);
     }
 }
@@ -44,21 +44,21 @@ pub fn describe_all(
 /// Adds the headers that describe `shown`.
 pub(super) fn describe(
     headers: &mut HeaderMap,
-    shown: &[Answer<'_>],
+    shown: &[Decided<'_>],
     retry_after: Option<u64>,
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) {
     let mut policies = Vec::with_capacity(128);
     let mut left_of_them = Vec::with_capacity(128);
-    for (i, answer) in shown.iter().enumerate() {
+    for (i, decided) in shown.iter().enumerate() {
         for text in [&mut policies, &mut left_of_them] {
             if i > 0 {
                 text.extend_from_slice(b", ");
             }
-            quote(answer.limit.name(), text);
+            quote(decided.limit.name(), text);
         }
-        policy(answer.decision, &mut policies);
-        left(*answer, kind_of(answer.limit), &mut left_of_them);
+        policy(decided.decision, &mut policies);
+        left(*decided, kind_of(decided.limit), &mut left_of_them);
     }
 
     for (field, text) in [(POLICY, policies), (LIMIT, left_of_them)] {
@@ -82,28 +82,28 @@ pub fn policy(decision: &Decision, text: &mut Vec<u8>) {
 
 /// Writes a limit's parameters for [`LIMIT`]: the available tokens, and the number of seconds in which there are no
 /// more than these. Drafts 10 and 11 call them `r` and `t`. A concurrency limit has no such time.
-pub fn left(answer: Answer<'_>, kind: LimitKind, text: &mut Vec<u8>) {
+pub fn left(decided: Decided<'_>, kind: LimitKind, text: &mut Vec<u8>) {
     // a limit that is switched off still denies banned keys
-    let is_banned = !answer.decision.allowed && answer.decision.reason.is_some();
+    let is_banned = !decided.decision.allowed && decided.decision.reason.is_some();
     let available = if kind == LimitKind::DryRun && !is_banned {
-        answer.decision.capacity.max(1)
+        decided.decision.capacity.max(1)
     } else {
-        answer.decision.remaining
+        decided.decision.remaining
     };
     numbered(b";a=", available, text);
-    if answer.decision.window == Nanos::ZERO {
+    if decided.decision.window == Nanos::ZERO {
         return numbered(b";r=", available, text);
     }
-    let window = effective_window(answer, kind);
+    let window = effective_window(decided, kind);
     numbered(b";w=", window, text);
     numbered(b";r=", available, text);
     numbered(b";t=", window, text);
 }
 
 /// The number of seconds until there may be more tokens. If the caller has to wait, this equals `Retry-After`.
-fn effective_window(answer: Answer<'_>, kind: LimitKind) -> u64 {
-    let d = answer.decision;
-    if let Some(seconds) = answer.retry_after() {
+fn effective_window(decided: Decided<'_>, kind: LimitKind) -> u64 {
+    let d = decided.decision;
+    if let Some(seconds) = decided.retry_after() {
         return seconds;
     }
     let time = if kind == LimitKind::Window {
@@ -130,12 +130,12 @@ fn next_token(d: &Decision) -> Nanos {
     }
 }
 
-/// One answer for each limit, in order of first appearance: the one with the longest wait, else with the fewest tokens
+/// One result for each limit, in order of first appearance: the one with the longest wait, else with the fewest tokens
 /// left.
-fn tightest<'a>(answers: &[Answer<'a>]) -> Vec<Answer<'a>> {
-    let tightness = |a: &Answer<'_>| (a.retry_after(), Reverse(a.decision.remaining));
-    let mut shown: Vec<Answer<'a>> = Vec::new();
-    for a in answers {
+fn tightest<'a>(results: &[Decided<'a>]) -> Vec<Decided<'a>> {
+    let tightness = |a: &Decided<'_>| (a.retry_after(), Reverse(a.decision.remaining));
+    let mut shown: Vec<Decided<'a>> = Vec::new();
+    for a in results {
         // the names of two items must not differ only in case
         match shown.iter().position(|s| s.limit.name().eq_ignore_ascii_case(a.limit.name())) {
             Some(i) if tightness(a) > tightness(&shown[i]) => shown[i] = *a,
@@ -167,7 +167,7 @@ pub fn quote(text: &str, quoted: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{answer, decision};
+    use super::super::tests::{decided, decision};
     use super::*;
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
         let of = |windowed, capacity, window, remaining, reset_after| {
             let [window, reset_after] = [window, reset_after].map(Nanos::from_secs);
             effective_window(
-                answer("l", &Decision { capacity, window, remaining, reset_after, ..decision() }),
+                decided("l", &Decision { capacity, window, remaining, reset_after, ..decision() }),
                 if windowed { LimitKind::Window } else { LimitKind::Bucket },
             )
         };

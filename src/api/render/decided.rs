@@ -7,7 +7,7 @@ use crate::api::decide::retry_after;
 
 /// A decision, with the limit and the key of its check.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer<'a> {
+pub struct Decided<'a> {
     /// The limit.
     pub limit: LimitRef<'a>,
     /// The key that was counted.
@@ -16,7 +16,7 @@ pub struct Answer<'a> {
     pub decision: &'a Decision,
 }
 
-impl Answer<'_> {
+impl Decided<'_> {
     /// Writes the decision as JSON. This runs for every check, and is faster without serde.
     pub fn json(&self, text: &mut Vec<u8>) {
         self.json_with(self.decision.remaining, text);
