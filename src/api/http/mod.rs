@@ -121,6 +121,10 @@ impl Http {
             }
         };
 
+        if request.headers().contains_key(idempotency::IDEMPOTENCY_KEY) {
+            self.api.control.note_ignored_idempotency_key(request.uri().path());
+        }
+
         let eof = request.extensions().get::<Eof>().cloned();
         let hold = Hold::of(request.headers());
         let response = match body::read(request).await {

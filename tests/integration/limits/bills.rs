@@ -1,7 +1,7 @@
 //! A bill stays right through retries and changes of settings.
 
 use serde_json::{Value, json};
-use spillgate_harness::bills::{QUOTA, SETTINGS, send, with_id};
+use spillgate_harness::bills::{QUOTA, SETTINGS, send, tokens, with_id};
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{start_cluster, until};
 use spillgate_harness::http1::request;
@@ -66,6 +66,19 @@ async fn a_refund_with_an_idempotency_key_waits_for_the_grant_of_a_peer() {
         assert_eq!(send(&daemons[1], with_id("refund", &n.to_string(), 10)).await.json()["refunded"], 10);
     }
     assert_eq!(daemons[0].get("/v1/cluster").await["health"]["idempotency_key_ignored_by"], json!(["/v1/check"]));
+}
+
+#[tokio::test]
+async fn an_ignored_idempotency_key_is_reported_outside_the_fast_path() {
+    // the fast path takes no content type with a parameter
+    let headers = [("content-type", "application/json; charset=utf-8"), ("idempotency-key", "ignored")];
+    for (route, body) in [("/v1/check", tokens(1)), ("/v1/checks", json!({"checks": [tokens(1)]}))] {
+        let daemon = start_cluster(1, QUOTA).await.remove(0);
+        let response = send(&daemon, request("POST", route, &headers, body.to_string().as_bytes())).await;
+
+        assert_eq!(response.json()["allowed"], true);
+        assert_eq!(daemon.get("/v1/cluster").await["health"]["idempotency_key_ignored_by"], json!([route]));
+    }
 }
 
 #[tokio::test]
