@@ -254,7 +254,7 @@ async fn settings_that_merge_the_counts_of_a_key_merge_them_in_redis() {
 }
 
 #[tokio::test]
-async fn a_settlement_leaves_a_key_the_plan_of_its_last_check() {
+async fn a_lease_settles_under_its_own_plan_without_changing_the_keys_plan() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
     let lease =

@@ -378,7 +378,7 @@ async fn healthz_and_readyz_succeed_on_a_single_node() {
 }
 
 #[tokio::test]
-async fn a_drained_node_responds_503_to_checks_but_serves_status_and_refunds() {
+async fn a_draining_node_fails_checks_and_readiness_but_serves_status_and_refunds() {
     let mut daemon = start().await;
     daemon.check("k", 30).await;
     let mut kept = daemon.connect().await;

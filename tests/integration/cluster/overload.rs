@@ -45,23 +45,23 @@ async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
 
     let body = json!({"limit": "api", "key": "k", "wait_ms": 50_000}).to_string();
     let waiting = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
-    let (rejected, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let (denied, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
     let more = 200;
     for _ in 0..HELD_MAX + more {
-        let (address, waiting, rejected) = (daemon.http, waiting.clone(), rejected.clone());
+        let (address, waiting, denied) = (daemon.http, waiting.clone(), denied.clone());
         asking.spawn(async move {
             let mut connection = Http1::tcp(address).await;
             connection.send(waiting).await;
             let response = connection.response().await.json();
             let allowed = response["allowed"] == true;
             assert!(allowed || response["reason"] == "queue_full", "{response}");
-            rejected.fetch_add(u64::from(!allowed), Relaxed);
+            denied.fetch_add(u64::from(!allowed), Relaxed);
             u64::from(allowed)
         });
     }
 
-    until("those beyond are told to come again", async || rejected.load(Relaxed) >= more as u64).await;
-    assert_eq!(rejected.load(Relaxed), more as u64, "and none besides");
+    until("those beyond are told to come again", async || denied.load(Relaxed) >= more as u64).await;
+    assert_eq!(denied.load(Relaxed), more as u64, "and none besides");
     assert_eq!(daemon.check("other", 1000).await["allowed"], true);
     let other = daemon.post("/v1/check", json!({"limit": "api", "key": "other", "wait_ms": 10})).await.unwrap();
     assert_eq!(other["reason"], "over_limit", "it has had room to wait");
@@ -320,7 +320,7 @@ async fn false_counts_from_a_peer_affect_only_the_keys_that_they_name() {
         KeyItem::Piece(Piece { share: u32::MAX, amount: Amount::ZERO, stamp: 0, reset: 0, left: None }),
     )]);
     for daemon in &daemons {
-        until("that is refused", async || rejected(daemon).await == 1.0).await;
+        until("that is rejected", async || rejected(daemon).await == 1.0).await;
     }
 
     // a lie affects only its key, and a reset repairs that
@@ -380,7 +380,7 @@ async fn malformed_peer_messages_are_rejected_and_change_no_count() {
         }
     }
     for daemon in &daemons {
-        until("they are refused", async || rejected(daemon).await == 4.0).await;
+        until("they are rejected", async || rejected(daemon).await == 4.0).await;
         until("that is logged", async || daemon.logged("a message was dropped") > 0).await;
         assert_eq!(daemon.logged("a message was dropped"), 1, "once in a thousand: {}", daemon.log());
     }

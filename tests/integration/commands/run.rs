@@ -146,7 +146,7 @@ async fn the_command_ends_when_spillgate_run_is_killed() {
 }
 
 #[tokio::test]
-async fn sigterm_ends_a_command_that_is_stopped() {
+async fn sigterm_also_ends_a_suspended_child_of_the_command() {
     let subject = Subject::start().await;
     let (child, pid) = subject.holding(&[], "sleep 600 & kill -STOP $!; echo $!; wait").await;
     signal(&child, Signal::TERM);

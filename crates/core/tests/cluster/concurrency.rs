@@ -265,8 +265,8 @@ fn only_leases_take_tokens_and_a_reset_releases_them() {
 fn a_node_keeps_a_bounded_number_of_leases_and_forgets_idle_keys() {
     let mut cluster = cluster(1, 1_000_000);
     let ids: Vec<_> = (0..LEASES_MAX).map(|n| cluster.lease(0, wanted("api", &n.to_string(), 1, 0)).unwrap()).collect();
-    let denied = cluster.call(0, |node, now, output| node.acquire(&wanted("api", "k", 1, 0), None, now, output));
-    assert_eq!(denied, Err(LeaseError::TooMany));
+    let rejected = cluster.call(0, |node, now, output| node.acquire(&wanted("api", "k", 1, 0), None, now, output));
+    assert_eq!(rejected, Err(LeaseError::TooMany));
     cluster.run(TTL + SECOND);
     assert_eq!((cluster.agreed(), expired(&cluster)), (1_000_000, LEASES_MAX as u64));
     assert_eq!(cluster.change(0, ids[0], Change::Release), Err(LeaseError::Unknown));

@@ -120,7 +120,7 @@ fn the_bans_of_applications_leave_room_for_those_of_a_limit() {
             now,
         ) {
             Ok(ban) if n < BANS_MAX / 4 => cluster.publish(vec![ban]),
-            denied => assert_eq!((n, denied.err()), (BANS_MAX / 4, Some(BanError::Full(n)))),
+            rejected => assert_eq!((n, rejected.err()), (BANS_MAX / 4, Some(BanError::Full(n)))),
         }
     }
     get_banned(&mut cluster);
