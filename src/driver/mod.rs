@@ -86,6 +86,8 @@ struct Shared {
     changes: Semaphore,
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,
+    /// See [`Driver::decide_early`].
+    early_checks: Mutex<()>,
     /// Signals that settlements of leases wait for the store.
     has_settlements: Notify,
     transport: OnceLock<Box<dyn Transport>>,
@@ -143,6 +145,7 @@ impl Driver {
             changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
             store: OnceLock::new(),
+            early_checks: Mutex::new(()),
             has_settlements: Notify::new(),
             transport: OnceLock::new(),
             unsaved: records::Unsaved::default(),

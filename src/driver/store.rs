@@ -50,3 +50,28 @@ pub trait CentralStore: Send + Sync {
         true
     }
 }
+
+impl Driver {
+    /// Lets the node `decide` if it has just started and still awaits its store. Returns `None` otherwise.
+    ///
+    /// The store can't come up meanwhile. That would end the suspension of a node without a cluster, and the node would
+    /// grant tokens that the store grants too.
+    pub(super) fn decide_early<T>(&self, checks: &[Check<'_>], decide: impl FnOnce() -> T) -> Option<T> {
+        let store = self.active_store()?;
+        let _early_checks = self.0.early_checks.lock();
+        if !self.store_status().is_awaited {
+            return None;
+        }
+
+        for check in checks {
+            store.note_skipped(self, check);
+        }
+        Some(decide())
+    }
+
+    /// Runs `change`, which may end a starting node's wait for its store, while the node decides no early check.
+    pub fn between_early_checks<T>(&self, change: impl FnOnce() -> T) -> T {
+        let _early_checks = self.0.early_checks.lock();
+        change()
+    }
+}

@@ -38,7 +38,7 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     let open = Decision { reason: Some(Reason::Unconfirmed), confirm_wait: Nanos::SECOND, ..granted };
     let store = Arc::new(Fixed(AtomicU64::new(0), vec![Some(granted), Some(open)]));
     driver.set_central_store(store.clone(), When::Always { join_timeout: Nanos::ZERO });
-    driver.set_suspended(Suspension::AwaitingStore, false);
+    assert!(driver.node().store().unwrap().tick(driver.now()).has_given_up);
 
     let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO, Nanos::ZERO).await.unwrap();
     assert!(decisions.iter().all(|decision| decision.allowed && decision.reason.is_none()), "{decisions:?}");

@@ -166,6 +166,10 @@ impl Driver {
 
     /// Decides once, through the other decider if it is active and can decide, and through the node otherwise.
     async fn decide(&self, check: &Check<'_>, attempt: Attempt) -> Result<Decision, CheckError> {
+        if let Some(outcome) = self.decide_early(std::slice::from_ref(check), || self.attempt(check, attempt)) {
+            return outcome;
+        }
+
         if let Some(store) = self.active_store() {
             let ruled =
                 store.decide(self, std::slice::from_ref(check), &[attempt], false).await.map_err(|e| e.error)?;
@@ -216,6 +220,12 @@ impl Driver {
     /// Decides the requests that have no decision yet, through the other decider if it is active, and through the node
     /// otherwise.
     async fn decide_new(&self, held: &mut [Held<'_>]) {
+        if self.store_status().is_awaited {
+            for held in held.iter_mut().filter(|held| held.outcome.is_none()) {
+                held.outcome = self.decide_early(&[held.check], || self.attempt(&held.check, Attempt::First));
+            }
+        }
+
         let mut new: Vec<usize> = (0..held.len()).filter(|i| held[*i].outcome.is_none()).collect();
         if let Some(store) = self.active_store() {
             // the node reports invalid requests itself, so that they don't fail the others
@@ -276,6 +286,10 @@ impl Driver {
             && !is_granted
         {
             self.0.node.limiter().validate(checks)?;
+            if let Some(outcome) = self.decide_early(checks, || self.attempt_all(checks, before)) {
+                return outcome;
+            }
+
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();
             let ruled = store.decide(self, checks, &attempts, true).await?;
@@ -287,6 +301,10 @@ impl Driver {
             }
         }
 
+        self.attempt_all(checks, before)
+    }
+
+    fn attempt_all(&self, checks: &[Check<'_>], before: &[Decision]) -> Result<Vec<Decision>, BatchError> {
         let now = self.now();
         let decided = self.0.node.check_all(checks, now, before)?;
         self.0.durations.add(self.now().at.since(now.at), checks.len());

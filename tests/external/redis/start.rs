@@ -4,12 +4,16 @@
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use serde_json::json;
-use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
 use spillgate_harness::nodes::member;
 use spillgate_harness::redis_node::{ALWAYS, mode};
 use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
@@ -37,6 +41,41 @@ async fn two_nodes_that_start_at_once_share_one_limit_from_the_first_check() {
         granted += 20 * u64::from(daemon.check("k", 20).await["allowed"] == true);
     }
     assert_eq!(granted, 100);
+}
+
+/// Sends pipelines of checks for the node's name, the last one to a node that is ready. Returns the number of grants.
+async fn check_until_ready(daemon: &Daemon) -> usize {
+    let pipeline = format!("SPILLGATE.CHECK api {}\r\n", daemon.name).repeat(200) + "QUIT\r\n";
+    let mut granted = 0;
+    loop {
+        let is_ready = daemon.ready().await;
+        let mut stream = TcpStream::connect(daemon.resp.unwrap()).await.unwrap();
+        stream.write_all(pipeline.as_bytes()).await.unwrap();
+
+        let mut replies = String::new();
+        timeout(DEADLINE, stream.read_to_string(&mut replies)).await.expect("every check gets a reply").unwrap();
+        granted += replies.matches("allowed\r\n:1").count();
+        if is_ready {
+            return granted;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_starts_under_pipelined_load_grants_exactly_the_limit() {
+    let redis = Redis::start().await;
+    let limits = format!("[resp]\nlisten = \"127.0.0.1:0\"\n{HUNDRED}{}", redis.section(ALWAYS));
+    let directory = Arc::new(TempDir::new().unwrap());
+
+    // only in some starts does Redis come up while another thread is in the middle of a check
+    for start in 0..30 {
+        let variables = vec![("TOKIO_WORKER_THREADS".to_owned(), "8".to_owned())];
+        let setup = Setup { name: format!("n{start}"), variables, ..Setup::single(&limits) };
+        let daemon = Daemon::start(&directory, setup).await;
+
+        let grants = join_all((0..4).map(|_| check_until_ready(&daemon))).await;
+        assert_eq!(grants.iter().sum::<usize>(), 100, "{}", daemon.log());
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, Reason};
-use spillgate_core::node::{Attempt, Suspension};
+use spillgate_core::node::Attempt;
 use spillgate_core::store::When;
 use tokio::sync::Notify;
 
@@ -59,7 +59,7 @@ impl CentralStore for Strict {
 fn with_store(store: &Arc<Strict>) -> Arc<Resp> {
     let resp = resp(Readiness::Ready, None);
     resp.api.driver.set_central_store(store.clone(), When::Always { join_timeout: Nanos::ZERO });
-    resp.api.driver.set_suspended(Suspension::AwaitingStore, false);
+    assert!(resp.api.driver.node().store().unwrap().tick(resp.api.driver.now()).has_given_up);
     resp
 }
 
