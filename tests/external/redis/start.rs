@@ -61,8 +61,25 @@ async fn check_until_ready(daemon: &Daemon) -> usize {
     }
 }
 
-#[tokio::test]
-async fn a_node_that_starts_under_pipelined_load_grants_exactly_the_limit() {
+/// Like [`check_until_ready`], with batches that are granted as a whole. Each batch asks for the whole limit.
+async fn check_batches_until_ready(daemon: &Daemon) -> usize {
+    let check = json!({"limit": "api", "key": daemon.name});
+    let batch = json!({"mode": "all", "checks": vec![check; 100]});
+    let mut granted = 0;
+    loop {
+        let is_ready = daemon.ready().await;
+        let response = daemon.post("/v1/checks", batch.clone()).await;
+        if response.is_ok_and(|response| response["allowed"] == true) {
+            granted += 100;
+        }
+        if is_ready {
+            return granted;
+        }
+    }
+}
+
+/// Starts many nodes under `load`, which returns its number of grants.
+async fn assert_starting_nodes_grant_the_limit(load: impl AsyncFn(&Daemon) -> usize) {
     let redis = Redis::start().await;
     let limits = format!("[resp]\nlisten = \"127.0.0.1:0\"\n{HUNDRED}{}", redis.section(ALWAYS));
     let directory = Arc::new(TempDir::new().unwrap());
@@ -73,9 +90,19 @@ async fn a_node_that_starts_under_pipelined_load_grants_exactly_the_limit() {
         let setup = Setup { name: format!("n{start}"), variables, ..Setup::single(&limits) };
         let daemon = Daemon::start(&directory, setup).await;
 
-        let grants = join_all((0..4).map(|_| check_until_ready(&daemon))).await;
+        let grants = join_all((0..4).map(|_| load(&daemon))).await;
         assert_eq!(grants.iter().sum::<usize>(), 100, "{}", daemon.log());
     }
+}
+
+#[tokio::test]
+async fn a_node_that_starts_under_pipelined_load_grants_exactly_the_limit() {
+    assert_starting_nodes_grant_the_limit(check_until_ready).await;
+}
+
+#[tokio::test]
+async fn a_node_that_starts_under_a_load_of_batches_grants_exactly_the_limit() {
+    assert_starting_nodes_grant_the_limit(check_batches_until_ready).await;
 }
 
 #[tokio::test]

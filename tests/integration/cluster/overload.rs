@@ -45,10 +45,13 @@ async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
 
     let body = json!({"limit": "api", "key": "k", "wait_ms": 50_000}).to_string();
     let waiting = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
-    let (denied, mut asking) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let denied = Arc::new(AtomicU64::new(0));
+    let mut asking = JoinSet::new();
     let more = 200;
     for _ in 0..HELD_MAX + more {
-        let (address, waiting, denied) = (daemon.http, waiting.clone(), denied.clone());
+        let address = daemon.http;
+        let waiting = waiting.clone();
+        let denied = denied.clone();
         asking.spawn(async move {
             let mut connection = Http1::tcp(address).await;
             connection.send(waiting).await;
