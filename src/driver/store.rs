@@ -58,6 +58,11 @@ impl Driver {
     /// grant tokens that the store grants too.
     pub(super) fn decide_early<T>(&self, checks: &[Check<'_>], decide: impl FnOnce() -> T) -> Option<T> {
         let store = self.active_store()?;
+        // spares a running node the lock
+        if !self.store_status().is_awaited {
+            return None;
+        }
+
         let _early_checks = self.0.early_checks.lock();
         if !self.store_status().is_awaited {
             return None;
