@@ -161,6 +161,8 @@ impl Api {
                 }
             }
         }
+
+        self.driver.complete_batch(checks, &mut decisions).await;
         Ok(decisions)
     }
 

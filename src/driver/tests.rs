@@ -46,6 +46,22 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     assert_eq!(driver.check(&check("api", 0)).unwrap().remaining, granted.remaining);
 }
 
+#[tokio::test]
+async fn a_node_that_becomes_available_during_a_batch_decides_every_check_once() {
+    let spec = RuleSpec::new(Algorithm::TokenBucket, "100/d".parse().unwrap());
+    let driver = single_node([Limit::new("api", spec, &[]).unwrap()]);
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+
+    driver.set_suspended(Suspension::Rejected, true);
+    let early = driver.check(&check).unwrap();
+    assert!(early.is_unavailable());
+
+    driver.set_suspended(Suspension::Rejected, false);
+    let mut decisions = [early, driver.check(&check).unwrap()];
+    driver.complete_batch(&[check, check], &mut decisions).await;
+    assert_eq!(decisions.map(|decision| (decision.allowed, decision.remaining)), [(true, 80), (true, 90)]);
+}
+
 #[test]
 fn the_denials_of_ended_bans_take_bounded_memory_even_if_nobody_lists_them() {
     let spec = RuleSpec::new(Algorithm::TokenBucket, "1/s".parse().unwrap());

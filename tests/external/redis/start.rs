@@ -61,16 +61,16 @@ async fn check_until_ready(daemon: &Daemon) -> usize {
     }
 }
 
-/// Like [`check_until_ready`], with batches that are granted as a whole. Each batch asks for the whole limit.
-async fn check_batches_until_ready(daemon: &Daemon) -> usize {
+/// Like [`check_until_ready`], with batches in `mode`. Each batch asks for the whole limit.
+async fn check_batches_until_ready(daemon: &Daemon, mode: &str) -> usize {
     let check = json!({"limit": "api", "key": daemon.name});
-    let batch = json!({"mode": "all", "checks": vec![check; 100]});
+    let batch = json!({"mode": mode, "checks": vec![check; 100]});
     let mut granted = 0;
     loop {
         let is_ready = daemon.ready().await;
-        let response = daemon.post("/v1/checks", batch.clone()).await;
-        if response.is_ok_and(|response| response["allowed"] == true) {
-            granted += 100;
+        if let Ok(response) = daemon.post("/v1/checks", batch.clone()).await {
+            let results = response["results"].as_array().unwrap();
+            granted += results.iter().filter(|result| result["allowed"] == true).count();
         }
         if is_ready {
             return granted;
@@ -102,7 +102,9 @@ async fn a_node_that_starts_under_pipelined_load_grants_exactly_the_limit() {
 
 #[tokio::test]
 async fn a_node_that_starts_under_a_load_of_batches_grants_exactly_the_limit() {
-    assert_starting_nodes_grant_the_limit(check_batches_until_ready).await;
+    for mode in ["all", "each"] {
+        assert_starting_nodes_grant_the_limit(async |daemon| check_batches_until_ready(daemon, mode).await).await;
+    }
 }
 
 #[tokio::test]
