@@ -1,5 +1,6 @@
 // Makes the same random calls to a library with its memory store, and to one with spillgate's store at each node.
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { setImmediate as tick, setTimeout as sleep } from 'node:timers/promises';
 import { Client } from 'spillgate';
 import { until } from './daemon.mjs';
@@ -8,6 +9,7 @@ const SEED = Number(process.env.SEED ?? 1);
 const STEPS = Number(process.env.STEPS ?? 40);
 export const HOUR = 3_600_000;
 export const SHORT = 300;
+const MARKERS = { name: 'markers', rate: '1/h', algorithm: 'expiring-counter', accuracy: 'gossip' };
 
 /** Returns a function that picks one of its arguments. */
 function picker(seed) {
@@ -19,7 +21,7 @@ function picker(seed) {
 }
 
 // The calls of the stores pass through here, so that the test knows which counts to wait for.
-const calls = { open: 0, changed: new Map(), isClustered: false };
+const calls = { open: 0, changed: new Map(), isClustered: false, hasReset: false, hasSurplus: false };
 const { count } = Client.prototype;
 for (const name of ['count', 'refund', 'reset', 'ban']) {
   const method = Client.prototype[name];
@@ -27,6 +29,9 @@ for (const name of ['count', 'refund', 'reset', 'ban']) {
     if (cost !== 0) calls.changed.set(`${limit.name} ${key}`, [limit, key]);
     calls.open++;
     const response = await method.call(this, limit, key, cost).finally(() => calls.open--);
+    calls.hasReset ||= name === 'reset';
+    calls.hasSurplus ||= name === 'refund' && response.refunded < cost;
+
     // On a busy machine a node can wait in vain for a peer, and a peer that was busy in a short window can keep its last
     // token. The count then says what the node would have decided.
     const mayLackTokens = response.reason === 'unconfirmed' || calls.isClustered && limit.rate.endsWith(`/${SHORT}ms`);
@@ -34,9 +39,32 @@ for (const name of ['count', 'refund', 'reset', 'ban']) {
   };
 }
 
+/** Waits until all that the nodes have sent so far has arrived. Messages keep their order, so each node sends a count as a marker. */
+async function awaitMessages(clients) {
+  const key = randomUUID();
+  const countAtAll = (cost) => Promise.all(clients.map((client) => count.call(client, MARKERS, key, cost)));
+
+  await countAtAll(1);
+  await until('the markers have arrived', async () => (await countAtAll(0)).every(({ used }) => used === clients.length));
+}
+
+/**
+ * Waits for the changes that can be in transit although all counts agree, and that would cancel the next request. Those are
+ * a reset, and a refund of more than was used. Such a surplus visits each node twice, in search of unreported grants.
+ */
+async function awaitChangesInTransit(clients) {
+  if (calls.hasReset) await awaitMessages(clients);
+  if (!calls.hasSurplus) return;
+
+  // one more round than the surplus has hops, because a node can show a marker before it has applied the refund
+  for (let round = 0; round <= 2 * clients.length; round++) await awaitMessages(clients);
+}
+
 /** Waits until all nodes have the same counts and windows. */
 async function settle(clients) {
   await until('the calls have ended', () => tick().then(() => calls.open === 0));
+  if (calls.isClustered) await awaitChangesInTransit(clients);
+
   for (const [limit, key] of clients.length > 1 ? calls.changed.values() : []) {
     await until(`the nodes agree on ${key}`, async () => {
       const began = Date.now();
@@ -46,7 +74,10 @@ async function settle(clients) {
       return others.every(isSame);
     });
   }
+
   calls.changed.clear();
+  calls.hasReset = false;
+  calls.hasSurplus = false;
 }
 
 /**
