@@ -8,6 +8,7 @@ import inspect
 import os
 import random
 import time
+import uuid
 
 import limits.aio.storage
 import limits.aio.strategies
@@ -24,6 +25,7 @@ from spillgate import AsyncClient, Client, calls
 SEED = int(os.environ.get("SEED", "1"))
 STEPS = int(os.environ.get("STEPS", "60"))
 KEYS = ["ann", "ann", "ann", "ann", 42, "", "a/1/1/day", 'né "\n' * 300]
+MARKERS = {"name": "markers", "rate": "1/h", "algorithm": "expiring-counter", "accuracy": "gossip"}
 
 
 class Cluster:
@@ -32,6 +34,7 @@ class Cluster:
     def __init__(self, nodes, monkeypatch):
         self.clients = [Client(node.url, timeout=20, unavailable="error") for node in nodes]
         self.changed = {}
+        self.has_reset = False
         self.is_late = False
         self.post = Client._post
         post_async = AsyncClient._post
@@ -53,11 +56,28 @@ class Cluster:
         """On a busy machine, a node can wait in vain for a peer. A check is then repeated, but a count can't be."""
         if content.get("cost") != 0 and "key" in content:
             self.changed[content["key"]] = content["limit"]
+        self.has_reset |= path == "/v1/reset"
         is_late = response.get("reason") == "unconfirmed"
         self.is_late |= is_late and path == "/v1/count"
         return is_late and path == "/v1/check"
 
+    def await_messages(self):
+        """Wait for all that the nodes have sent. Messages keep their order, so each node sends a count as a marker."""
+        key = str(uuid.uuid4())
+
+        def count_at_all(cost):
+            marker = calls.body({"limit": MARKERS, "key": key, "cost": cost})
+            return {self.post(client, "/v1/count", marker)["used"] for client in self.clients}
+
+        count_at_all(1)
+        until("the markers have arrived", lambda: count_at_all(0) == {len(self.clients)})
+
     def settle(self):
+        # The reset of an unused key can be in transit although all counts agree. It would cancel the next request.
+        if self.has_reset:
+            self.await_messages()
+            self.has_reset = False
+
         while self.changed:
             key, rule = self.changed.popitem()
             peek = calls.body({"limit": rule, "key": key, "cost": 0})
