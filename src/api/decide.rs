@@ -161,8 +161,6 @@ impl Api {
                 }
             }
         }
-
-        self.driver.complete_batch(checks, &mut decisions).await;
         Ok(decisions)
     }
 

@@ -47,19 +47,24 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
 }
 
 #[tokio::test]
-async fn a_node_that_becomes_available_during_a_batch_decides_every_check_once() {
+async fn a_failed_batch_refunds_only_the_grants_that_still_count() {
     let spec = RuleSpec::new(Algorithm::TokenBucket, "100/d".parse().unwrap());
     let driver = single_node([Limit::new("api", spec, &[]).unwrap()]);
-    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+    let check = |cost| Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
 
+    let granted = driver.check(&check(10)).unwrap();
+    let expired = Decision { reset_after: Nanos::SECOND, ..driver.check(&check(20)).unwrap() };
+    let denied = driver.check(&check(80)).unwrap();
+    let dry_run = Decision { allowed: true, ..denied };
     driver.set_suspended(Suspension::Rejected, true);
-    let early = driver.check(&check).unwrap();
-    assert!(early.is_unavailable());
+    let unavailable = driver.check(&check(5)).unwrap();
+    assert!(unavailable.is_unavailable());
+
+    let decisions = [granted, expired, denied, dry_run, unavailable];
+    driver.refund_batch(&decisions.map(|decision| check(decision.cost)), &decisions, Nanos::SECOND).await;
 
     driver.set_suspended(Suspension::Rejected, false);
-    let mut decisions = [early, driver.check(&check).unwrap()];
-    driver.complete_batch(&[check, check], &mut decisions).await;
-    assert_eq!(decisions.map(|decision| (decision.allowed, decision.remaining)), [(true, 80), (true, 90)]);
+    assert_eq!(driver.check(&check(0)).unwrap().remaining, 80);
 }
 
 #[test]

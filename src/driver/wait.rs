@@ -199,29 +199,6 @@ impl Driver {
         outcomes.filter_map(|(index, held)| Some(held.outcome?.map_err(|error| BatchError { index, error }))).collect()
     }
 
-    /// Decides the unavailable checks of a batch again if another check was granted. A starting node can become
-    /// available in the middle of a batch. One unavailable check would fail the batch, and waste the granted tokens.
-    pub async fn complete_batch(&self, checks: &[Check<'_>], decisions: &mut [Decision]) {
-        if !decisions.iter().any(|decision| decision.allowed && decision.reason.is_none()) {
-            return;
-        }
-
-        let mut retries = Vec::new();
-        for (check, decision) in checks.iter().zip(decisions) {
-            if decision.is_unavailable() {
-                retries.push(self.decide_again(check, decision));
-            }
-        }
-        join_all(retries).await;
-    }
-
-    /// Replaces `decision`, unless the limit has been deleted meanwhile.
-    async fn decide_again(&self, check: &Check<'_>, decision: &mut Decision) {
-        if let Ok(new) = self.decide(check, Attempt::Again(decision.reason)).await {
-            *decision = new;
-        }
-    }
-
     /// Decides the requests that have no decision yet, and holds the denied ones that may still be granted, each for as
     /// long as its limit and its `wait` allow. Every `outcome` is valid at any time, so the caller may drop the future
     /// and send the responses as they are.
