@@ -100,7 +100,11 @@ impl Driver {
         for (check, decision) in checks.iter().zip(decisions) {
             let is_charged = decision.allowed && decision.reason.is_none() && check.cost > 0;
             // once the tokens have come back by themselves, a refund would cancel a later grant
-            if is_charged && age < decision.reset_after {
+            let still_counts = is_charged && age < decision.reset_after;
+            // a refund without a plan goes to the plan of the key's last check, which can have another count
+            let has_other_plan = || self.0.node.limiter().last_plan(check.limit, check.key, true, self.now()).is_some();
+
+            if still_counts && !has_other_plan() {
                 refunds.push(self.refund_known(check.limit, check.key, check.cost));
             }
         }

@@ -1,6 +1,6 @@
 use spillgate_core::decision::Reason;
 use spillgate_core::gossip::Pace;
-use spillgate_core::limit::{Algorithm, Limit, RuleSpec};
+use spillgate_core::limit::{Algorithm, Limit, PlanSpec, RuleSpec};
 use spillgate_core::view::TopBy;
 
 use super::*;
@@ -65,6 +65,22 @@ async fn a_failed_batch_refunds_only_the_grants_that_still_count() {
 
     driver.set_suspended(Suspension::Rejected, false);
     assert_eq!(driver.check(&check(0)).unwrap().remaining, 80);
+}
+
+#[tokio::test]
+async fn a_failed_batch_refunds_nothing_to_the_count_of_another_plan() {
+    let spec = RuleSpec::new(Algorithm::FixedWindow, "100/300d".parse().unwrap());
+    let mut limit = Limit::new("api", spec, &[]).unwrap();
+    limit.add_plan(&PlanSpec { name: "gold".into(), rate: "100/365d".parse().ok(), burst: None }).unwrap();
+    let driver = single_node([limit]);
+    let plain = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+    let gold = |cost| Check { limit: LimitRef::Plan("api", "gold"), cost, ..plain };
+
+    let granted = driver.check(&plain).unwrap();
+    assert_eq!(driver.check(&gold(30)).unwrap().remaining, 70);
+
+    driver.refund_batch(&[plain], &[granted], Nanos::ZERO).await;
+    assert_eq!(driver.check(&gold(0)).unwrap().remaining, 70);
 }
 
 #[test]
