@@ -1,4 +1,4 @@
-//! What a starting node must have learned of its cluster before it answers each kind of request.
+//! What a starting node must have learned of its cluster before it serves each kind of request.
 //!
 //! Until then, it responds with status 503 and changes nothing. It does not report an error or an empty list either,
 //! because the cluster may have the limit or the key.

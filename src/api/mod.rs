@@ -48,7 +48,7 @@ pub use crate::responses::{CertificateHealth, Health, LinkHealth, Member, Memcac
 pub enum Readiness {
     /// The node has loaded its state and joined its cluster, or has waited long enough to join.
     Ready,
-    /// The node is loading its state, joining its cluster, or waiting for Redis. It answers the requests for which
+    /// The node is loading its state, joining its cluster, or waiting for Redis. It serves the requests for which
     /// it knows enough.
     Joining,
     /// The node rejects checks with status 503, because it was drained or is being stopped.

@@ -96,7 +96,7 @@ pub enum ClientError {
         cause: String,
     },
     /// The daemon did not respond in time.
-    #[error("{address} did not answer within {} s; is it overloaded, or not spillgate?", within.as_secs())]
+    #[error("{address} did not respond within {} s; is it overloaded, or not spillgate?", within.as_secs())]
     Timeout {
         /// The daemon's address.
         address: Address,
@@ -104,7 +104,7 @@ pub enum ClientError {
         within: Duration,
     },
     /// The connection broke, or the response is not one of spillgate's.
-    #[error("{address} does not answer as spillgate does: {reason}")]
+    #[error("{address} does not respond as spillgate does: {reason}")]
     Exchange {
         /// The daemon's address.
         address: Address,
@@ -124,7 +124,7 @@ pub enum ClientError {
         index: Option<usize>,
     },
     /// The response is JSON, but lacks a field or has one of another type.
-    #[error("the node does not answer as spillgate does: {0}")]
+    #[error("the node does not respond as spillgate does: {0}")]
     Unreadable(serde_json::Error),
     /// The token file can't be read or contains no valid token.
     #[error(transparent)]
@@ -389,7 +389,7 @@ mod tests {
             let rejected = client.get("/refuse").await.unwrap_err();
             assert_eq!(rejected.to_string(), "unknown limit (status 404 Not Found)");
             let other = client.get("/text").await.unwrap_err().to_string();
-            assert!(other.contains("does not answer as spillgate does"), "{other}");
+            assert!(other.contains("does not respond as spillgate does"), "{other}");
         }
         shutdown.send(true).unwrap();
         over_tcp.await.unwrap();

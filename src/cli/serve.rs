@@ -67,7 +67,7 @@ pub struct ServeArgs {
     /// Address at which the other nodes reach this one [default: derived from the listening address].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_ADVERTISE", value_parser = address)]
     pub advertise: Option<SocketAddr>,
-    /// A node through which this one finds the others. May be repeated; one seed that answers is enough.
+    /// A node through which this one finds the others. May be repeated; one seed that responds is enough.
     #[arg(long, value_name = "HOST:PORT", env = "SPILLGATE_SEED", value_delimiter = ',')]
     pub seed: Vec<String>,
     /// File with the cluster's secret; required in a cluster, unless the configuration file has [cluster.tls].

@@ -200,7 +200,9 @@ fn read_accuracy(section: &Section<'_>) -> Accuracy {
         Accuracy::Bounded { max_overshoot: max_overshoot.as_ref().map_or(MAX_OVERSHOOT_DEFAULT, |m| m.value) };
     let all = [Accuracy::Strict, bounded, Accuracy::Gossip];
     let accuracy = word(section, "accuracy", all, Accuracy::as_str).unwrap_or(bounded);
-    if let (Some(max), false) = (max_overshoot, accuracy == bounded) {
+    if let Some(max) = max_overshoot
+        && accuracy != bounded
+    {
         let text = format!(
             "max_overshoot has no meaning for accuracy = \"{}\": only \"bounded\" keeps such a bound",
             accuracy.as_str()

@@ -17,6 +17,13 @@ const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The name of a limit, and of its plan if that is what is missing.
 type Missing = (String, Option<String>);
 
+/// How many keys refer to a missing limit or plan.
+#[derive(Default)]
+struct AffectedKeys {
+    with_settings: usize,
+    with_usage: usize,
+}
+
 /// Knows the missing limits under which keys have settings or metered usage, and the missing plans that settings name.
 pub(super) struct OrphanWatch {
     driver: Driver,
@@ -40,27 +47,27 @@ impl OrphanWatch {
         Self { driver, with_usage: RwLock::default(), changed: RwLock::default(), last: Mutex::default() }
     }
 
-    /// What is missing now. This does not read the table.
+    /// The limits and plans that are missing now. This does not scan the table of keys.
     pub(super) fn all(&self) -> Vec<Orphans> {
         let limits = self.driver.limits();
-        let mut found: BTreeMap<Missing, (usize, usize)> = BTreeMap::new();
+        let mut found: BTreeMap<Missing, AffectedKeys> = BTreeMap::new();
         for ((name, plan), keys) in self.driver.node().records().keys_by_plan() {
             let missing_plan = match (limits.find(&name), plan) {
                 (None, _) => None,
                 (Some(limit), Some(plan)) if limit.find_plan(&plan).is_none() => Some(plan),
                 _ => continue,
             };
-            found.entry((name, missing_plan)).or_default().0 += keys;
+            found.entry((name, missing_plan)).or_default().with_settings += keys;
         }
 
         for (name, keys) in self.with_usage.read().iter() {
-            found.entry((name.clone(), None)).or_default().1 = *keys;
+            found.entry((name.clone(), None)).or_default().with_usage = *keys;
         }
         for (missing, (keys, _)) in self.changed.read().iter().filter(|(_, (_, at))| at.elapsed() < REPORTED_FOR) {
-            found.entry(missing.clone()).or_default().1 = *keys;
+            found.entry(missing.clone()).or_default().with_usage = *keys;
         }
 
-        let orphans = |((limit, plan), (with_settings, with_usage)): (Missing, _)| {
+        let orphans = |((limit, plan), AffectedKeys { with_settings, with_usage }): (Missing, _)| {
             let unmetered = plan.is_none() && limits.find(&limit).is_some();
             Orphans { limit, plan, with_settings, with_usage, unmetered }
         };

@@ -39,7 +39,7 @@ fn readiness(cluster: &Cluster) -> Check {
     let finding = match cluster.state.as_str() {
         "joining" => Some(Finding::new(
             "the node is not ready: it waits for its cluster, or for Redis",
-            "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not answer. The log says why it waits.",
+            "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not respond. The log says why it waits.",
         )),
         "draining" => Some(Finding::new(
             "the node rejects all checks, because it was drained or is being stopped",
@@ -59,11 +59,11 @@ fn redis(redis: &Redis) -> Check {
     let finding = (redis.state == "down").then(|| {
         let reason = redis.last_error.as_ref().map(|error| format!(": {}", one_line(error))).unwrap_or_default();
         Finding::new(
-            format!("Redis at {address} does not answer{reason}"),
+            format!("Redis at {address} does not respond{reason}"),
             "Repair Redis or its [redis] section. Until then the nodes decide by themselves.",
         )
     });
-    Check::new("redis", format!("{address} answers"), finding)
+    Check::new("redis", format!("{address} responds"), finding)
 }
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
@@ -76,12 +76,12 @@ fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
         let with_nodes = limits.limits.iter().filter(|limit| limit.algorithm == "concurrency" || limit.is_metered());
         findings.extend(with_nodes.map(|limit| unshared_limit(&limit.name)));
     }
-    Some(Check::new("memcached", "all servers answer", findings))
+    Some(Check::new("memcached", "all servers respond", findings))
 }
 
 fn failing_server(server: &MemcachedServer) -> Option<Finding> {
     let (what, cause) = match (server.state == "up", server.failing) {
-        (false, _) => ("does not answer", &server.last_error),
+        (false, _) => ("does not respond", &server.last_error),
         (true, true) => ("does not share all counts", &server.last_error),
         (true, false) => ("may not share the counts", &server.warning),
     };

@@ -41,7 +41,7 @@ pub(super) fn steady_ms(facts: &Facts) -> f64 {
 
 fn reach(facts: &Facts, health: &Health) -> Check {
     let fine =
-        format!("{} answer, the slowest in {}", facts.cluster.peers().count(), format_millis(facts.longest_trip_ms()));
+        format!("{} respond, the slowest in {}", facts.cluster.peers().count(), format_millis(facts.longest_trip_ms()));
     let links = health.broken_links.iter().map(broken_link);
     let unreachable = facts.cluster.peers().filter_map(|peer| unreachable_peer(peer, facts, health));
     let vanished = health.members_away.iter().map(String::as_str).map(vanished_peer);
@@ -120,7 +120,7 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
 
     if facts.cluster.began_alone {
         findings.push(Finding::new(
-            "this node began alone, because no seed answered: it grants the whole limit, without the counts of others",
+            "this node began alone, because no seed responded: it grants the whole limit, without the counts of others",
             "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
         ));
     } else if is_alone && facts.cluster.health.is_some() && seeds.iter().all(|seed| seed.state == "self") {
@@ -140,7 +140,7 @@ fn failing_seed(seed: &SeedHealth, is_settling: bool) -> Option<Finding> {
     match seed.state.as_str() {
         "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
         "silent" => Some(Finding::new(
-            format!("no node answers at the seed {name} ({reason})"),
+            format!("no node responds at the seed {name} ({reason})"),
             format!("Start the node there, let its UDP port through, or correct `seeds` in [cluster]. {CHECK_MTU}"),
         )),
         "refused" => Some(Finding::new(

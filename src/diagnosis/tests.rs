@@ -107,7 +107,7 @@ fn each_problem_has_a_finding_with_its_remedy() {
         ("/health/keys_evicted", json!(9), "keys", ["9 keys", "max_keys"]),
         ("/health/snapshots_fail", json!(true), "snapshots", ["could not be written", "data_dir"]),
         ("/health/disk_error", json!("the disk is full"), "snapshots", ["the disk is full", "data_dir"]),
-        ("/health/seeds/0/state", json!("silent"), "seeds", ["no node answers at the seed 10.0.0.2:8471", "seeds"]),
+        ("/health/seeds/0/state", json!("silent"), "seeds", ["no node responds at the seed 10.0.0.2:8471", "seeds"]),
         ("/health/seeds/0", refused, "seeds", ["b:8471 refuse each other: it has expired", "secret"]),
         ("/members/0/address", json!("127.0.0.1:8471"), "addresses", ["127.0.0.1:8471", "advertise"]),
         ("/members/2/address", json!("10.0.0.2:8471"), "addresses", ["b and c both advertise", "its own"]),

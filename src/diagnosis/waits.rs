@@ -74,12 +74,12 @@ fn remedy_for_late_peers(facts: &Facts, name: &str) -> String {
     let trip = format_millis(facts.longest_trip_ms());
     match facts.limits.find(name).filter(|limit| !limit.confirm_wait_adapts) {
         Some(limit) => format!(
-            "Peers answered late. Remove the limit's `confirm_wait`, or raise it. It is {} now, and the longest round trip \
+            "Peers responded late. Remove the limit's `confirm_wait`, or raise it. It is {} now, and the longest round trip \
              between idle nodes {trip}.",
             format_millis(limit.confirm_wait_ms)
         ),
         None => format!(
-            "Peers answered late. The longest round trip between idle nodes is {trip}. Look for a machine that is too busy, a \
+            "Peers responded late. The longest round trip between idle nodes is {trip}. Look for a machine that is too busy, a \
              link that loses packets, or a node that was away for a moment. Callers can also wait with `wait_ms`."
         ),
     }
@@ -108,7 +108,7 @@ fn abandoned(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
         return None;
     }
     let cause = format!(
-        "the callers of {requests:.0} recent requests of {} left before the answer, and have probably let them pass",
+        "the callers of {requests:.0} recent requests of {} left before the response, and have probably let them pass",
         printable(&limit.name)
     );
     let remedy = "Raise the timeout of the gateway or the client to 1 s, and above any `confirm_wait`. A node needs that time to \

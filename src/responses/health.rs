@@ -21,7 +21,7 @@ pub struct Health {
     pub certificate: Option<CertificateHealth>,
     /// The certificate of `[http.tls]`.
     pub api_certificate: Option<CertificateHealth>,
-    /// The addresses of seeds at which a node answers that is not of this cluster.
+    /// The addresses of seeds at which a node of another cluster responds.
     pub seeds_refusing: Vec<String>,
     /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
     pub members_away: Vec<String>,

@@ -191,7 +191,10 @@ fn limits(sample: &Sample<'_>) {
         "spillgate_unavailable_total",
         "Checks and leases that the node could not decide, for lack of a share"
     );
-    describe_counter!("spillgate_unconfirmed_denials_total", "Checks denied only because peers did not answer in time");
+    describe_counter!(
+        "spillgate_unconfirmed_denials_total",
+        "Checks denied only because peers did not respond in time"
+    );
     describe_gauge!(
         "spillgate_overshoot_tokens",
         "The most tokens granted beyond the limit for any key, as far as this node knows"
@@ -369,7 +372,7 @@ fn deciding(sample: &Sample<'_>) {
     let Some(redis) = &sample.redis else { return };
     describe_counter!("spillgate_redis_requests_total", "Requests to Redis by outcome");
     describe_counter!("spillgate_redis_switches_total", "Switches to Redis, and back to the nodes");
-    describe_gauge!("spillgate_redis_up", "Whether Redis answers");
+    describe_gauge!("spillgate_redis_up", "Whether Redis responds");
     for (outcome, n) in redis.outcomes {
         counter!("spillgate_redis_requests_total", "outcome" => outcome.as_str()).absolute(n);
     }
@@ -379,7 +382,7 @@ fn deciding(sample: &Sample<'_>) {
 }
 
 fn memcached(server: &MemcachedServer) {
-    describe_gauge!("spillgate_memcached_up", "Whether a Memcached server answers");
+    describe_gauge!("spillgate_memcached_up", "Whether a Memcached server responds");
     describe_counter!("spillgate_memcached_requests_total", "Requests for the keys of a Memcached server, by outcome");
     describe_counter!(
         "spillgate_memcached_lost_races_total",
@@ -406,7 +409,7 @@ fn disk(sample: &Sample<'_>) {
     gauge!("spillgate_files_set_aside").set(disk.files_set_aside as f64);
     describe_gauge!(
         "spillgate_disk_failing",
-        "1 while a file in data_dir can't be written, or the disk does not answer"
+        "1 while a file in data_dir can't be written, or the disk does not respond"
     );
     gauge!("spillgate_disk_failing").set(f64::from(disk.is_failing));
 }
@@ -414,7 +417,7 @@ fn disk(sample: &Sample<'_>) {
 fn resp(sample: &Sample<'_>) {
     describe_gauge!("spillgate_resp_connections", "Open connections of the Redis protocol");
     describe_counter!("spillgate_resp_commands_total", "Commands of the Redis protocol");
-    describe_counter!("spillgate_resp_errors_total", "Commands of the Redis protocol answered with an error");
+    describe_counter!("spillgate_resp_errors_total", "Commands of the Redis protocol that got an error reply");
     let (connections, commands, errors) = &sample.resp;
     gauge!("spillgate_resp_connections").set(*connections as f64);
     for (command, n) in commands {
@@ -449,7 +452,7 @@ fn troubles(sample: &Sample<'_>) {
     describe_gauge!("spillgate_draining", "Whether the node rejects all checks");
     describe_gauge!("spillgate_configuration_refused", "Whether a changed file has an error, and is not in force");
     describe_gauge!("spillgate_members_away", "Peers that vanished in the last day, and are neither back nor replaced");
-    describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster answers");
+    describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster responds");
     gauge!("spillgate_draining").set(f64::from(sample.is_draining));
     gauge!("spillgate_configuration_refused").set(f64::from(sample.is_configuration_rejected));
     gauge!("spillgate_members_away").set(sample.members_away as f64);

@@ -106,32 +106,32 @@ fn run(name: &str, rounds: usize) -> BTreeSet<String> {
 }
 
 #[test]
-fn messages() {
+fn mutated_messages_of_peers_cause_no_panic_or_hang() {
     let seen = run("message", ROUNDS);
     // some messages pass the decoder, and some exceed its limits
     assert!(seen.iter().any(|s| s.starts_with("heard 3")) && seen.iter().any(|s| s.contains("Value")), "{seen:?}");
 }
 
 #[test]
-fn parts_of_snapshots() {
+fn mutated_snapshots_cause_no_panic_or_hang() {
     let seen = run("part", ROUNDS);
     assert!(seen.contains("1 0") && seen.contains("3 3") && seen.contains("Trailing"), "{seen:?}");
 }
 
 #[test]
-fn changes_of_limits() {
+fn mutated_changes_of_limits_cause_no_panic_or_hang() {
     let seen = run("change", ROUNDS_TEXT);
     assert!(seen.contains("0 limits") && seen.contains("1 limits") && seen.len() > 10, "{seen:?}");
 }
 
 #[test]
-fn configurations() {
+fn mutated_configurations_cause_no_panic_or_hang() {
     let seen = run("config", ROUNDS_TEXT);
     assert!(seen.iter().any(|s| s.ends_with("true")) && seen.len() > 50, "{seen:?}");
 }
 
 #[test]
-fn http_bodies() {
+fn mutated_http_bodies_cause_no_panic_or_hang() {
     let seen = run("http", ROUNDS_TEXT);
     for part in ["/v1/check 200", "/v1/checks 200", "/v1/refund 200", "/v1/reset 200", " 422 ", " 400 ", " 404 "] {
         assert!(seen.iter().any(|s| s.contains(part)), "{part} was not seen: {seen:?}");
@@ -139,7 +139,7 @@ fn http_bodies() {
 }
 
 #[test]
-fn messages_of_envoy() {
+fn mutated_messages_of_envoy_cause_no_panic_or_hang() {
     let seen = run("envoy", ROUNDS_TEXT);
     for outcome in ["failed \"3\"", "code 1 ", "code 2 "] {
         assert!(seen.iter().any(|s| s.starts_with(outcome)), "{outcome} was not seen: {seen:?}");
@@ -147,7 +147,7 @@ fn messages_of_envoy() {
 }
 
 #[test]
-fn fast_path_requests() {
+fn mutated_fast_path_requests_cause_no_panic_or_hang() {
     let seen = run("fast_path", ROUNDS_TEXT);
     for outcome in ["rest", "/v1/check 9 whole", "/v1/checks 9 whole", "/v1/check 9 /v1/check 9 whole"] {
         assert!(seen.contains(outcome), "{outcome} was not seen: {seen:?}");
@@ -156,7 +156,7 @@ fn fast_path_requests() {
 }
 
 #[test]
-fn connections_of_gateways() {
+fn mutated_requests_of_gateways_cause_no_panic_or_hang() {
     let seen = run("gateway", ROUNDS_TEXT);
     for outcome in ["200", "429", "404", "400", "200 429 200 200"] {
         assert!(seen.contains(outcome), "{outcome} was not seen: {seen:?}");
@@ -164,7 +164,7 @@ fn connections_of_gateways() {
 }
 
 #[test]
-fn commands_of_redis_clients() {
+fn mutated_redis_commands_cause_no_panic_or_hang() {
     let seen = run("resp", ROUNDS_TEXT);
     for part in ["PONG", "OK", "ERRunknownlimit", "ERRProtocolerror", "ERRunknowncommand", "ERRwrongnumber"] {
         assert!(seen.iter().any(|s| s.contains(part)), "{part} was not seen: {seen:?}");

@@ -67,7 +67,7 @@ tests:
     alert_rule_test:
       - { alertname: SpillgateClusterSplit, eval_time: 9m }
 
-  - name: of login's checks a twentieth is refused unconfirmed, of api's one in a thousand, and nobody asks for daily
+  - name: of login's checks a twentieth is denied as unconfirmed, of api's one in a thousand, and nobody asks for daily
     interval: 1m
     input_series:
       - { series: 'spillgate_unconfirmed_denials_total{job="spillgate", instance="a", limit="login"}', values: 0+5x20 }
@@ -83,7 +83,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: { severity: warning, job: spillgate, limit: login }
-            exp_annotations: { summary: 5% of the checks of login are refused because peers answer late }
+            exp_annotations: { summary: 5% of the checks of login are denied because peers respond late }
 
   - name: limits differ for longer than a rollout takes
     interval: 1m
@@ -300,7 +300,7 @@ tests:
         eval_time: 16m
         exp_alerts:
           - exp_labels: { severity: critical, job: spillgate, instance: a }
-            exp_annotations: { summary: "a refuses its changed configuration, and could not start with it" }
+            exp_annotations: { summary: "a rejects its changed configuration, and could not start with it" }
 
   - name: spillgate_draining is set for a moment at b, and for good at a
     interval: 15s

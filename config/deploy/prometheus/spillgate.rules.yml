@@ -66,7 +66,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses its changed configuration, and could not start with it"
+          summary: "{{ $labels.instance }} rejects its changed configuration, and could not start with it"
 
       - alert: SpillgateDraining
         expr: spillgate_draining > 0
@@ -83,7 +83,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the checks of {{ $labels.limit }} are refused because peers answer late"
+          summary: "{{ $value | humanizePercentage }} of the checks of {{ $labels.limit }} are denied because peers respond late"
 
       # a node that starts is unavailable for a moment, which this rate shows for two minutes
       - alert: SpillgateUnavailable

@@ -17,7 +17,7 @@ use crate::api::request::Limit;
 
 /// A descriptor, and the rule that applies to it.
 pub(super) struct MatchedDescriptor {
-    pub met: MatchedRule,
+    pub rule: MatchedRule,
     /// The key that is counted.
     pub key: String,
     pub hits: u64,
@@ -73,9 +73,9 @@ pub(super) fn find(
             hits,
             has_cost: descriptor.hits_addend.is_some() || default > 1,
             gives_back: descriptor.is_negative_hits,
-            ..meet(api, domains, &request.domain, descriptor, grant)?
+            ..match_descriptor(api, domains, &request.domain, descriptor, grant)?
         };
-        if let MatchedRule::Limit(Limit::Inline(own)) = &one.met {
+        if let MatchedRule::Limit(Limit::Inline(own)) = &one.rule {
             let configured = configured_count(domains, &request.domain, &entries, &one.key);
             one.rule_count = configured.and_then(|(limit, key)| RuleCount::find(api, limit, key, own));
         }
@@ -83,7 +83,7 @@ pub(super) fn find(
     }
 
     for (one, _) in asked.iter_mut().zip(names).filter(|(_, name)| replaced.contains(name)) {
-        one.met = MatchedRule::Nothing;
+        one.rule = MatchedRule::Nothing;
         one.quota = None;
     }
     Ok(asked)
@@ -111,7 +111,7 @@ fn whole(descriptor: &Descriptor) -> String {
 
 /// Finds the rule for one descriptor: the request's own rule, else that of the rule files, else the limit with the
 /// domain's name.
-fn meet(
+fn match_descriptor(
     api: &Api,
     domains: &Domains,
     domain: &str,
@@ -120,9 +120,9 @@ fn meet(
 ) -> Result<MatchedDescriptor, Failure> {
     if let Some((grant, key)) = grant {
         let named = |name: &String| MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone())));
-        let met = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
-        let quota = (grant.quota && !matches!(met, MatchedRule::Unlimited)).then(|| group(descriptor));
-        return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..matched(met, key, &grant.name) });
+        let rule = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
+        let quota = (grant.quota && !matches!(rule, MatchedRule::Unlimited)).then(|| group(descriptor));
+        return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..matched(rule, key, &grant.name) });
     }
 
     let has_rules = domains.has(domain);
@@ -143,10 +143,10 @@ fn meet(
     })
 }
 
-/// A descriptor that has met a rule, without hits so far.
-fn matched(met: MatchedRule, key: String, name: &str) -> MatchedDescriptor {
+/// A descriptor that has matched a rule, without hits so far.
+fn matched(rule: MatchedRule, key: String, name: &str) -> MatchedDescriptor {
     MatchedDescriptor {
-        met,
+        rule,
         key,
         hits: 0,
         has_cost: false,

@@ -21,7 +21,7 @@ pub(super) fn policy(
     let mut results = Vec::new();
     let mut windowed = Vec::new();
     for (asked, decision) in asked.iter().zip(decisions) {
-        let (MatchedRule::Limit(limit), Some(decision)) = (&asked.met, decision) else { continue };
+        let (MatchedRule::Limit(limit), Some(decision)) = (&asked.rule, decision) else { continue };
         let limit = limit.as_ref();
         let kind = api.kind_of(limit);
         if kind == LimitKind::DryRun {

@@ -231,14 +231,14 @@ async fn ask(
 }
 
 fn check(asked: &MatchedDescriptor, cost: u64) -> Option<Check<'_>> {
-    let MatchedRule::Limit(limit) = &asked.met else { return None };
+    let MatchedRule::Limit(limit) = &asked.rule else { return None };
     Some(Check { limit: limit.as_ref(), key: &asked.key, cost, priority: "normal" })
 }
 
 /// The status of one descriptor.
 fn status(asked: &MatchedDescriptor, decision: Option<(&Decision, Nanos)>) -> DescriptorStatus {
     let after = |seconds: u64| Some(Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX) });
-    match (&asked.met, decision) {
+    match (&asked.rule, decision) {
         (MatchedRule::Limit(_), Some((d, period))) => {
             let is_over = !asked.gives_back && !d.allowed && d.reason.is_some();
             let reset = if is_over { d.retry_after.max(Nanos(1)) } else { d.reset_after };

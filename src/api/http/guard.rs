@@ -1,4 +1,4 @@
-//! Checks that each request that the router gets may be answered, and logs changes.
+//! Checks that each request that the router gets may be served, and logs changes.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::api::server::rights::{Need, need};
 /// The routes for whose rejected tokens `spillgate doctor` warns. They are not those of an operator's look-ups.
 const CHECKING: [&str; 6] = ["/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases", "/json"];
 
-/// Passes on requests that have the right that they need, and answers the others with status 401 or 403.
+/// Passes on requests that have the right that they need, and rejects the others with status 401 or 403.
 pub async fn guard(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     let remote = parts.extensions.get::<Remote>().copied().unwrap_or_default();
@@ -57,7 +57,7 @@ pub async fn guard(State(api): State<Arc<Api>>, request: Request, next: Next) ->
     response
 }
 
-/// Returns an error if the node is starting, and can't answer the request yet.
+/// Returns an error if the node is starting, and can't serve the request yet.
 fn admit(api: &Api, parts: &Parts) -> Result<(), Problem> {
     let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
     match Operation::of_route(&parts.method, route) {

@@ -49,7 +49,7 @@ pub async fn list_envoy_rules(State(api): Shared) -> Result<String, Problem> {
     run_blocking(move || json::rules(&api)).await
 }
 
-/// Answers like /readyz, with the text OK.
+/// Responds like /readyz, with the text OK.
 #[utoipa::path(get, path = "/healthcheck", responses((status = 200, body = String), (status = 503)))]
 pub async fn healthcheck(api: Shared) -> Result<&'static str, Problem> {
     status::readyz(api).await.map(|_| "OK")

@@ -128,13 +128,13 @@ pub async fn end_drain(State(api): Shared) -> Response<Body> {
     render::json(&Status { status: api.control.readiness().as_str() })
 }
 
-/// Answers 200 while the process runs.
+/// Responds with 200 while the process runs.
 #[utoipa::path(get, path = "/healthz", responses((status = 200, body = Status)))]
 pub async fn healthz() -> Response<Body> {
     render::json(&Status { status: "ok" })
 }
 
-/// Answers 200 when the node should get traffic.
+/// Responds with 200 when the node should get traffic.
 #[utoipa::path(get, path = "/readyz", responses((status = 200, body = Status), (status = 503)))]
 pub async fn readyz(State(api): Shared) -> HandlerResult {
     match api.control.readiness() {

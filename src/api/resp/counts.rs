@@ -30,7 +30,7 @@ impl RespCounts {
         COMMANDS.into_iter().zip(&self.commands).map(|(label, count)| (label, count.load(Relaxed)))
     }
 
-    /// The number of commands answered with an error, and of connections ended by a protocol error.
+    /// The number of commands that got an error reply, and of connections ended by a protocol error.
     #[must_use]
     pub fn errors(&self) -> u64 {
         self.errors.load(Relaxed)

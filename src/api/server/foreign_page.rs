@@ -32,7 +32,7 @@ pub fn check(uri: &Uri, headers: &HeaderMap, hosts: &[String]) -> Result<(), Pro
     }
     let name: String = name.chars().take(256).collect();
     let detail = format!(
-        "a node without access tokens answers browsers only at an address or at localhost, not at {name}; \
+        "a node without access tokens serves browsers only at an address or at localhost, not at {name}; \
          if that name is yours, add it to hosts in [http]"
     );
     Err(Problem::new(Kind::Forbidden, detail))

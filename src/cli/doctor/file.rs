@@ -92,7 +92,7 @@ pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check 
     // the host name is the default, which `--node-id` may have replaced
     let is_named = *gethostname::gethostname() != *config.node.id;
     if is_named && facts.cluster.node != config.node.id {
-        let cause = format!("the node that answers is {node}, but {path} is of {}", config.node.id);
+        let cause = format!("the node that responds is {node}, but {path} is of {}", config.node.id);
         let remedy = "Name the address of the right node with --addr, or the right file with --config.";
         return Check::new("limits in force", "", [Finding::new(cause, remedy)]);
     }

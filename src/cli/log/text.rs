@@ -139,7 +139,7 @@ fn common<'l>(before: &'l str, rest: &'l str) -> Option<Line<'l>> {
 }
 
 /// Reads `[HOST:PORT] ADDRESS`, `ADDRESS HOST`, `ADDRESS (FORWARDED-FOR)` or `ADDRESS, ADDRESS`.
-/// Without any address, the last word is a host name.
+/// Without any address, the last word is the client's DNS name.
 fn client_and_host(text: &str) -> Option<Line<'_>> {
     if let Some((start, forwarded_for)) = text.strip_suffix(')').and_then(|text| text.rsplit_once(" (")) {
         return Some(Line { address: split_last_word(start).1, forwarded_for, ..Line::default() });

@@ -40,7 +40,7 @@ impl Detail {
 
         let why = match known.last_denied.as_deref() {
             Some("over_limit") => "over_limit, there were not enough tokens left",
-            Some("unconfirmed") => "unconfirmed, peers that may have tokens did not answer in time",
+            Some("unconfirmed") => "unconfirmed, peers that may have tokens did not respond in time",
             Some("partition") => "partition, a peer is silent and the others had too few tokens",
             Some("too_large") => "too_large, the cost was above the capacity",
             Some(_) => "for another reason",

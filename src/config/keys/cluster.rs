@@ -21,7 +21,7 @@ pub(super) static CLUSTER: &[Key] = &[
     key(
         "seeds",
         Kind::Seeds,
-        "Nodes through which this node finds the others, as host:port. One that answers is enough. Names are resolved \
+        "Nodes through which this node finds the others, as host:port. One that responds is enough. Names are resolved \
          repeatedly. The list may contain the node itself, so that all nodes can have the same list. Empty for the \
          first node.",
     )
@@ -61,7 +61,7 @@ pub(super) static CLUSTER: &[Key] = &[
         "join_timeout",
         duration(Nanos::ZERO, Nanos::from_secs(600)),
         "How long a starting node looks for a cluster before it begins one. Default: 60s if its seeds name other nodes \
-         that don't answer, else 5s.",
+         that don't respond, else 5s.",
     ),
 ];
 

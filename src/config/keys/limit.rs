@@ -59,7 +59,7 @@ pub(super) static LIMIT: &[Key] = &[
             Accuracy::Bounded { max_overshoot: 1.0 }.as_str(),
             Accuracy::Gossip.as_str(),
         ]),
-        "strict: never more than the limit in the whole cluster. bounded: the same while peers answer in time, \
+        "strict: never more than the limit in the whole cluster. bounded: the same while peers respond in time, \
          otherwise at most max_overshoot more. gossip: every node counts by itself and learns the other nodes' counts \
          later.",
     )

@@ -221,7 +221,7 @@ async fn a_short_confirm_wait_its_denials_and_client_timeouts_are_reported_at_ot
     until("the doctor has both findings", async || {
         join_all(keys.by_ref().take(5).flat_map(|key| [ask("api", key), ask("hasty", key)])).await;
         let doctor = run(&["doctor", "--addr", &daemons[0].http.to_string()]).await;
-        doctor.out.contains("of hasty were denied although") && doctor.out.contains("of api left before the answer")
+        doctor.out.contains("of hasty were denied although") && doctor.out.contains("of api left before the response")
     })
     .await;
     watched.page_has("#findings", "although their keys had tokens").await;

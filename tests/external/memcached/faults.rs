@@ -77,7 +77,7 @@ async fn the_nodes_decide_while_a_server_is_dead_and_refill_it_after_a_restart()
     all_decide(&scene.daemons, "degraded").await;
     let (node, server) = (format!("http://{}", scene.daemons[0].http), scene.servers[0].address());
     assert!(run(&["status", "--addr", &node]).await.out.contains(&format!("memcached {server} is down")));
-    assert!(run(&["doctor", "--addr", &node]).await.out.contains(&format!("Memcached at {server} does not answer")));
+    assert!(run(&["doctor", "--addr", &node]).await.out.contains(&format!("Memcached at {server} does not respond")));
     assert_eq!(metric(&scene.daemons[0], &format!("spillgate_memcached_up{{server=\"{server}\"}}")).await, 0);
     scene.servers[0] = Memcached::start_on(scene.servers[0].port, &[]).await;
     scene.assert_exact_again().await;

@@ -35,7 +35,7 @@ async fn doctor_reports_nothing_for_a_healthy_cluster() {
     let file = daemons[0].directory.path().join("a.toml");
     let verbose = look(&daemons[0], &["--verbose", "--config", file.to_str().unwrap()]).await.good();
     for line in
-        ["ok: node: a is ready", "ok: peers: 1 answer", "ok: credentials: ", "ok: limits in force: ", "Nothing to do."]
+        ["ok: node: a is ready", "ok: peers: 1 respond", "ok: credentials: ", "ok: limits in force: ", "Nothing to do."]
     {
         assert!(verbose.contains(line), "{line}: {verbose}");
     }
@@ -69,7 +69,7 @@ async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
     assert!(outcome.code == 1 && outcome.out.starts_with(&format!("file: {}:", file.display())), "{outcome:?}");
     let of_a = daemons[0].directory.path().join("a.toml");
     let outcome = look(&daemons[1], &["--config", of_a.to_str().unwrap()]).await;
-    assert!(outcome.out.contains("limits in force: the node that answers is b, but "), "{outcome:?}");
+    assert!(outcome.out.contains("limits in force: the node that responds is b, but "), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn doctor_reports_unreachable_seeds_and_seeds_with_another_secret() {
     let nobody = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let seeds = vec![nobody.local_addr().unwrap().to_string()];
     let a = Daemon::start(&directory, Setup { seeds, ..member(&directory, "a", LIMIT) }).await;
-    finds(&a, &format!("seeds: no node answers at the seed {}", nobody.local_addr().unwrap())).await;
+    finds(&a, &format!("seeds: no node responds at the seed {}", nobody.local_addr().unwrap())).await;
     let stranger = Setup {
         secret: Some(write_secret(directory.path(), "another")),
         seeds: vec![a.cluster.unwrap().to_string()],

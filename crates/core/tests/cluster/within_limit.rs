@@ -289,7 +289,7 @@ fn few_denials_of_a_key_over_its_limit_are_reported_as_wrong() {
 
 /// Each node lets as many requests wait as its level covers. The callers give up before the peers respond.
 #[test]
-fn random_floods_that_pass_by_timeouts_are_counted() {
+fn random_requests_that_a_gateway_allows_after_its_timeout_are_charged() {
     spillgate_seeds::run(0..24, |seed| {
         let mut cluster = apart(3, 220, limit(Algorithm::ALL[seed as usize % 6], "30/d", Accuracy::default()));
         cluster.random = Random(seed);

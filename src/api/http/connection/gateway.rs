@@ -33,7 +33,7 @@ const METHOD_BYTES_MAX: usize = 32;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles requests for rules up to the first other request. `input` has been read already. Returns the bytes that it
-/// has not answered, or `None` if the connection has ended.
+/// has not handled, or `None` if the connection has ended.
 ///
 /// # Errors
 /// The errors of the stream.

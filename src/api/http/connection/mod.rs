@@ -63,7 +63,7 @@ impl Protocol for Router {
     }
 }
 
-/// Serves one connection. With `handlers`, it answers [fast-path](fast_path) requests and those of a [gateway] by itself.
+/// Serves one connection. With `handlers`, it handles [fast-path](fast_path) requests and those of a [gateway] by itself.
 /// `respond` handles all others, through hyper. hyper decides pipelined requests one after another. So it gets only one
 /// request if the length of that is known, and otherwise keeps the connection.
 pub async fn serve<S, A, F, B>(
@@ -96,7 +96,7 @@ pub async fn serve<S, A, F, B>(
     }
 }
 
-/// Lets hyper read requests until `corked` ends. Returns whether it has answered them without an error.
+/// Lets hyper read requests until `corked` ends. Returns whether it has served them without an error.
 async fn serve_by_hyper<S, A, F, B>(
     respond: &A,
     api: Option<&Api>,

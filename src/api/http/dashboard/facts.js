@@ -11,7 +11,7 @@ import { find, list, make, say } from './page.js';
  */
 function decider({ cluster, mode, redis }) {
   const local = cluster === null ? 'this node' : 'the nodes';
-  const degraded = redis ? 'this node alone: Redis does not answer' : `${local}, for the keys of a Memcached that fails`;
+  const degraded = redis ? 'this node alone: Redis does not respond' : `${local}, for the keys of a Memcached that fails`;
   const texts = { local, redis: `Redis at ${redis?.address}`, memcached: 'Memcached', degraded };
   return texts[/** @type {keyof typeof texts} */ (mode)] ?? mode;
 }

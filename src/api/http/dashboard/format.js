@@ -64,8 +64,8 @@ export function visible(text) {
 /** Why requests are denied. @type {Record<string, string>} */
 export const REASONS = {
   over_limit: 'there were not enough tokens left',
-  unconfirmed: 'other nodes may have had tokens, but did not answer in time',
-  partition: 'the nodes that answered had too few tokens, and another node is silent',
+  unconfirmed: 'other nodes may have had tokens, but did not respond in time',
+  partition: 'the nodes that responded had too few tokens, and another node is silent',
   too_large: 'its cost was above the capacity',
   banned: 'the key is banned',
   network_banned: 'the client\'s network is banned',

@@ -84,7 +84,7 @@ function succeed(node, isPartial) {
 function fail(error) {
   const reason = error instanceof Error ? visible(error.message) : '';
   const then = answered.get(shown)?.toLocaleTimeString();
-  say(alert, `This node does not answer (${reason}).${then ? ` What you see is of ${then}.` : ''}`);
+  say(alert, `This node does not respond (${reason}).${then ? ` What you see is of ${then}.` : ''}`);
   content.classList.add('old');
 }
 

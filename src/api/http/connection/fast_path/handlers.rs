@@ -28,7 +28,7 @@ use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 
-/// What answers the fast-path requests of one connection.
+/// What handles the fast-path requests of one connection.
 #[derive(Clone, Copy)]
 pub struct Handlers<'a> {
     pub api: &'a Api,
@@ -38,7 +38,7 @@ pub struct Handlers<'a> {
 }
 
 impl Handlers<'_> {
-    /// Whether the request is answered here. hyper rejects a wrong token, and closes the connection of a node that
+    /// Whether the request is handled here. hyper rejects a wrong token, and closes the connection of a node that
     /// leaves.
     pub(super) fn take(&self, request: &FastRequest<'_>) -> bool {
         !self.api.control.is_leaving()

@@ -57,7 +57,7 @@ impl Stopping {
     }
 }
 
-/// Handles requests up to the first that leaves the fast path. Returns the bytes that it has read but not answered,
+/// Handles requests up to the first that leaves the fast path. Returns the bytes that it has read but not handled,
 /// for hyper to begin with. Returns `None` if the client has closed the connection or the daemon is shutting down.
 ///
 /// # Errors

@@ -74,7 +74,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
     }
 
     /// Begins the requests that have been read. Returns whether another one could begin if it were read. A request
-    /// that leaves the fast path, or does not name its keys, begins only when all earlier ones are answered.
+    /// that leaves the fast path, or does not name its keys, begins only when all earlier ones have ended.
     fn begin_all(&mut self, pipeline: &mut Pipeline<'a>) -> bool {
         let mut begun = 0;
         let needs_input = loop {

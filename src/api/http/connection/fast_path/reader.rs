@@ -20,7 +20,7 @@ const REQUEST_PREFIXES: [&[u8]; 7] = [
     b"POST /v1/refund",
     b"POST /v1/reset",
 ];
-/// The paths of the fast-path requests that the router answers.
+/// The paths of the fast-path requests that the router handles.
 const ROUTED: [&str; 4] = ["/v1/count", "/v1/charge", "/v1/refund", RESET];
 pub(super) const RESET: &str = "/v1/reset";
 /// The longest head that a connection keeps to recognize the next one. Up to 20,000 connections may each keep one.
@@ -303,7 +303,7 @@ mod tests {
         assert!(matches!(parse(batch.as_bytes()), Parsed::Request(FastRequest { kind: Kind::Many, .. })));
     }
 
-    /// Requests that hyper reads or answers in another way.
+    /// Requests that hyper reads or handles in another way.
     #[test]
     fn requests_with_unusual_headers_or_routes_leave_the_fast_path() {
         for headers in [
