@@ -161,6 +161,8 @@ impl Api {
                 }
             }
         }
+
+        self.driver.retry_unavailable(checks, &mut decisions, waited).await;
         Ok(decisions)
     }
 

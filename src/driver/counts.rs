@@ -11,7 +11,6 @@ use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Re
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Node, RefundCall};
 use spillgate_core::store::{Settlement, StoreOp, StoreResult};
-use spillgate_core::time::Nanos;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -92,25 +91,6 @@ impl Driver {
     /// [`CheckError`].
     pub async fn refund_known(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
         self.refund_by(Node::refund_known, limit, key, cost).await
-    }
-
-    /// Gives back the tokens of a batch that began `age` ago, and has failed after some of its checks were granted.
-    pub async fn refund_batch(&self, checks: &[Check<'_>], decisions: &[Decision], age: Nanos) {
-        let mut refunds = Vec::new();
-        for (check, decision) in checks.iter().zip(decisions) {
-            let is_charged = decision.allowed && decision.reason.is_none() && check.cost > 0;
-            // once the tokens have come back by themselves, a refund would cancel a later grant
-            let still_counts = is_charged && age < decision.reset_after;
-            // a refund without a plan goes to the plan of the key's last check, which can have another count
-            let has_other_plan = || self.0.node.limiter().last_plan(check.limit, check.key, true, self.now()).is_some();
-
-            if still_counts && !has_other_plan() {
-                refunds.push(self.refund_known(check.limit, check.key, check.cost));
-            }
-        }
-
-        // a refund fails if its limit has been deleted meanwhile, and then no count is left
-        join_all(refunds).await;
     }
 
     async fn refund_by(

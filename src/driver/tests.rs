@@ -1,6 +1,6 @@
 use spillgate_core::decision::Reason;
 use spillgate_core::gossip::Pace;
-use spillgate_core::limit::{Algorithm, Limit, PlanSpec, RuleSpec};
+use spillgate_core::limit::{Algorithm, Limit, RuleSpec};
 use spillgate_core::view::TopBy;
 
 use super::*;
@@ -47,40 +47,19 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
 }
 
 #[tokio::test]
-async fn a_failed_batch_refunds_only_the_grants_that_still_count() {
+async fn a_node_that_becomes_available_during_a_batch_decides_every_check_once() {
     let spec = RuleSpec::new(Algorithm::TokenBucket, "100/d".parse().unwrap());
     let driver = single_node([Limit::new("api", spec, &[]).unwrap()]);
-    let check = |cost| Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
 
-    let granted = driver.check(&check(10)).unwrap();
-    let expired = Decision { reset_after: Nanos::SECOND, ..driver.check(&check(20)).unwrap() };
-    let denied = driver.check(&check(80)).unwrap();
-    let dry_run = Decision { allowed: true, ..denied };
     driver.set_suspended(Suspension::Rejected, true);
-    let unavailable = driver.check(&check(5)).unwrap();
-    assert!(unavailable.is_unavailable());
-
-    let decisions = [granted, expired, denied, dry_run, unavailable];
-    driver.refund_batch(&decisions.map(|decision| check(decision.cost)), &decisions, Nanos::SECOND).await;
+    let early = driver.check(&check).unwrap();
+    assert!(early.is_unavailable());
 
     driver.set_suspended(Suspension::Rejected, false);
-    assert_eq!(driver.check(&check(0)).unwrap().remaining, 80);
-}
-
-#[tokio::test]
-async fn a_failed_batch_refunds_nothing_to_the_count_of_another_plan() {
-    let spec = RuleSpec::new(Algorithm::FixedWindow, "100/300d".parse().unwrap());
-    let mut limit = Limit::new("api", spec, &[]).unwrap();
-    limit.add_plan(&PlanSpec { name: "gold".into(), rate: "100/365d".parse().ok(), burst: None }).unwrap();
-    let driver = single_node([limit]);
-    let plain = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
-    let gold = |cost| Check { limit: LimitRef::Plan("api", "gold"), cost, ..plain };
-
-    let granted = driver.check(&plain).unwrap();
-    assert_eq!(driver.check(&gold(30)).unwrap().remaining, 70);
-
-    driver.refund_batch(&[plain], &[granted], Nanos::ZERO).await;
-    assert_eq!(driver.check(&gold(0)).unwrap().remaining, 70);
+    let mut decisions = [early, driver.check(&check).unwrap()];
+    driver.retry_unavailable(&[check, check], &mut decisions, Nanos::ZERO).await;
+    assert_eq!(decisions.map(|decision| (decision.allowed, decision.remaining)), [(true, 80), (true, 90)]);
 }
 
 #[test]

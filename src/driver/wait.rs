@@ -199,6 +199,25 @@ impl Driver {
         outcomes.filter_map(|(index, held)| Some(held.outcome?.map_err(|error| BatchError { index, error }))).collect()
     }
 
+    /// Decides the unavailable checks of a batch once more if another check was granted. A starting node can become
+    /// available in the middle of a batch. One unavailable check would fail the batch, and waste the granted tokens.
+    ///
+    /// A refund of those tokens would not be safe. After a refill, a reset or a new plan, it cancels other grants.
+    pub async fn retry_unavailable(&self, checks: &[Check<'_>], decisions: &mut [Decision], waited: Nanos) {
+        let has_grant = decisions.iter().any(|decision| decision.allowed && decision.reason.is_none());
+        let undecided: Vec<usize> = (0..checks.len()).filter(|i| decisions[*i].is_unavailable()).collect();
+        if !has_grant || undecided.is_empty() {
+            return;
+        }
+
+        let retries: Vec<Check<'_>> = undecided.iter().map(|i| checks[*i]).collect();
+        // if a limit has been deleted meanwhile, the first decisions stay
+        let retried = self.check_each(&retries, waited).await.unwrap_or_default();
+        for (i, decision) in undecided.into_iter().zip(retried) {
+            decisions[i] = decision;
+        }
+    }
+
     /// Decides the requests that have no decision yet, and holds the denied ones that may still be granted, each for as
     /// long as its limit and its `wait` allow. Every `outcome` is valid at any time, so the caller may drop the future
     /// and send the responses as they are.

@@ -102,16 +102,9 @@ pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Resu
         api.reject_if_waiting(&asked)?;
     }
 
-    let start = api.driver.now().at;
     let mut decisions =
         api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
-    if let Err(problem) = require_decisions(&mut decisions, batch.mode) {
-        // a node can become available or unavailable in the middle of a batch
-        let age = api.driver.now().at.since(start);
-        Box::pin(api.driver.refund_batch(&asked, &decisions, age)).await;
-        return Err(problem);
-    }
-
+    require_decisions(&mut decisions, batch.mode)?;
     let results = asked.iter().zip(&decisions);
     results.clone().for_each(|(check, decision)| api.record(check, decision));
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use serde_json::{Value, json};
 use spillgate_harness::command::run;
-use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until};
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
 use spillgate_harness::http1::{Http1, request};
 use spillgate_harness::metrics::sample;
 use spillgate_harness::nodes::{all_see, behind, joining_with, spend, start_behind};
@@ -96,46 +95,6 @@ async fn at_a_joining_node_the_pipelined_checks_of_one_key_wait_together() {
         }
     };
     timeout(Duration::from_secs(60), all).await.expect("one after another, they take 200 s");
-}
-
-/// Sends batches for new keys until the node is ready. Returns the keys of the batches that got status 503.
-async fn send_batches_until_ready(daemon: &Daemon, prefix: String) -> Vec<String> {
-    let mut failed = Vec::new();
-    let mut sent = 0;
-    while !daemon.ready().await {
-        let key = format!("{prefix}-{sent}");
-        sent += 1;
-
-        // the larger check has to wait for peers
-        let checks = [1, 80].map(|cost| json!({"limit": "api", "key": key, "cost": cost}));
-        let response = daemon.post_raw("/v1/checks", json!({"mode": "each", "checks": checks}).to_string()).await;
-        if response.status == 503 {
-            failed.push(key);
-        }
-    }
-    failed
-}
-
-#[tokio::test]
-async fn a_batch_that_fails_at_a_restarting_node_spends_no_tokens() {
-    let mut daemons = start_cluster(3, LIMITS).await;
-
-    // only in some starts does the node's availability change in the middle of a batch
-    for start in 0..10 {
-        let mut last = daemons.pop().unwrap();
-        last.stop().await;
-        daemons.push(last.restart().await);
-
-        let clients = (0..8).map(|client| send_batches_until_ready(&daemons[2], format!("{start}-{client}")));
-        let failed = join_all(clients).await.concat();
-        meet(&daemons).await;
-
-        for key in failed {
-            let peek = json!({"limit": "api", "key": key, "cost": 0});
-            let is_full = async || daemons[2].try_check(peek.clone()).await["remaining"] == 100;
-            until(&format!("{key} has all its tokens"), is_full).await;
-        }
-    }
 }
 
 #[tokio::test]
