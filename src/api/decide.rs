@@ -147,7 +147,10 @@ impl Api {
         waited: Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
+        let start = self.driver.now().at;
         let mut decisions = self.driver.check_each(checks, waited).await?;
+        let waited = waited.plus(self.driver.now().at.since(start));
+
         if decisions.iter().enumerate().any(|(i, decision)| wait(i) > Nanos::ZERO && worth_holding(decision, wait(i))) {
             let held = checks.iter().zip(&decisions).enumerate();
             let held =
