@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Driver;
 
-/// The number of permits for charges, refunds and resets. It is so large that no request lacks one.
+/// The number of permits for changes of counts. It is so large that no request lacks one.
 pub(super) const CHANGES_MAX: u32 = 1 << 28;
 /// How long a node waits for the changes under way before it leaves its cluster.
 const CHANGES_AWAITED: Duration = Duration::from_secs(1);
@@ -41,7 +41,8 @@ const fn request<'a>(limit: LimitRef<'a>, key: &'a str, cost: u64) -> Check<'a> 
 }
 
 impl Driver {
-    /// A permit to hold during a charge, a refund or a reset. `None` if the node's peers would no longer hear of it.
+    /// A permit to hold during a charge, a refund, a reset, or a check at the other decider. `None` if the node's peers
+    /// would no longer hear of it.
     pub fn admit_change(&self) -> Option<SemaphorePermit<'_>> {
         self.0.changes.try_acquire().ok()
     }

@@ -82,7 +82,7 @@ struct Shared {
     idle: idle::State,
     /// Whether the node is stopping. It then holds no more responses.
     closing: AtomicBool,
-    /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
+    /// Has a permit for each change of a count that may be under way. It is closed once the node leaves its cluster.
     changes: Semaphore,
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use spillgate_core::decision::{Check, CheckError, Decision};
+use spillgate_core::decision::{Check, CheckError, Decision, Reason};
 use spillgate_core::node::Attempt;
 use spillgate_core::store::{StoreOp, StoreResult};
 
@@ -52,6 +52,29 @@ pub trait CentralStore: Send + Sync {
 }
 
 impl Driver {
+    /// Calls [`CentralStore::decide`]. A node that stops waits for the response, so that its peers hear of the grants.
+    ///
+    /// A grant that comes too late for that becomes unavailable. No bill would have it, and Redis would later take the
+    /// cluster's count, and grant those tokens again.
+    pub(super) async fn ask_store(
+        &self,
+        store: &dyn CentralStore,
+        checks: &[Check<'_>],
+        attempts: &[Attempt],
+        all: bool,
+    ) -> StoreDecisions {
+        let _under_way = self.admit_change();
+        let mut decisions = store.decide(self, checks, attempts, all).await?;
+
+        if self.0.changes.is_closed() {
+            for grant in decisions.iter_mut().flatten().filter(|decision| decision.allowed) {
+                grant.allowed = false;
+                grant.reason = Some(Reason::Unavailable);
+            }
+        }
+        Ok(decisions)
+    }
+
     /// Lets the node `decide` if it has just started and still awaits its store. Returns `None` otherwise.
     ///
     /// The store can't come up meanwhile. That would end the suspension of a node without a cluster, and the node would

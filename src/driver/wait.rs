@@ -172,7 +172,7 @@ impl Driver {
 
         if let Some(store) = self.active_store() {
             let ruled =
-                store.decide(self, std::slice::from_ref(check), &[attempt], false).await.map_err(|e| e.error)?;
+                self.ask_store(&**store, std::slice::from_ref(check), &[attempt], false).await.map_err(|e| e.error)?;
             if let Some(Some(decision)) = ruled.into_iter().next() {
                 return Ok(decision);
             }
@@ -252,8 +252,11 @@ impl Driver {
                 new.iter().copied().filter(|i| self.0.node.limiter().validate(&[held[*i].check]).is_ok()).collect();
             let checks: Vec<Check<'_>> = asked.iter().map(|i| held[*i].check).collect();
             let attempts = vec![Attempt::First; checks.len()];
-            let ruled =
-                if asked.is_empty() { Ok(Vec::new()) } else { store.decide(self, &checks, &attempts, false).await };
+            let ruled = if asked.is_empty() {
+                Ok(Vec::new())
+            } else {
+                self.ask_store(&**store, &checks, &attempts, false).await
+            };
             // if the limits have changed meanwhile, the node reports that
             for (i, decision) in asked.into_iter().zip(ruled.unwrap_or_default()) {
                 held[i].outcome = decision.map(Ok);
@@ -311,7 +314,7 @@ impl Driver {
 
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();
-            let ruled = store.decide(self, checks, &attempts, true).await?;
+            let ruled = self.ask_store(&**store, checks, &attempts, true).await?;
             if let Some(mut decisions) = ruled.into_iter().collect::<Option<Vec<_>>>() {
                 if decisions.iter().any(|decision| !decision.allowed) {
                     self.0.node.limiter().rule_out(checks, &mut decisions);

@@ -140,6 +140,8 @@ fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision
 
 /// Returns a decision for each descriptor that has a limit.
 async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Decision>>, Failure> {
+    // a node that stops waits for the refunds and charges too
+    let _under_way = api.driver.admit_change();
     let mut decisions = vec![None; asked.len()];
     let readings = refund_and_read_rule_counts(api, asked).await?;
 

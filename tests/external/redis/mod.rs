@@ -9,6 +9,7 @@ mod deleted;
 mod fallback;
 mod faults;
 mod features;
+mod leaving;
 mod mixed;
 mod model;
 mod outages;

@@ -1,0 +1,69 @@
+//! A member of a cluster stops while Redis decides one of its checks.
+
+use serde_json::json;
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::http1::{Http1, request};
+use spillgate_harness::redis_node::{ALWAYS, all_decide};
+use spillgate_harness::redis_server::Redis;
+use tokio::net::TcpStream;
+
+const LIMITS: &str = "
+[[limit]]
+name = 'quota'
+rate = '100/50 years'
+accuracy = 'strict'
+[[limit]]
+name = 'closed'
+rate = '0/s'
+";
+
+/// Starts two nodes, and pauses Redis. Then stops the first node while its check for the whole quota is at Redis.
+async fn stop_during_check(redis: &Redis) -> (Vec<Daemon>, Http1<TcpStream>) {
+    let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    redis.signal("STOP");
+
+    // the first check needs no Redis, and its response shows that the node has read both
+    let pipeline = ["closed", "quota"].map(|limit| {
+        let body = json!({"limit": limit, "key": "k", "cost": 100}).to_string();
+        request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes())
+    });
+    let mut connection = daemons[0].connect().await;
+    connection.send(pipeline.concat()).await;
+    connection.response().await;
+
+    daemons[0].signal("TERM");
+    (daemons, connection)
+}
+
+#[tokio::test]
+async fn a_stopping_node_reports_the_grant_that_redis_is_deciding() {
+    // the node waits for only a second, which a busy machine can miss
+    until("Redis replies in time", async || {
+        let redis = Redis::start().await;
+        let (daemons, mut connection) = stop_during_check(&redis).await;
+        until("the node drains", async || !daemons[0].ready().await).await;
+        redis.signal("CONT");
+
+        let response = connection.response().await;
+        if response.status == 503 {
+            return false;
+        }
+
+        assert_eq!(response.json()["allowed"], true);
+        let is_billed = async || daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"] == 100;
+        until("the peer has the grant", is_billed).await;
+        true
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_grant_that_redis_sends_after_the_node_has_left_gets_status_503() {
+    let redis = Redis::start().await;
+    let (daemons, mut connection) = stop_during_check(&redis).await;
+    until("the node has left", async || daemons[1].peers("alive").await.is_empty()).await;
+    redis.signal("CONT");
+
+    connection.response().await.assert_problem(503, "unavailable", &[]);
+}
