@@ -140,6 +140,9 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult 
     let body = body::read(request).await?;
     let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
+
+    // a node that stops waits for the charge of a denial too
+    let _under_way = api.driver.admit_change();
     let mut decision = api.finish(&wanted, api.begin_with(&wanted, hold)?, None).await?;
     if decision.reason.is_some() && cost > 0 {
         decision = api.driver.count_denied(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;

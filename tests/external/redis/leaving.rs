@@ -17,16 +17,16 @@ name = 'closed'
 rate = '0/s'
 ";
 
-/// Starts two nodes, and pauses Redis. Then stops the first node while its check for the whole quota is at Redis.
-async fn stop_during_check(redis: &Redis) -> (Vec<Daemon>, Http1<TcpStream>) {
+/// Starts two nodes, and pauses Redis. Then stops the first node while its request for `cost` tokens is at Redis.
+async fn stop_during_request(redis: &Redis, path: &str, cost: u64) -> (Vec<Daemon>, Http1<TcpStream>) {
     let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
     all_decide(&daemons, "redis").await;
     redis.signal("STOP");
 
-    // the first check needs no Redis, and its response shows that the node has read both
-    let pipeline = ["closed", "quota"].map(|limit| {
-        let body = json!({"limit": limit, "key": "k", "cost": 100}).to_string();
-        request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes())
+    // the first request needs no Redis, and its response shows that the node has read both
+    let pipeline = [("/v1/check", "closed"), (path, "quota")].map(|(path, limit)| {
+        let body = json!({"limit": limit, "key": "k", "cost": cost}).to_string();
+        request("POST", path, &[("content-type", "application/json")], body.as_bytes())
     });
     let mut connection = daemons[0].connect().await;
     connection.send(pipeline.concat()).await;
@@ -36,32 +36,39 @@ async fn stop_during_check(redis: &Redis) -> (Vec<Daemon>, Http1<TcpStream>) {
     (daemons, connection)
 }
 
+/// Lets Redis reply while the node stops, and waits until the peer bills `cost`. Returns false if the node has
+/// responded with 503. It waits for only a second, which a busy machine can miss.
+async fn is_billed_after_stop(path: &str, cost: u64) -> bool {
+    let redis = Redis::start().await;
+    let (daemons, mut connection) = stop_during_request(&redis, path, cost).await;
+    until("the node drains", async || !daemons[0].ready().await).await;
+    redis.signal("CONT");
+
+    let response = connection.response().await;
+    if response.status == 503 {
+        return false;
+    }
+
+    assert_eq!(response.json()["allowed"], cost <= 100);
+    let is_billed = async || daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"] == cost;
+    until("the peer has the tokens", is_billed).await;
+    true
+}
+
 #[tokio::test]
 async fn a_stopping_node_reports_the_grant_that_redis_is_deciding() {
-    // the node waits for only a second, which a busy machine can miss
-    until("Redis replies in time", async || {
-        let redis = Redis::start().await;
-        let (daemons, mut connection) = stop_during_check(&redis).await;
-        until("the node drains", async || !daemons[0].ready().await).await;
-        redis.signal("CONT");
+    until("Redis replies in time", async || is_billed_after_stop("/v1/check", 100).await).await;
+}
 
-        let response = connection.response().await;
-        if response.status == 503 {
-            return false;
-        }
-
-        assert_eq!(response.json()["allowed"], true);
-        let is_billed = async || daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"] == 100;
-        until("the peer has the grant", is_billed).await;
-        true
-    })
-    .await;
+#[tokio::test]
+async fn a_stopping_node_reports_the_denied_count_that_redis_is_deciding() {
+    until("Redis replies in time", async || is_billed_after_stop("/v1/count", 101).await).await;
 }
 
 #[tokio::test]
 async fn a_grant_that_redis_sends_after_the_node_has_left_gets_status_503() {
     let redis = Redis::start().await;
-    let (daemons, mut connection) = stop_during_check(&redis).await;
+    let (daemons, mut connection) = stop_during_request(&redis, "/v1/check", 100).await;
     until("the node has left", async || daemons[1].peers("alive").await.is_empty()).await;
     redis.signal("CONT");
 
