@@ -1,4 +1,4 @@
-# Runs all random tests with new seeds. The log of a failure ends with the lines to add to tests/seeds.txt.
+# Runs all random tests with new seeds. The log of a failure ends with the lines to add to tests/random/seeds.txt.
 name: Soak
 
 on:
@@ -15,7 +15,7 @@ env:
 
 jobs:
   soak:
-    name: tests/soak
+    name: tests/random/soak
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -26,11 +26,11 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Install what tests/soak expects
+      - name: Install what tests/random/soak expects
         run: |
           apt-get update
           apt-get install --yes --no-install-recommends procps redis-server
-      - run: bash tests/soak 120
+      - run: bash tests/random/soak 120
       - name: Show the seeds to keep
         if: failure()
         run: |

@@ -1,4 +1,4 @@
-"""Builds the programs, runs the parts of the benchmark, and writes their results; see tests/bench."""
+"""Builds the programs, runs the parts of the benchmark, and writes their results; see tests/benchmark/run."""
 
 import argparse
 import json
@@ -70,7 +70,7 @@ PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 
 
 def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="tests/bench")
+    parser = argparse.ArgumentParser(prog="tests/benchmark/run")
     parser.add_argument("parts", nargs="*", help=f"any of {', '.join(PARTS)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="tiny sizes, only to see that the parts run")
     parser.add_argument("--no-table", action="store_true", help="leave docs/internals/benchmarks.md as it is")

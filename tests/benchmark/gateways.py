@@ -111,7 +111,7 @@ def row(fleet: Fleet, gateway: Gateway, app: int) -> list[str]:
 
 def measure(setup: Setup) -> str:
     if not (PROGRAMS / "bin/traefik").exists():
-        raise MeasurementError("the gateways are missing; `bash tests/packages` installs them")
+        raise MeasurementError("the gateways are missing; `bash tests/setup/packages` installs them")
     limits = re.sub(r'(?m)^rate = ".*"', 'rate = "1M/s"', (ROOT / "config/gateways/spillgate.toml").read_text())
     with Fleet(setup, limits) as fleet:
         fleet.single(SERVER_CORE)

@@ -1,4 +1,4 @@
-//! The load generator of `tests/bench`: HTTP over TCP or a Unix socket, with or without pipelining.
+//! The load generator of `tests/benchmark/run`: HTTP over TCP or a Unix socket, with or without pipelining.
 //!
 //! `load TARGET CONNECTIONS PIPELINE SECONDS PATH BODY...` sends the bodies in turn with POST, PIPELINE of them at once
 //! on each connection. It prints how many requests were answered with 200 and how many were not.

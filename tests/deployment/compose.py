@@ -24,13 +24,13 @@ PEERS_HOST = "127.0.84.71"
 
 
 def read_project() -> Any:
-    """The file as Compose reads it. tests/packages installs one of the two programs."""
+    """The file as Compose reads it. tests/setup/packages installs one of the two programs."""
     clean = ["env", "-u", "SPILLGATE_IMAGE"]
     arguments = ["--file", FILE, "--env-file", os.devnull, "config"]
     if (docker := ROOT / "target/docker-compose/bin/docker-compose").exists():
         return read_yaml(run(*clean, docker, *arguments))
     podman = ROOT / "target/podman-compose"
-    hold(podman.exists(), "neither docker-compose nor podman-compose is installed; run tests/packages")
+    hold(podman.exists(), "neither docker-compose nor podman-compose is installed; run tests/setup/packages")
     return read_yaml(run(*clean, f"PYTHONPATH={podman}", podman / "bin/podman-compose", "--dry-run", *arguments))
 
 

@@ -227,7 +227,7 @@ fn median(mut numbers: Vec<f64>) -> f64 {
     numbers[numbers.len() / 2]
 }
 
-/// Whether `tests/bench` has asked, with `--json`, for only the figures of docs/internals/benchmarks.md.
+/// Whether `tests/benchmark/run` has asked, with `--json`, for only the figures of docs/internals/benchmarks.md.
 fn is_for_page() -> bool {
     std::env::args().any(|a| a == "--json")
 }

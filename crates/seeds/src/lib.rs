@@ -1,7 +1,7 @@
 //! Chooses the seeds of a random test, runs them, and says how to repeat a failure.
 //!
-//! The name of a random test begins with `random_`, so that `tests/soak` finds it. By default, the test runs its usual
-//! seeds and those that `tests/seeds.txt` lists for it. Two environment variables change that:
+//! The name of a random test begins with `random_`, so that `tests/random/soak` finds it. By default, the test runs its usual
+//! seeds and those that `tests/random/seeds.txt` lists for it. Two environment variables change that:
 //!
 //! | variable | meaning |
 //! | --- | --- |
@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The file with the seeds that have failed. Its first lines describe its format.
-const FAILED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/seeds.txt");
+const FAILED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/random/seeds.txt");
 
 /// Calls `trial` with each seed of the calling test, on all cores.
 ///
@@ -34,7 +34,7 @@ pub fn run_at_once(threads: usize, usual: Range<u64>, trial: impl Fn(u64) + Sync
     // the test harness names each thread after its test
     let path = thread::current().name().unwrap_or_default().to_owned();
     let name = path.rsplit("::").next().unwrap_or_default();
-    assert!(name.starts_with("random_"), "tests/soak only finds {path:?} if its name begins with `random_`");
+    assert!(name.starts_with("random_"), "tests/random/soak only finds {path:?} if its name begins with `random_`");
     let listed: Vec<FailedSeed> = failed_seeds().into_iter().filter(|failed| failed.test == name).collect();
     let (range, kept) = match std::env::var("SPILLGATE_SEEDS") {
         Ok(text) => (parse_seeds(&text).expect("SPILLGATE_SEEDS must be like 57 or 0..1000"), &[][..]),
@@ -65,8 +65,12 @@ fn complaint(path: &str, Outcome { seed, panic }: &Outcome, listed: &[FailedSeed
     match (panic, known) {
         (None, None) => None,
         (Some(message), Some(known)) if message.contains(known) => None,
-        (Some(_), Some(known)) => Some(format!("seed {seed} fails, but not with {known:?} as tests/seeds.txt says")),
-        (None, Some(_)) => Some(format!("seed {seed} passes, but tests/seeds.txt says that it is known to fail")),
+        (Some(_), Some(known)) => {
+            Some(format!("seed {seed} fails, but not with {known:?} as tests/random/seeds.txt says"))
+        }
+        (None, Some(_)) => {
+            Some(format!("seed {seed} passes, but tests/random/seeds.txt says that it is known to fail"))
+        }
         (Some(_), None) => Some(repeating_command(path, *seed)),
     }
 }
@@ -131,12 +135,12 @@ fn parse_seeds(text: &str) -> Option<Range<u64>> {
 }
 
 fn failed_seeds() -> Vec<FailedSeed> {
-    let text = std::fs::read_to_string(FAILED_SEEDS).expect("tests/seeds.txt can be read");
+    let text = std::fs::read_to_string(FAILED_SEEDS).expect("tests/random/seeds.txt can be read");
     let read = |line: &str| {
         let failed = parse_line(line);
         assert!(
             failed.is_some(),
-            "tests/seeds.txt: {line:?} is not like `TEST SEED` or `TEST SEED known: CAUSE | MESSAGE`"
+            "tests/random/seeds.txt: {line:?} is not like `TEST SEED` or `TEST SEED known: CAUSE | MESSAGE`"
         );
         failed
     };
@@ -153,7 +157,7 @@ fn parse_line(line: &str) -> Option<FailedSeed> {
     Some(FailedSeed { test: test.to_owned(), seed: seed.parse().ok()?, known })
 }
 
-/// The command that runs one seed of the test at `path` in this test program. `tests/soak` reads these commands.
+/// The command that runs one seed of the test at `path` in this test program. `tests/random/soak` reads these commands.
 fn repeating_command(path: &str, seed: u64) -> String {
     let program = std::env::current_exe().unwrap_or_default();
     // cargo names the program after its target, and appends a hash
@@ -213,7 +217,7 @@ mod tests {
             let arguments =
                 ["-rqF", "--include=*.rs", &format!("fn {test}("), "crates", "tests/integration", "tests/external"];
             let found = Command::new("grep").args(arguments).current_dir(root).status().unwrap();
-            assert!(found.success(), "tests/seeds.txt names the test {test}, which does not exist");
+            assert!(found.success(), "tests/random/seeds.txt names the test {test}, which does not exist");
         }
     }
 }

@@ -144,7 +144,10 @@ async fn a_browser_shows_all_of_the_report() {
     let file = directory.path().join("out/report.html");
     for font in FONTS {
         let found = std::process::Command::new("fc-list").args(["--quiet", font]).status();
-        assert!(found.is_ok_and(|status| status.success()), "the font {font} is missing; tests/packages installs it");
+        assert!(
+            found.is_ok_and(|status| status.success()),
+            "the font {font} is missing; tests/setup/packages installs it"
+        );
     }
     let mut browser = Browser::start().await;
     for window in WIDTHS.into_iter().flat_map(|width| [(width, false), (width, true)]) {

@@ -15,7 +15,8 @@ async fn completions_are_valid_scripts() {
         let file = directory.path().join("script");
         std::fs::write(&file, run(&["completions", shell]).await.good()).unwrap();
 
-        let checked = std::process::Command::new(shell).arg(check).arg(&file).output().expect("see tests/packages");
+        let checked =
+            std::process::Command::new(shell).arg(check).arg(&file).output().expect("see tests/setup/packages");
         assert!(checked.status.success(), "{shell}: {}", String::from_utf8_lossy(&checked.stderr));
     }
 }

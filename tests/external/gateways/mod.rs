@@ -19,7 +19,10 @@ fn program(path: &str) -> PathBuf {
 /// A program of the distribution. It may be in a directory that only root has in its PATH.
 fn of_distribution(name: &str) -> PathBuf {
     let found = ["/usr/sbin", "/usr/bin", "/usr/local/sbin"].map(|directory| Path::new(directory).join(name));
-    found.into_iter().find(|path| path.exists()).unwrap_or_else(|| panic!("there is no {name}: run tests/packages"))
+    found
+        .into_iter()
+        .find(|path| path.exists())
+        .unwrap_or_else(|| panic!("there is no {name}: run tests/setup/packages"))
 }
 
 /// Adds a server's own settings to a shipped file, in front of `before`.

@@ -16,7 +16,7 @@ fn boundaries_agree_with_zoneinfo_in_every_zone_over_ten_years() {
     python.env("PYTHONPATH", format!("{root}/target/tzdata")).env("PYTHONTZPATH", "");
     let output = python.arg(format!("{root}/tests/external/limits/zones.py")).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.lines().count() > 590 * 21, "run tests/packages: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(text.lines().count() > 590 * 21, "run tests/setup/packages: {}", String::from_utf8_lossy(&output.stderr));
     for line in text.lines() {
         let [zone, rate, starts, first, count, checksum] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
         let anchor = Anchor { zone: zone.parse().unwrap(), starts: starts.parse().unwrap() };

@@ -27,7 +27,7 @@ async fn start_proxy(command: &[&str], config: &str, port: u16) -> Child {
 
     let mut proxy = Command::new(command[0]);
     proxy.env("PATH", std::env::var("PATH").unwrap() + ":/usr/sbin").args(&command[1..]).arg(file.path());
-    let child = proxy.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("tests/packages installs it");
+    let child = proxy.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("tests/setup/packages installs it");
     until("the proxy listens", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
     child
 }

@@ -38,7 +38,7 @@ impl Memcached {
         // only root has to name a user, and others ignore it
         command.args(["-l", "127.0.0.1", "-u", "root", "-t", "1", "-p", &port.to_string()]).args(arguments);
         let child =
-            command.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("tests/packages installs memcached");
+            command.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("tests/setup/packages installs memcached");
         until("Memcached listens", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
         Self { port, child }
     }

@@ -34,7 +34,7 @@ def build() -> None:
     for name, source in files.items():
         (context / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source or f"/{name}", context / name)
-    # cargo may need the network to collect the notices; tests/deploy checks them
+    # cargo may need the network to collect the notices; tests/deployment/run checks them
     (context / "src/target/dist/notices").mkdir()
     (context / "src/target/dist/notices/libraries.txt").touch()
     run("strip", context / "src/target/dist/spillgate")

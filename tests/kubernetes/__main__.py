@@ -29,7 +29,7 @@ CASES = {case.__name__.replace("_", "-"): case for case in SHARED + SEPARATE + L
 def arguments() -> argparse.Namespace:
     cases = "cases:\n" + "\n".join(f"  {name:16} {case.__doc__}" for name, case in CASES.items())
     parser = argparse.ArgumentParser(
-        "tests/kubernetes", description=__doc__, epilog=cases, formatter_class=argparse.RawDescriptionHelpFormatter
+        "tests/kubernetes/run", description=__doc__, epilog=cases, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("cases", nargs="*", metavar="CASE", help="default: all")
     parser.add_argument("--ipv6", action="store_true", help="a cluster with only IPv6; the case upgrade needs IPv4")
