@@ -183,7 +183,7 @@ async fn a_node_that_is_killed_for_an_upgrade_or_a_rollback_loses_only_its_last_
 }
 
 #[tokio::test]
-async fn a_node_of_the_last_release_is_named_and_keeps_switches_through_a_rollback() {
+async fn a_node_of_the_last_release_obeys_switches_and_keeps_them_through_a_rollback() {
     let limits = "[[limit]]\nname = 'api'\nrate = '0/s'\n";
     let mut fleet = Fleet::start(TempDir::new().unwrap(), &["a", "b"], limits, &last_release(), &time(0, 12)).await;
     let restart_as = async |mut daemon: Daemon, program: PathBuf| {
@@ -196,13 +196,16 @@ async fn a_node_of_the_last_release_is_named_and_keeps_switches_through_a_rollba
 
     let new = restart_as(fleet.daemons.remove(1), program().into()).await;
     for command in ["limit off api", "ban set api 192.0.2.0/24 --for 1h"] {
-        assert!(new.command(command).await.err.contains("too old to obey this: a"), "{command}");
+        let outcome = new.command(command).await;
+        assert!(outcome.code == 0 && !outcome.err.contains("too old"), "{command}: {outcome:?}");
     }
-    assert_eq!(new.get("/v1/denials").await["missing"][0], "a");
-    fleet.daemons[0].command("denials").await.assert_fails(2, &["too old"]);
+    until("the other node obeys", async || fleet.daemons[0].check("k", 1).await["allowed"] == true).await;
+    until("it reports its denials", async || new.get("/v1/denials").await["missing"][0].is_null()).await;
+    fleet.daemons[0].command("denials").await.good();
 
     let old = restart_as(new, last_release()).await;
-    assert_eq!(old.check("k", 1).await["allowed"], false);
+    assert_eq!(old.check("k", 1).await["allowed"], true);
+    assert_eq!(old.get("/v1/bans").await["bans"][0]["key"], "192.0.2.0/24");
     assert!(old.get("/v1/cluster").await["health"]["files_set_aside"][0].is_null());
     assert_eq!(restart_as(old, program().into()).await.check("k", 1).await["allowed"], true);
 }

@@ -25,13 +25,14 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 6] = [
+const SAMPLES: [Sample; 7] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
     Sample { folder: "0.3.0", time: "2026-12-27T00:00:00Z", holds: in_0_3_0 },
     Sample { folder: "0.4.0", time: "2026-12-31T04:45:00Z", holds: in_0_4_0 },
     Sample { folder: "0.5.0", time: "2026-12-31T21:27:00Z", holds: in_0_5_0 },
+    Sample { folder: "0.6.0", time: "2027-01-02T05:33:00Z", holds: in_0_6_0 },
 ];
 
 /// Only a snapshot.
@@ -54,32 +55,44 @@ fn in_0_2_0(bob: i64) -> Vec<Fact> {
         Fact::get("/v1/leases", json!({"leases": [{"holder": "sample"}]})),
     ];
     let live = debt_and_live_limit(json!({"algorithm": "fixed-window", "accuracy": "bounded"}), bob);
-    [in_6a05d67(bob), live, plan_lease_and_ban(&[carol], "2027-12-26T09:34", bob), rest].concat()
+    [in_6a05d67(bob), live, plan_lease_and_bans(&[carol], &[ban("2027-12-26T09:34")], bob), rest].concat()
 }
 
 /// The rows are in `spillgate.usage`. The live limit and the top-up are in `spillgate.keys`.
 fn in_0_3_0(bob: i64) -> Vec<Fact> {
-    with_rows("2026-12-26T23:58:00Z", "2036-12-23T23:56", bob, &[], &[])
+    with_rows("2026-12-26T23:58:00Z", &[ban("2036-12-23T23:56")], bob, &[], &[])
 }
 
 /// `spillgate.usage` has each node's cells.
 fn in_0_4_0(bob: i64) -> Vec<Fact> {
-    with_rows("2026-12-31T04:40:00Z", "2036-12-28T04:38", bob, &[], &[])
+    with_rows("2026-12-31T04:40:00Z", &[ban("2036-12-28T04:38")], bob, &[], &[])
 }
 
 /// `spillgate.usage` has a reset, and `spillgate.keys` has settings that two `PATCH` requests have made.
 fn in_0_5_0(bob: i64) -> Vec<Fact> {
-    let turn = "2026-12-31T21:22:00Z";
+    with_reset("2026-12-31T21:22:00Z", &[ban("2036-12-28T21:20")], bob)
+}
+
+/// `spillgate.keys` has a limit that is off, and the ban of a network.
+fn in_0_6_0(bob: i64) -> Vec<Fact> {
+    let network = json!({"limit": "bucket", "key": "203.0.113.0/24", "until": "2036-12-30T05:28..."});
+
+    let mut facts = with_reset("2027-01-02T05:28:00Z", &[ban("2036-12-30T05:26"), network], bob);
+    facts.push(Fact::get("/v1/limits", json!({"off": [{"limit": "counter"}]})));
+    facts
+}
+
+fn with_reset(turn: &str, bans: &[Value], bob: i64) -> Vec<Fact> {
     let erin = json!({"key": "erin", "starts_at": turn, "used": 9, "final": false});
     let frank = json!({"key": "frank", "plan": "gold", "timezone": "Asia/Tokyo"});
 
-    let mut facts = with_rows(turn, "2036-12-28T21:20", bob, &[erin], &[frank]);
+    let mut facts = with_rows(turn, bans, bob, &[erin], &[frank]);
     facts.extend([Fact::used("billed", "erin", 9, 1000), Fact::used("calendar", "frank", 0, 5000)]);
     facts
 }
 
 /// `turn` is when the billed year has ended. `more_rows` are under `billed`, and `more_keys` under `calendar`.
-fn with_rows(turn: &str, banned_until: &str, bob: i64, more_rows: &[Value], more_keys: &[Value]) -> Vec<Fact> {
+fn with_rows(turn: &str, bans: &[Value], bob: i64, more_rows: &[Value], more_keys: &[Value]) -> Vec<Fact> {
     let mut billed = json!([
         {"key": "alice", "starts_at": turn, "used": 7, "capacity": 1000, "extra": 500, "final": false},
         {"key": "alice", "ends_at": turn, "used": 300, "capacity": 1000, "extra": 0, "final": true},
@@ -96,7 +109,7 @@ fn with_rows(turn: &str, banned_until: &str, bob: i64, more_rows: &[Value], more
         vec![Fact::rows("billed", billed), Fact::rows("calendar", calendar), Fact::used("billed", "alice", 7, 1500)];
     let live = debt_and_live_limit(json!({"algorithm": "token-bucket", "burst": 1000}), bob);
     let keys = [&[json!({"key": "carol", "plan": "gold"})], more_keys].concat();
-    [rows, in_6a05d67(bob), live, plan_lease_and_ban(&keys, banned_until, bob)].concat()
+    [rows, in_6a05d67(bob), live, plan_lease_and_bans(&keys, bans, bob)].concat()
 }
 
 fn usage(limits: &[&str], bob: i64) -> Vec<Fact> {
@@ -114,15 +127,18 @@ fn debt_and_live_limit(mut live: Value, bob: i64) -> Vec<Fact> {
     [facts, usage(&["set-live"], bob)].concat()
 }
 
-fn plan_lease_and_ban(keys: &[Value], banned_until: &str, bob: i64) -> Vec<Fact> {
+fn ban(until: &str) -> Value {
+    json!({"limit": "calendar", "key": "mallory", "until": format!("{until}...")})
+}
+
+fn plan_lease_and_bans(keys: &[Value], bans: &[Value], bob: i64) -> Vec<Fact> {
     let lease = json!({"limit": "calendar", "key": "dave", "cost": 40, "state": "held"});
-    let ban = json!({"limit": "calendar", "key": "mallory", "until": format!("{banned_until}...")});
     let facts = vec![
         Fact::get("/v1/limits/calendar/keys", json!({"keys": keys})),
         Fact::used("calendar", "carol", 1500, 5000),
         Fact::get("/v1/leases", json!({"leases": [lease]})),
         Fact::used("calendar", "dave", 40, 1000),
-        Fact::get("/v1/bans", json!({"bans": [ban]})),
+        Fact::get("/v1/bans", json!({"bans": bans})),
         Fact::peek("calendar", "mallory", json!({"allowed": false, "reason": "banned"})),
     ];
     [facts, usage(&["calendar", "counter"], bob)].concat()
