@@ -55,7 +55,7 @@ end
 -- The total from which the count was restored, without the tokens that have come back since. It is nil if the
 -- algorithm has changed.
 local function told_now(s, a)
-  local text, none = s.notes.told_count, s.algorithm.none(a)
+  local text, none = s.notes.told_count or '', s.algorithm.none(a)
   local has_same_form = string.match(text, '^%a+') == string.match((s.algorithm.write(none, a)), '^%a+')
   return s.algorithm.read(text, a) or has_same_form and none or nil
 end
@@ -65,17 +65,14 @@ end
 local function restore(s, a)
   local n, algorithm = s.notes, s.algorithm
   if n.told_at > 0 and a.answered <= n.told_at then return end
-  -- the node may have asked between the loss and the heartbeat that showed it
-  local is_total_of_new_count = a.outage < n.begun and n.begun <= a.answered and a.answered < now
-  if is_total_of_new_count then return end
   if a.used < n.told then lower(s, a) end
   local newer = algorithm.none(a)
   algorithm.know(newer, a)
   if n.told_at == 0 then
+    -- the count's other tokens came from a snapshot, a cluster or a receipt, so this total may include them
+    local fresh = math.min(n.fresh, s.used)
     algorithm.know(s, a)
-  elseif not n.told_count then
-    -- version 0.3.0 has written the notes, so the age of the older total is unknown
-    algorithm.owe(s, a, a.used - n.told)
+    algorithm.owe(s, a, math.max(0, newer.used + fresh - s.used))
   elseif not told_now(s, a) then
     algorithm.owe(s, a, a.used - math.min(n.told, s.used))
     algorithm.know(s, a)
@@ -182,22 +179,27 @@ local function delete_merged(a)
   end
 end
 
--- Keys can be deleted while the connections stay open, by FLUSHALL or an eviction. The node then doesn't know of the
--- loss. Returns the comparison that makes up for it, or nil. That takes the place of the `missed` tokens of the node's
--- receipt, because the totals include them.
-local function comparison_after_deletion(n, a, is_found, missed)
-  local sends_total = a.compare == 'if_missing' or a.compare == 'raise'
-  if not sends_total or a.debt ~= 'none' then return nil end
-  local has_lost_total = a.answered > 0 and a.answered < n.begun and (a.used > 0 or missed ~= 0)
-  -- a count that has begun without a total is made up of receipts instead
-  local takes_totals = not is_found or n.told_at > 0
-  if has_lost_total and takes_totals then return 'restore' end
-  local has_lost_receipt = missed ~= 0 and n.sum_read == 0
+-- Returns the comparison that makes up for a loss of the key, or nil. Keys can be deleted while the connections stay
+-- open, by FLUSHALL or an eviction. So the count's own age shows the loss, and not the node's heartbeats:
+-- only a total that Redis has told before the count began is restored.
+local function comparison_after_loss(n, a, has_lost_receipt)
+  local is_older = a.answered > 0 and a.answered < n.begun
+  if a.compare == 'restore' then
+    -- a time in the future is that of another server
+    if is_older or a.answered >= now then return 'restore' end
+    return n.lowered < a.answered and 'raise' or 'if_missing'
+  end
+
+  -- after a failover, the receipts make up the count, unless another node has restored it
+  local takes_total = a.compare == 'if_missing' or a.compare == 'raise' or is_older and n.told_count
+  if not takes_total or a.server == 0 or a.debt ~= 'none' then return nil end
+  if is_older then return 'restore' end
+  if not has_lost_receipt then return nil end
+
   local has_total_of_cluster = a.answered == 0 and a.is_fallback == 0
-  if has_lost_receipt and has_total_of_cluster then return 'raise' end
+  if has_total_of_cluster then return 'raise' end
   local has_kept_count = n.begun == 0
-  if has_lost_receipt and has_kept_count then return 'if_missing' end
-  return nil
+  return has_kept_count and 'if_missing' or nil
 end
 
 -- Repeats what Redis has lost of the node's changes, and makes the node's reset. Also adds the debt of the node's earlier
@@ -209,16 +211,16 @@ local function catch_up(s, a, is_found)
   local function still_used(tokens) return has_periods(a) and tokens or math.min(tokens, math.ceil(a.used)) end
   -- in a cluster, a reset cancels all grants that were made before their node had heard of it
   local outage = a.has_peers == 1 and 0 or a.outage
-  if n.resumed < outage then n.resumed, n.fresh = now, 0 end
+  if n.resumed < outage then n.resumed, n.fresh = now, n.begun > outage and n.fresh or 0 end
   -- if another node has reset the key since the outage began, the refunded tokens are back already
   local is_reset_since = outage > 0 and n.mark * 1000 > outage and n.mark > math.max(a.mark, a.reset)
   if is_reset_since and a.is_catching_up == 1 then a.owed = math.max(0, a.owed) end
-  if a.server > 0 then
-    missed, is_new = notes.read_receipt(n, a)
-    local comparison = comparison_after_deletion(n, a, is_found, missed)
-    if comparison then a.compare, missed = comparison, 0 end
-  end
-  owe(s, a, still_used(missed))
+  if a.server > 0 then missed, is_new = notes.read_receipt(n, a) end
+  local has_lost_receipt = missed ~= 0 and n.sum_read == 0
+  local comparison = comparison_after_loss(n, a, has_lost_receipt)
+  a.compare = comparison or a.compare
+  -- a total includes the changes of a lost receipt
+  if not (comparison and has_lost_receipt) then owe(s, a, still_used(missed)) end
   local resets = a.reset > n.mark
   if resets then
     -- a reset that was made during an outage spares what the other nodes have reported since
@@ -328,7 +330,7 @@ for key, s in pairs(states) do
     redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
     n.changed = now
     -- the restored tokens move into another period with the count
-    local told = s.moved and n.told_count and told_now(s, a)
+    local told = s.moved and told_now(s, a)
     if told then n.told_count, n.dirty = (s.algorithm.write(told, a)), true end
     if s.used > s.used_before + HAIR and n.agreed ~= a.cluster then set_agreed(s, a, 0) end
     n.written = a.is_fallback == 1 and now or n.written

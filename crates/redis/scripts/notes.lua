@@ -11,7 +11,7 @@
 --   changed  when the count last changed
 --   agreed   the id of the cluster that has all tokens of the count, or 0
 --   resumed  when a node without peers first asked for the count after an outage of Redis
---   fresh    the tokens that have been added since
+--   fresh    the tokens that have been added since then, or since `begun` if that is after the outage
 --   begun    when the count was made, or 0 if it is older than the hash
 -- Version 0.3.0 drops the last five, so a count that it has written is not lowered. Version 0.4.0 drops the last.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
@@ -38,6 +38,8 @@ function notes.read(key)
     n[name] = tonumber(next_word() or 0) or 0
   end
   if now - n.lowered > CREDIT_LIFE then n.credit = 0 end
+  -- the clock was put back, so this count's own totals would seem older than the count
+  if now < n.begun then n.begun, n.dirty = 0, true end
   return n
 end
 

@@ -358,6 +358,7 @@ impl Limiter {
         let mut at_store = AtStore(entry);
         let account = at_store.open_account(&query.episode, self.silent_since(), now);
         let is_newest = account.note_counted(query, reply, granted.cast_signed(), granted_before, now.at);
+        account.note_grant_of_store(query, granted);
         if let StoreUsage::Window { number, .. } = reply.used {
             at_store.adopt_window(number, now);
         }

@@ -113,7 +113,7 @@ pub enum Compare {
     /// The store has lost its data, and the usage comes from the store's own last response to this node.
     ///
     /// Of the responses that the nodes send back, the store takes the newest. It adds what the nodes have reported
-    /// since the loss.
+    /// since the loss. A response from after the loss only raises the count.
     Restore,
     /// The store replaces its count with the usage, even if that is lower. The nodes have decided by themselves for a
     /// time, and may have refunded tokens.
@@ -243,6 +243,7 @@ pub struct StoreQuery {
     /// last refund or reset.
     pub age: Option<Nanos>,
     /// If [`Self::known`] comes from the store itself, the [`StoreReply::wall`] of that response. Otherwise 0.
+    /// It is also 0 if the node has only read a count without tokens.
     pub answered: u64,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,

@@ -59,6 +59,23 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
     }
 }
 
+/// Another episode begins when a heartbeat shows that the store has lost its data.
+#[test]
+fn a_grant_that_is_in_flight_when_another_episode_begins_is_not_owed_again() {
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
+    let mut cluster = Cluster::new(3, &limits(Algorithm::FixedWindow, 300));
+    let owed = cluster.call(0, |node, now, _| {
+        let first = &query(node, &check, 1, now);
+        let second = &query(node, &check, 2, now);
+        for query in [first, second] {
+            let response = StoreResponse { key: "k", query, reply: &reply(query, 40, now), is_alone: false };
+            assert!(node.limiter().apply_check(response, Attempt::First, true, now).unwrap().allowed);
+        }
+        query(node, &check, 2, now).owed
+    });
+    assert_eq!(owed, 0);
+}
+
 #[test]
 fn an_idle_key_stays_until_the_store_has_a_withdrawn_grant_back() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };

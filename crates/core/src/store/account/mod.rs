@@ -18,7 +18,7 @@ use self::query::Queries;
 use self::receipt::OwnReceipt;
 pub use self::receipt::receipt_part;
 use self::response::Response;
-use super::{Episode, StoreUsage};
+use super::{Episode, StoreQuery, StoreUsage};
 use crate::algorithm::Meter;
 use crate::time::Now;
 
@@ -92,8 +92,19 @@ impl Account {
         Self { counted: granted, ..Self::new(self.episode, self.queries.server, now) }
     }
 
-    pub const fn is_of(&self, episode: &Episode) -> bool {
-        self.episode == episode.number
+    /// Whether the account has to begin again for this episode.
+    pub const fn is_before(&self, episode: &Episode) -> bool {
+        self.episode < episode.number
+    }
+
+    /// Notes that the node is about to grant `tokens` that the store has taken for `query`.
+    ///
+    /// If another episode has begun since the query, its response is ignored. The tokens are not owed all the same: the
+    /// store has counted them, or gets them with the cluster's total.
+    pub const fn note_grant_of_store(&mut self, query: &StoreQuery, tokens: u64) {
+        if query.account.is_some() && query.episode.number < self.episode {
+            self.counted = self.counted.wrapping_add_unsigned(tokens);
+        }
     }
 
     /// The granted tokens that the store has not counted. Negative if more were refunded.

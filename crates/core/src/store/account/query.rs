@@ -20,6 +20,9 @@ pub(super) struct Queries {
     pub has_ended: bool,
     /// The [`Episode::server`] of the newest query.
     pub server: u32,
+    /// The last [`Episode::server`] that has corrected its count by this node's receipt. That undoes the earlier
+    /// queries which had no response yet.
+    pub corrected_by: u32,
 }
 
 /// What the node itself has counted under a key.
@@ -62,6 +65,9 @@ impl Account {
         query.owed = self.owed(granted);
         self.queries.under_way = self.uncounted(granted);
         self.queries.open += 1;
+        if episode.server > self.queries.server && self.has_valid_receipt(&episode) {
+            self.queries.corrected_by = episode.server;
+        }
         self.queries.server = episode.server;
         self.has_lowered |= query.op.lowers();
 
@@ -81,6 +87,10 @@ impl Account {
         self.add_usage(query, own, granted);
         if matches!(query.compare, Compare::Restore | Compare::IfMissing) {
             self.add_unadopted(query, rule, now);
+        }
+        if query.known.is_unused() && !self.has_changed_count() {
+            // The store may have responded after it had lost the key. Such a total must not replace another node's.
+            query.answered = 0;
         }
         self.add_reset(query, rule, own.reset, now);
     }

@@ -50,8 +50,18 @@ impl Account {
             // does not look like a lost write.
             self.receipt = OwnReceipt { id: self.receipt.id + 1, sum: 0, part, ends: Instant::NEVER };
         }
-        let store_has_kept_data = self.answered_by >= episode.first_server;
-        Receipt { id: self.receipt.id, server: episode.server, sum: store_has_kept_data.then_some(self.receipt.sum) }
+        let sum = self.has_valid_receipt(episode).then_some(self.receipt.sum);
+        Receipt { id: self.receipt.id, server: episode.server, sum }
+    }
+
+    /// Whether the store has kept its data since its last response for this key.
+    pub(super) const fn has_valid_receipt(&self, episode: &Episode) -> bool {
+        self.answered_by >= episode.first_server
+    }
+
+    /// Whether this node has taken tokens or given some back, and has not only read the store's count.
+    pub(super) const fn has_changed_count(&self) -> bool {
+        self.has_lowered || self.receipt.sum != 0
     }
 }
 

@@ -51,9 +51,10 @@ impl Account {
         self.undo_query(query);
         let Episode { server, round, is_catching_up, .. } = query.episode;
         // A response is ignored if it belongs to an earlier account, or to a server from before a failover. In the
-        // second case, the receipt decides which of the old server's changes count.
+        // second case, the receipt decides which of the old server's changes count. A loss of all data leaves no
+        // receipt to decide, so the response counts: its tokens may be lost, but they are not added twice.
         let is_of_earlier_account = query.account.is_some_and(|id| id != self.id);
-        let is_of_earlier_server = query.receipt.is_some() && server < self.queries.server;
+        let is_of_earlier_server = query.receipt.is_some() && server < self.queries.corrected_by;
         if is_of_earlier_account || is_of_earlier_server {
             return false;
         }
@@ -93,7 +94,7 @@ impl Account {
     }
 
     fn note_newest(&mut self, query: &StoreQuery, reply: &StoreReply, now: Instant) {
-        let was_used = reply.used != reply.used.less(1);
+        let was_used = !reply.used.is_unused();
         self.response =
             Some(Response { arrived: now, wall: reply.wall, mark: reply.mark, was_used, is_adopted: false });
         self.unadopted = query.episode.replaces.then(|| Box::new(reply.used));

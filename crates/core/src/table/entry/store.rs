@@ -68,7 +68,7 @@ impl AtStore<'_> {
     ///
     /// `heard` is when the peer that has been silent the longest sent its last message.
     fn account_in(&self, episode: &Episode, heard: Instant, now: Now) -> Account {
-        if let Some(account) = self.0.account().filter(|account| account.is_of(episode)) {
+        if let Some(account) = self.0.account().filter(|account| !account.is_before(episode)) {
             return account.clone();
         }
         // The store gets the grants that all peers know of as part of the cluster's total. So this node owes only those
