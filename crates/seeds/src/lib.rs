@@ -1,11 +1,12 @@
 //! Chooses the seeds of a random test, runs them, and says how to repeat a failure.
 //!
-//! The name of a random test begins with `random_`, so that `tests/random/soak` finds it. By default, the test runs its usual
-//! seeds and those that `tests/random/seeds.txt` lists for it. Two environment variables change that:
+//! The name of a random test begins with `random_`, so that `tests/random/soak` finds it. The test has its usual seeds,
+//! and those that `tests/random/seeds.txt` lists for it. By default, it runs a [`sample`] of both. Two environment
+//! variables change that:
 //!
 //! | variable | meaning |
 //! | --- | --- |
-//! | `SPILLGATE_SEEDS` | the seeds to run instead: `57`, or `0..1000` for 0 to 999 |
+//! | `SPILLGATE_SEEDS` | the seeds to run instead: `all` as in `tests/run`, `57`, or `0..1000` for 0 to 999 |
 //! | `SPILLGATE_SEEDS_SECONDS` | no further seed begins after that many seconds |
 //!
 //! A seed that the file lists as known to fail must fail with the listed message. So the list can neither outlive the
@@ -20,6 +21,20 @@ use std::time::{Duration, Instant};
 
 /// The file with the seeds that have failed. Its first lines describe its format.
 const FAILED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/random/seeds.txt");
+const SEEDS_VARIABLE: &str = "SPILLGATE_SEEDS";
+/// A sample has one seed of this many. This is a prime, because some tests choose their set-up by a seed's remainder.
+const SAMPLE_STEP: usize = 13;
+
+/// Whether the tests run only a sample of their seeds. That is too small for a statistic, such as a checker's coverage.
+#[must_use]
+pub fn is_sample() -> bool {
+    std::env::var_os(SEEDS_VARIABLE).is_none()
+}
+
+/// The first of these `seeds` and every thirteenth after it, or all of them unless [`is_sample`].
+pub fn sample<T>(seeds: impl IntoIterator<Item = T>) -> Vec<T> {
+    seeds.into_iter().step_by(if is_sample() { SAMPLE_STEP } else { 1 }).collect()
+}
 
 /// Calls `trial` with each seed of the calling test, on all cores.
 ///
@@ -36,19 +51,25 @@ pub fn run_at_once(threads: usize, usual: Range<u64>, trial: impl Fn(u64) + Sync
     let name = path.rsplit("::").next().unwrap_or_default();
     assert!(name.starts_with("random_"), "tests/random/soak only finds {path:?} if its name begins with `random_`");
     let listed: Vec<FailedSeed> = failed_seeds().into_iter().filter(|failed| failed.test == name).collect();
-    let (range, kept) = match std::env::var("SPILLGATE_SEEDS") {
-        Ok(text) => (parse_seeds(&text).expect("SPILLGATE_SEEDS must be like 57 or 0..1000"), &[][..]),
-        Err(_) => (usual, &listed[..]),
-    };
+    let seeds = choose(std::env::var(SEEDS_VARIABLE).ok().as_deref(), usual, &listed);
     let seconds = std::env::var("SPILLGATE_SEEDS_SECONDS").ok().map(|text| text.parse());
     let time = seconds.map_or(Duration::MAX, |seconds| {
         Duration::from_secs(seconds.expect("SPILLGATE_SEEDS_SECONDS must be a whole number"))
     });
-    let kept = kept.iter().map(|failed| failed.seed).filter(|seed| !range.contains(seed));
-    let outcomes = try_seeds(threads, range.clone().chain(kept), time, trial);
+    let outcomes = try_seeds(threads, seeds, time, trial);
     println!("{name} has run {} seeds", outcomes.len());
     let complaints: Vec<String> = outcomes.iter().filter_map(|outcome| complaint(&path, outcome, &listed)).collect();
     assert!(complaints.is_empty(), "these seeds have failed:\n{}", complaints.join("\n"));
+}
+
+/// The seeds to run. `wanted` is the value of [`SEEDS_VARIABLE`].
+fn choose(wanted: Option<&str>, usual: Range<u64>, listed: &[FailedSeed]) -> impl Iterator<Item = u64> + Send + use<> {
+    let (range, listed) = match wanted {
+        None | Some("all") => (usual, listed),
+        Some(text) => (parse_seeds(text).expect("SPILLGATE_SEEDS must be all, or like 57 or 0..1000"), &[][..]),
+    };
+    let further: Vec<u64> = listed.iter().map(|failed| failed.seed).filter(|seed| !range.contains(seed)).collect();
+    range.chain(further).step_by(if wanted.is_none() { SAMPLE_STEP } else { 1 })
 }
 
 /// A line of [`FAILED_SEEDS`].
@@ -176,6 +197,16 @@ mod tests {
         let outcomes = try_seeds(2, 0..4, Duration::MAX, |seed| assert_ne!(seed, 1));
         let passed: Vec<(u64, bool)> = outcomes.iter().map(|outcome| (outcome.seed, outcome.panic.is_none())).collect();
         assert_eq!(passed, [(0, true), (1, false), (2, true), (3, true)]);
+    }
+
+    #[test]
+    fn the_usual_and_the_listed_seeds_are_sampled_unless_all_are_wanted() {
+        let listed = ["random_x 3", "random_x 70", "random_x 80"].map(|line| parse_line(line).unwrap());
+        let chosen = |wanted| Vec::from_iter(choose(wanted, 0..26, &listed));
+
+        assert_eq!(chosen(None), [0, 13, 70]);
+        assert_eq!(chosen(Some("all")), Vec::from_iter((0..26).chain([70, 80])));
+        assert_eq!(chosen(Some("5..8")), [5, 6, 7]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! cells whose names (nodes,burst,delay_ms,loss,demand,load,wait_ms) contain every TEXT. Without arguments, it also
 //! writes `simulations/matrix.csv`.
 
-#[path = "../tests/matrix/mod.rs"]
+#[path = "../tests/sim/matrix_cells.rs"]
 mod matrix;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use spillgate_seeds::{is_sample, sample};
 use spillgate_sim::report::{coverage, coverage_table};
 use spillgate_sim::run::{RunResult, run_all};
 use spillgate_sim::scenario::Scenario;
@@ -45,11 +46,15 @@ fn violations(results: &[RunResult]) -> Vec<String> {
 
 #[test]
 fn the_first_seeds_lose_no_token_and_have_enough_checker_coverage() {
-    let results = run_swarm(REQUESTS, 0, &Vec::from_iter(0..30));
+    let results = run_swarm(REQUESTS, 0, &sample(0..30));
     assert_eq!(violations(&results), [""; 0]);
     let checked: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
     println!("{}", coverage_table(&results));
     assert_eq!(Vec::from_iter(checked.iter().map(|one| one.rule)), FLOORS.map(|(rule, _)| rule));
+    if is_sample() {
+        return;
+    }
+
     for (one, (rule, [runs, cases])) in checked.iter().zip(FLOORS) {
         assert!(one.runs.percent() >= runs && one.cases.percent() >= cases, "too little is checked by \"{rule}\"");
     }
@@ -63,19 +68,19 @@ fn random_requests_in_a_healthy_cluster_are_each_in_one_row() {
 
 #[test]
 fn a_new_billing_day_in_a_healthy_cluster_loses_no_token() {
-    assert_eq!(violations(&run_swarm("'billing-day'", 0, &Vec::from_iter(0..30))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'billing-day'", 0, &sample(0..30))), [""; 0]);
 }
 
 #[test]
 fn a_shorter_period_or_a_limit_that_stops_metering_loses_no_token() {
-    assert_eq!(violations(&run_swarm("'upgrade', 'downgrade'", 0, &Vec::from_iter(0..16))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'upgrade', 'downgrade'", 0, &sample(0..16))), [""; 0]);
     assert_eq!(violations(&run_swarm("'mistake', 'check'", 0, &[0, 1, 2, 3, 9, 72, 92])), [""; 0]);
 }
 
 #[test]
 fn checks_and_settlements_count_once_in_faults() {
-    assert_eq!(violations(&run_swarm("'check'", 5, &Vec::from_iter(0..20))), [""; 0]);
-    assert_eq!(violations(&run_swarm("'lease'", 5, &Vec::from_iter(10..30))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'check'", 5, &sample(0..20))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'lease'", 5, &sample(10..30))), [""; 0]);
     assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 135, 144, 172])), [""; 0]);
     assert_eq!(violations(&run_swarm(PLAIN, 5, &[6, 216, 387])), [""; 0]);
 }
@@ -106,8 +111,12 @@ fn a_cell_counts_once_although_its_node_has_merged_two_counts() {
 
 #[test]
 fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
-    let results = run_with_redis(&Vec::from_iter(0..40));
+    let results = run_with_redis(&sample(0..40));
     assert_eq!(violations(&results), [""; 0]);
+    if is_sample() {
+        return;
+    }
+
     let (checked, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     for (rule, runs) in [("no token is lost", 97.0), ("Redis lacks no token", 24.0), ("Redis has no other token", 4.0)]

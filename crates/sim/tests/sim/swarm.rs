@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use spillgate_seeds::{is_sample, sample};
 use spillgate_sim::report::{coverage, coverage_table};
 use spillgate_sim::run::{RunResult, run_all};
 use spillgate_sim::scenario::Scenario;
@@ -51,7 +52,11 @@ fn run_without_violations(scenario: &Scenario, seeds: &[u64], threads: usize) ->
 
 #[test]
 fn the_first_seeds_break_no_invariant_and_have_enough_checker_coverage() {
-    let results = run_without_violations(&swarm_without_users(), &Vec::from_iter(0..120), 2);
+    let results = run_without_violations(&swarm_without_users(), &sample(0..120), 2);
+    if is_sample() {
+        return;
+    }
+
     let (coverage, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     let rules: Vec<_> = coverage.iter().map(|one| (one.checker, one.rule)).collect();
@@ -82,7 +87,11 @@ fn random_scenarios_break_no_promise() {
 
 #[test]
 fn the_first_user_swarms_have_enough_checker_coverage() {
-    let results = run_without_violations(&load("swarm-users"), &Vec::from_iter(0..40), 2);
+    let results = run_without_violations(&load("swarm-users"), &sample(0..40), 2);
+    if is_sample() {
+        return;
+    }
+
     let coverage = coverage(&results);
     let checked = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");
     assert!(checked.cases.percent() >= 26.0, "{}", coverage_table(&results));

@@ -1,11 +1,9 @@
 //! Checks the claims of the accuracy matrix for a sample of its cells, and that the record of the whole matrix is
 //! complete. To run the whole matrix: `cargo run --release -p spillgate-sim --example matrix`.
 
-#[path = "matrix/mod.rs"]
-mod matrix;
-
-use matrix::Cell;
 use spillgate_sim::run::run;
+
+use crate::matrix_cells::{self as matrix, Cell};
 
 /// One cell of this many is in the sample. This is a prime, so that the sample has all values of each dimension.
 const EVERY: usize = 89;

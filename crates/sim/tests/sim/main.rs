@@ -1,0 +1,13 @@
+//! Tests of whole runs in virtual time. They are in one program, so that it is built only once.
+
+mod basic;
+mod bills;
+mod bursts;
+mod engine;
+mod flush;
+mod matrix;
+mod matrix_cells;
+mod scenarios;
+mod strategies;
+mod swarm;
+mod tables;
