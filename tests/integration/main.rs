@@ -14,7 +14,6 @@ mod gateways;
 mod incidents;
 mod leases;
 mod limits;
-mod profiles;
 mod reality;
 mod relay;
 mod releases;
