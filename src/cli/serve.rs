@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, FromArgMatches as _};
 use spillgate_cluster::private_file::warn_if_public;
+use spillgate_core::limit::OnPartition;
 use spillgate_core::rate::parse_duration;
 use spillgate_core::time::Nanos;
 
@@ -24,7 +26,7 @@ Examples:
 
   The second node of a cluster, no file:
     spillgate secret > cluster.secret           once, then copied to every node
-    spillgate serve --node-id b --seed 10.0.0.1:8471 --secret-file cluster.secret --limit api=100/s
+    spillgate serve --node-id b --seed 10.0.0.1:8471 --secret-file cluster.secret --on-partition continue --limit api=100/s
 
   With a file, its limits reloaded on SIGHUP and whenever it changes:
     spillgate serve --config /etc/spillgate/spillgate.toml
@@ -73,6 +75,10 @@ pub struct ServeArgs {
     /// File with the cluster's secret; required in a cluster, unless the configuration file has [cluster.tls].
     #[arg(long, value_name = "FILE", env = "SPILLGATE_SECRET_FILE")]
     pub secret_file: Option<PathBuf>,
+    /// What the node does while peers are silent, under the limits that don't say. With continue, a dead node costs users
+    /// no tokens. It spares strict, metered and concurrency limits [default: share].
+    #[arg(long, value_name = "CHOICE", env = "SPILLGATE_ON_PARTITION", value_parser = on_partition(), ignore_case = true)]
+    pub on_partition: Option<OnPartition>,
     /// The limits that replace those of the configuration file.
     #[arg(
         long,
@@ -113,6 +119,7 @@ impl ServeArgs {
             advertise: self.advertise,
             seeds: self.seed.clone(),
             secret_file: self.secret_file.clone(),
+            on_partition: self.on_partition,
             ..Overrides::of_limits(&self.limit)
         }
     }
@@ -131,6 +138,12 @@ impl ServeArgs {
 fn address(text: &str) -> Result<SocketAddr, &'static str> {
     let bare = || text.strip_prefix('[')?.replacen("]:", ":", 1).parse().ok().map(SocketAddr::V4);
     text.parse().ok().or_else(bare).ok_or("it must be an IP address and a port like 127.0.0.1:8470 or [::1]:8470")
+}
+
+/// The parser of `--on-partition`.
+pub(super) fn on_partition() -> impl TypedValueParser<Value = OnPartition> {
+    let find = |word: String| OnPartition::ALL.into_iter().find(|choice| word.eq_ignore_ascii_case(choice.as_str()));
+    PossibleValuesParser::new(OnPartition::ALL.map(OnPartition::as_str)).map(move |word| find(word).unwrap_or_default())
 }
 
 fn delay(text: &str) -> Result<Duration, &'static str> {

@@ -3,10 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use spillgate_core::limit::OnPartition;
 use spillgate_core::time::Nanos;
 
 use super::NamedFile;
 use super::keys::known;
+use super::limits::word;
 use super::overrides::{ADVERTISE_FLAG, CLUSTER_LISTEN_FLAG, Overrides, SECRET_FILE_FLAG, SEED_FLAG};
 use super::placed::Placed;
 use super::section::Section;
@@ -52,6 +54,8 @@ pub struct ClusterSection {
     pub stale_after: Nanos,
     /// The time for which a silent peer keeps its share of the limits. At least twice `stale_after`.
     pub forget_after: Nanos,
+    /// The default of the limits that name none.
+    pub on_partition: OnPartition,
     /// How long a starting node waits for the cluster before it is ready without it. May be zero.
     pub join_timeout: Nanos,
     /// How long it waits if its seeds name nodes that don't respond. The key `join_timeout` sets both times.
@@ -101,6 +105,7 @@ pub(super) fn read_cluster(
     }
 
     let times = read_times(section);
+    let on_partition = word(section, "on_partition", OnPartition::ALL, OnPartition::as_str);
     let join_timeout = section.duration("join_timeout").map(|t| t.value);
     Some(ClusterSection {
         name,
@@ -111,6 +116,7 @@ pub(super) fn read_cluster(
         gossip_interval: times.gossip_interval,
         stale_after: times.stale_after,
         forget_after: times.forget_after,
+        on_partition: overrides.on_partition.or(on_partition).unwrap_or_default(),
         join_timeout: join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT),
         seeds_timeout: join_timeout.unwrap_or(SEEDS_TIMEOUT_DEFAULT),
     })

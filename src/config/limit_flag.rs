@@ -1,6 +1,6 @@
 //! Reads limits from a flag or an environment variable.
 
-use spillgate_core::limit::{Accuracy, Algorithm, Limit, LimitError, MAX_OVERSHOOT_DEFAULT, RuleSpec};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, LimitError, MAX_OVERSHOOT_DEFAULT, OnPartition, RuleSpec};
 use spillgate_core::rate::{Rate, RateError, parse_tokens};
 
 use spillgate_toml::{shorten, suggestion};
@@ -8,7 +8,7 @@ use spillgate_toml::{shorten, suggestion};
 use super::capital_m::CapitalM;
 
 /// The options that may follow the rate and burst of a limit.
-const OPTIONS: [&str; 2] = ["algorithm", "accuracy"];
+const OPTIONS: [&str; 3] = ["algorithm", "accuracy", "on_partition"];
 const ACCURACIES: [Accuracy; 3] =
     [Accuracy::Strict, Accuracy::Bounded { max_overshoot: MAX_OVERSHOOT_DEFAULT }, Accuracy::Gossip];
 
@@ -51,7 +51,7 @@ pub enum LimitFlagError {
     Limit(#[from] LimitError),
 }
 
-/// Reads `NAME=RATE[:BURST][,algorithm=...][,accuracy=...]`, or several limits separated by commas. Everything else has
+/// Reads `NAME=RATE[:BURST][,OPTION=VALUE]...`, or several limits separated by commas. Everything else has
 /// its default.
 ///
 /// # Errors
@@ -68,6 +68,9 @@ pub fn parse_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
             match option {
                 "algorithm" => spec.algorithm = choose("algorithm", value, Algorithm::ALL, Algorithm::as_str)?,
                 "accuracy" => spec.accuracy = choose("accuracy", value, ACCURACIES, Accuracy::as_str)?,
+                "on_partition" | "on-partition" => {
+                    spec.choose_on_partition(choose("on_partition", value, OnPartition::ALL, OnPartition::as_str)?);
+                }
                 "burst" => return Err(LimitFlagError::BurstOption(shorten(value))),
                 _ => return Err(unknown("option", option, &OPTIONS)),
             }
@@ -86,9 +89,10 @@ pub fn parse_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
 pub fn limit_flag_help() -> String {
     format!(
         "A limit, like api=100/s, or api=100/s:200 with a burst. May be repeated. It replaces the configuration file's \
-         limit of that name. KEY is algorithm ({}) or accuracy ({})",
+         limit of that name. KEY is algorithm ({}), accuracy ({}) or on_partition ({})",
         Algorithm::ALL.map(Algorithm::as_str).join(", "),
-        ACCURACIES.map(Accuracy::as_str).join(", ")
+        ACCURACIES.map(Accuracy::as_str).join(", "),
+ OnPartition::ALL.map(OnPartition::as_str).join(", ")
     )
 }
 
@@ -195,7 +199,7 @@ mod tests {
             ("=100/s", "limit name \"\" must be 1 to 128"),
             (
                 "api=100/s,algoritm=fixed-window",
-                "option \"algoritm\" must be one of algorithm, accuracy; did you mean \"algorithm\"?",
+                "option \"algoritm\" must be one of algorithm, accuracy, on_partition; did you mean \"algorithm\"?",
             ),
             ("api=100/s,burst=many", "a burst follows the rate and a colon, like \"api=100/s:200\""),
             ("api=100/s,burst=200", "\"burst=200\" is no option"),

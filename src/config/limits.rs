@@ -126,7 +126,7 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     let history = section.count("history");
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
-    let on_partition = word(section, "on_partition", ON_PARTITIONS, OnPartition::as_str);
+    let on_partition = word(section, "on_partition", OnPartition::ALL, OnPartition::as_str);
     let enforce = section.flag("enforce");
     let max_delay = section.duration("max_delay");
     let reserve = read_reserve(section);
@@ -137,7 +137,9 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     spec.history = history.and_then(|periods| u8::try_from(periods.value).ok());
     spec.accuracy = accuracy;
     spec.confirm_wait = confirm_wait.map(|t| t.value);
-    spec.on_partition = on_partition.unwrap_or(spec.on_partition);
+    if let Some(choice) = on_partition {
+        spec.choose_on_partition(choice);
+    }
     spec.enforce = enforce.map_or(spec.enforce, |e| e.value);
     // the key may remain in the file when the algorithm changes, but only a leaky bucket delays requests
     spec.max_delay = if spec.algorithm == Algorithm::LeakyBucket { max_delay.map(|t| t.value) } else { None };
@@ -181,10 +183,8 @@ fn read_ban(section: &Section<'_>) -> Option<Ban> {
     Some(Ban { after: after?.value, time: time?.value })
 }
 
-const ON_PARTITIONS: [OnPartition; 3] = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
-
 /// Returns the element of `all` whose name in the core is the value of `key`.
-fn word<T: Copy, const N: usize>(
+pub(super) fn word<T: Copy, const N: usize>(
     section: &Section<'_>,
     key: &str,
     all: [T; N],

@@ -34,7 +34,7 @@ use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use spillgate_core::limit::Limits;
+use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Place};
 
@@ -253,6 +253,12 @@ impl Config {
         } else {
             Err(Problems::new(path, problems).into())
         }
+    }
+
+    /// The `on_partition` of the limits that name none.
+    #[must_use]
+    pub fn on_partition(&self) -> OnPartition {
+        self.cluster.as_ref().map(|cluster| cluster.on_partition).unwrap_or_default()
     }
 }
 

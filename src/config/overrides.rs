@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use spillgate_core::limit::Limit;
+use spillgate_core::limit::{Limit, OnPartition};
 
 use super::limit_flag::LimitFlag;
 
@@ -42,6 +42,8 @@ pub struct Overrides {
     pub seeds: Vec<String>,
     /// Replaces `cluster.secret_file` and `[cluster.tls]`.
     pub secret_file: Option<PathBuf>,
+    /// Replaces `cluster.on_partition`. It creates no cluster.
+    pub on_partition: Option<OnPartition>,
     /// Added to the limits in the file. A limit replaces the one with the same name there.
     pub limits: Vec<Limit>,
     /// What may be an error in the text of `limits`.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits};
+use spillgate_core::limit::{OnPartition, Accuracy, Algorithm, Limit, Limits};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{GatewayRule, Listed};
 use spillgate_toml::nearest;
@@ -47,7 +47,7 @@ impl fmt::Display for Config {
             writeln!(f, "limit    none")?;
         }
         for (name, limit) in self.limits.iter() {
-            writeln!(f, "limit    {name}: {}", LimitLine(limit))?;
+            writeln!(f, "limit    {name}: {}", LimitLine(limit, self.on_partition()))?;
         }
         for (domain, rules) in self.gateways.domains.iter() {
             writeln!(f, "envoy    domain {domain}: {rules} {}", if rules == 1 { "rule" } else { "rules" })?;
@@ -147,7 +147,11 @@ impl fmt::Display for ClusterLine<'_> {
             CredentialFiles::Tls { cert, .. } => write!(f, ", certificate {}", cert.display())?,
         }
         write!(f, "; gossip every {}", cluster.gossip_interval)?;
-        write!(f, ", stale after {}, forgotten after {}", cluster.stale_after, cluster.forget_after)
+        write!(f, ", stale after {}, forgotten after {}", cluster.stale_after, cluster.forget_after)?;
+        if cluster.on_partition != OnPartition::default() {
+            write!(f, ", on partition {}", cluster.on_partition.as_str())?;
+        }
+        Ok(())
     }
 }
 
@@ -160,8 +164,8 @@ impl fmt::Display for RedisLine<'_> {
     }
 }
 
-/// Describes a limit in one line, without any key.
-pub struct LimitLine<'a>(pub &'a Limit);
+/// Describes a limit in one line, without any key. The second field is the cluster's default.
+pub struct LimitLine<'a>(pub &'a Limit, pub OnPartition);
 
 impl fmt::Display for LimitLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -183,7 +187,7 @@ impl fmt::Display for LimitLine<'_> {
         if let Accuracy::Bounded { max_overshoot } = spec.accuracy {
             write!(f, " {}%", percent(max_overshoot))?;
         }
-        write!(f, ", on partition {}", spec.on_partition.as_str())?;
+        write!(f, ", on partition {}", rule.on_partition(self.1).as_str())?;
         for reserve in &spec.reserve {
             write!(f, ", priority {} leaves {}%", reserve.priority, percent(reserve.fraction))?;
         }

@@ -3,28 +3,32 @@
 use std::fmt::Write as _;
 
 use spillgate_cluster::Definitions;
-use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
+use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Rule};
 
-/// This node's limits, as it describes them to its peers.
-pub(super) fn definitions(limits: &Limits) -> Definitions {
-    Definitions::new(limits.iter().map(|(name, limit)| (name.to_owned(), text(limit))))
+/// The cluster's default is compared like a limit. No limit can have this name.
+const DEFAULT_NAME: &str = "[cluster] on_partition";
+
+/// This node's limits and their `default`, as it describes them to its peers.
+pub(super) fn definitions(limits: &Limits, default: OnPartition) -> Definitions {
+    let texts = limits.iter().map(|(name, limit)| (name.to_owned(), text(limit, default)));
+    Definitions::new(texts.chain([(DEFAULT_NAME.to_owned(), default.as_str().to_owned())]))
 }
 
 /// Nodes of different versions compare this text. If a later version adds a setting, the text may contain it only where
 /// it is not the default.
-fn text(limit: &Limit) -> String {
-    let mut text = rule(limit.rule());
+fn text(limit: &Limit, default: OnPartition) -> String {
+    let mut text = rule(limit.rule(), default);
     for (key, own) in limit.overrides() {
-        write!(text, "\n{key:?} {}", rule(own)).expect("writing to a String cannot fail");
+        write!(text, "\n{key:?} {}", rule(own, default)).expect("writing to a String cannot fail");
     }
     for (name, plan) in limit.plans() {
-        write!(text, "\nplan {name} {}", rule(plan)).expect("writing to a String cannot fail");
+        write!(text, "\nplan {name} {}", rule(plan, default)).expect("writing to a String cannot fail");
     }
     text
 }
 
 /// Leaves out `confirm_wait`, which only concerns this node's own responses.
-fn rule(rule: &Rule) -> String {
+fn rule(rule: &Rule, default: OnPartition) -> String {
     let spec = rule.spec();
     let rate = rule.rate();
     let over = match spec.accuracy {
@@ -45,7 +49,7 @@ fn rule(rule: &Rule) -> String {
         rate.period().0,
         rule.capacity(),
         spec.accuracy.as_str(),
-        spec.on_partition.as_str(),
+        rule.on_partition(default).as_str(),
         spec.enforce,
         spec.max_delay.map_or(0, |time| time.0),
         reserve.join(","),
@@ -54,7 +58,7 @@ fn rule(rule: &Rule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use spillgate_core::limit::{Algorithm, Ban, OnPartition, OverrideSpec, Reserve, RuleSpec};
+    use spillgate_core::limit::{Algorithm, Ban, OverrideSpec, Reserve, RuleSpec};
     use spillgate_core::time::Nanos;
 
     use super::*;
@@ -62,7 +66,7 @@ mod tests {
     fn of(change: impl FnOnce(&mut RuleSpec), overrides: &[OverrideSpec]) -> String {
         let mut spec = RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap());
         change(&mut spec);
-        text(&Limit::new("api", spec, overrides).unwrap())
+        text(&Limit::new("api", spec, overrides).unwrap(), OnPartition::Share)
     }
 
     #[test]

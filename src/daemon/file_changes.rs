@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use spillgate_core::key::masked;
-use spillgate_core::limit::Limit;
+use spillgate_core::limit::{Limit, OnPartition};
 use spillgate_gateways::GatewayRule;
 
 use crate::config::{Config, LimitLine};
@@ -20,10 +20,8 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
             let is_secret = limits.iter().flatten().any(|limit| limit.has_secret_keys())
                 || [old, new].iter().any(|config| config.gateways.secret_limits.contains(name));
             let [before, after] = limits;
-            rows.push(row(
-                name.to_owned(),
-                [describe_limit(before, after, is_secret), describe_limit(after, before, is_secret)],
-            ));
+            let describe = |limit, other| describe_limit(limit, other, is_secret, old.on_partition());
+            rows.push(row(name.to_owned(), [describe(before, after), describe(after, before)]));
         }
     }
 
@@ -41,10 +39,10 @@ fn row(limit: String, [before, after]: [Option<String>; 2]) -> ChangeRow {
 }
 
 /// The summary of `limit`, and those of its details that the `other` one lacks.
-fn describe_limit(limit: Option<&Limit>, other: Option<&Limit>, is_secret: bool) -> Option<String> {
+fn describe_limit(limit: Option<&Limit>, other: Option<&Limit>, is_secret: bool, default: OnPartition) -> Option<String> {
     let limit = limit?;
     let known = other.map(|other| details(other, is_secret)).unwrap_or_default();
-    let mut parts = vec![LimitLine(limit).to_string()];
+    let mut parts = vec![LimitLine(limit, default).to_string()];
     parts.extend(details(limit, is_secret).difference(&known).cloned());
     Some(parts.join(", "))
 }

@@ -196,7 +196,8 @@ impl LiveLimits {
 
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
-            cluster.set_definitions(definitions(&Limits::new(unchanged()).expect("their names differ")));
+            let compared = Limits::new(unchanged()).expect("their names differ");
+            cluster.set_definitions(definitions(&compared, self.driver.on_partition()));
         }
     }
 }

@@ -114,6 +114,7 @@ impl Daemon {
         let metrics = Arc::new(Metrics::default());
         let driver = Driver::new(node_config(&config, incarnation, hash_key), config.limits.clone());
         driver.node().set_max_idempotency_keys(config.node.max_idempotency_keys);
+        driver.node().set_on_partition(config.on_partition(), driver.now());
 
         // before the snapshot, whose keys need their limits
         let log = opened.as_ref().map(|opened| open_records(&config, opened, &driver));

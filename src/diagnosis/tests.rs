@@ -208,6 +208,24 @@ fn denials_of_keys_with_tokens_are_reported_with_the_remedy_for_their_reason() {
 }
 
 #[test]
+fn the_remedy_for_a_silent_peer_reaches_the_limit_in_question() {
+    for (limit, remedy) in [
+        (json!({"name": "other"}), "in `[cluster]`"),
+        (json!({"name": "api", "source": "file"}), "in its `[[limit]]`"),
+        (json!({"name": "api", "source": "api", "rate": "5/s", "burst": 9}), "set api '5/s:9' --on-partition continue"),
+        (json!({"name": "api", "on_partition": "continue"}), "counts as dead"),
+    ] {
+        let mut facts = well();
+        facts.limits["limits"][0] = limit;
+        facts.history["limits"][0]["cluster"]["denied"] = json!({"partition": [5.0, 5.0]});
+        facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);
+
+        let found = found(&facts);
+        assert!(found.iter().any(|(_, text)| text.contains(remedy)), "{found:?}");
+    }
+}
+
+#[test]
 fn keys_over_their_limit_neither_cause_a_finding_nor_hide_late_peers() {
     let mut facts = well();
     facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);

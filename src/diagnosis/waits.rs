@@ -1,7 +1,7 @@
 //! Checks of the requests that wait for tokens from peers: whether they get them, and whether their callers stay.
 
 use spillgate_core::decision::Reason;
-use spillgate_core::limit::Accuracy;
+use spillgate_core::limit::{Accuracy, OnPartition};
 
 use super::peers::steady_ms;
 use super::{Check, Facts, Finding};
@@ -58,8 +58,7 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
         printable(&limit.name)
     );
     let remedy = if cut_off > late && 2.0 * cut_off >= wrong {
-        "A silent node's tokens are out of reach. If the limit protects a service, set `on_partition = \"continue\"`."
-            .to_owned()
+        format!("A silent node's tokens are out of reach. {}", remedy_for_silent_peers(facts, &limit.name))
     } else if 2.0 * late >= wrong {
         remedy_for_late_peers(facts, &limit.name)
     } else {
@@ -68,6 +67,27 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
             .to_owned()
     };
     Some(Finding::new(cause, remedy))
+}
+
+fn remedy_for_silent_peers(facts: &Facts, name: &str) -> String {
+    let Some(limit) = facts.limits.find(name) else {
+        return "Requests or Envoy's files define this limit. Set `on_partition = \"continue\"` in `[cluster]`, and restart \
+                the nodes. That reaches all such limits, except strict ones."
+            .to_owned();
+    };
+    if limit.on_partition == OnPartition::Continue.as_str() {
+        return "The limit has `on_partition = \"continue\"`, so this ends when that node counts as dead.".to_owned();
+    }
+    if limit.source != "api" {
+        return "If the limit protects a service, set `on_partition = \"continue\"` in its `[[limit]]`, or add \
+                `,on_partition=continue` to its `--limit`."
+            .to_owned();
+    }
+
+    let rate = printable(&limit.rate);
+    let burst = limit.burst.map(|burst| format!(":{burst}")).unwrap_or_default();
+    let command = format!("spillgate limit set {} '{rate}{burst}' --on-partition continue", printable(name));
+    format!("If the limit protects a service, run `{command}`.")
 }
 
 fn remedy_for_late_peers(facts: &Facts, name: &str) -> String {

@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
-use spillgate_core::limit::Limits;
+use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
 use spillgate_core::store::{Status, When};
 use spillgate_core::time::{Instant, Nanos, Now};
@@ -194,6 +194,12 @@ impl Driver {
         self.active_store().is_none()
     }
 
+    /// Whether another decider may have counted a request that this node could not decide.
+    #[must_use]
+    pub fn may_have_asked_store(&self) -> bool {
+        self.0.store.get().is_some() && !self.store_status().is_awaited
+    }
+
     /// Whether the other decider has as many requests as it can serve in time. Requests that can wait should do so.
     #[must_use]
     pub fn is_store_busy(&self) -> bool {
@@ -264,6 +270,12 @@ impl Driver {
     #[must_use]
     pub fn limits(&self) -> Arc<Limits> {
         self.0.node.limits()
+    }
+
+    /// The `on_partition` of the limits that name none.
+    #[must_use]
+    pub fn on_partition(&self) -> OnPartition {
+        self.0.node.summary().on_partition
     }
 
     /// Replaces the limits without losing counts.

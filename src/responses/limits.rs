@@ -48,6 +48,10 @@ pub struct Limit {
     pub confirm_wait_adapts: bool,
     /// What a node does while peers are silent: `share`, `continue` or `deny`.
     pub on_partition: String,
+    /// The same as `on_partition`, but absent if the limit itself sets that. A limit that is sent back with two equal
+    /// values goes on following the cluster's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_on_partition: Option<String>,
     /// `false` for a dry run, which allows every request.
     pub enforce: bool,
     /// Whether the limit's keys are secrets. It is absent unless the limit itself sets `secret`.

@@ -286,6 +286,20 @@ impl Decision {
         }
     }
 
+    /// The denial for a count that includes denied requests. `None` if the key had the tokens, and the node could only
+    /// not get them. Such a denial must cost nothing.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn countable(self) -> Option<Self> {
+        let is_for_reach = matches!(self.reason, Some(Reason::Partition | Reason::Unconfirmed | Reason::QueueFull));
+        if self.allowed || !is_for_reach {
+            return Some(self);
+        }
+
+        let lacks_tokens = self.used.saturating_add(self.cost) > self.capacity;
+        lacks_tokens.then_some(Self { reason: Some(Reason::OverLimit), ..self })
+    }
+
     /// Whether the request is neither allowed nor denied, see [`Reason::Unavailable`].
     #[must_use]
     #[inline]

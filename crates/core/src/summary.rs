@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, RuleSpec};
+use crate::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, OnPartition, RuleSpec};
 use crate::time::{Instant, Nanos};
 
 /// The longest time for which a [guest](ClusterSummary::is_guest) lets a request wait for borrowed tokens, unless
@@ -14,6 +14,9 @@ const BORROWING_MAX: Nanos = Nanos::from_millis(200);
 const SEARCH_TRIPS: u64 = 12;
 /// How late a peer on a busy machine may respond. The measured round trip leaves that time out.
 const BUSY_PEER: Nanos = Nanos::from_millis(50);
+
+/// The largest [`ClusterSummary::trip_ms`] that is published. It has all of its 14 bits set.
+const TRIP_MS_MAX: u16 = (1 << 14) - 1;
 
 /// The unit of [`ClusterSummary::stale_after`].
 const STALE_UNIT: Nanos = Nanos::from_millis(10);
@@ -75,6 +78,8 @@ pub struct ClusterSummary {
     pub stale_after: u8,
     /// What this node has learned since its start.
     pub knowledge: Knowledge,
+    /// The default of the rules that choose none, see [`Rule::on_partition`](crate::limit::Rule::on_partition).
+    pub on_partition: OnPartition,
 }
 
 impl ClusterSummary {
@@ -141,10 +146,11 @@ impl ClusterSummary {
         self.members <= 1 || self.silent >= self.members.div_ceil(2)
     }
 
-    const fn pack(self) -> u64 {
+    fn pack(self) -> u64 {
         self.members as u64
             | (self.silent as u64) << 16
-            | (self.trip_ms as u64) << 32
+            | (self.trip_ms.min(TRIP_MS_MAX) as u64) << 32
+            | (self.on_partition as u64) << 46
             | (self.has_dead as u64) << 48
             | (self.has_share as u64) << 49
             | (self.is_guest as u64) << 50
@@ -161,7 +167,12 @@ impl ClusterSummary {
         Self {
             members: word as u16,
             silent: (word >> 16) as u16,
-            trip_ms: (word >> 32) as u16,
+            trip_ms: (word >> 32) as u16 & TRIP_MS_MAX,
+            on_partition: match word >> 46 & 3 {
+                0 => OnPartition::Share,
+                1 => OnPartition::Continue,
+                _ => OnPartition::Deny,
+            },
             has_dead: word >> 48 & 1 == 1,
             has_share: word >> 49 & 1 == 1,
             is_guest: word >> 50 & 1 == 1,
@@ -246,6 +257,7 @@ mod tests {
             members: 3,
             silent: 1,
             trip_ms: 9,
+            on_partition: OnPartition::Deny,
             stale_after: ClusterSummary::stale_units(Nanos::MAX),
             has_share: true,
             is_closed: true,

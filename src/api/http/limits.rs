@@ -95,7 +95,7 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit,
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let changes = api.control.changes();
-    let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
+    let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name), api.driver.on_partition()));
 
     warnings.extend(orphans_of(api, name));
     if is_protected() && !api.access.has_administrators() {
@@ -143,7 +143,7 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
     api.reject_if_draining()?;
     let deleted = api.control.delete_limit(name, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
-    let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
+    let limit = limits.find(name).map(|limit| view::limit(name, limit, None, api.driver.on_partition()));
     match limit {
         limit if deleted => {
             Ok(render::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings: orphans_of(api, name) }))
@@ -164,6 +164,7 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
     })?;
     let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
     drop_default_wait(&mut fields);
+    drop_inherited(&mut fields);
 
     let mut limit = Map::new();
     for (field, value) in fields {
@@ -202,6 +203,14 @@ fn drop_default_wait(fields: &mut Map<String, Value>) {
     let default = if has_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT };
     if adapts && fields.get("confirm_wait_ms").and_then(Value::as_f64) == Some(responses::millis(default)) {
         fields.remove("confirm_wait_ms");
+    }
+}
+
+/// Removes the `on_partition` that a limit has only inherited, unless the client has changed it.
+fn drop_inherited(fields: &mut Map<String, Value>) {
+    let inherited = fields.remove("inherited_on_partition");
+    if inherited.as_ref() == fields.get("on_partition") {
+        fields.remove("on_partition");
     }
 }
 
@@ -255,7 +264,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use serde_json::json;
-    use spillgate_core::limit::Limits;
+    use spillgate_core::limit::{Limits, OnPartition};
 
     use super::*;
     use crate::config::{Config, Overrides, limit_of_json};
@@ -318,14 +327,14 @@ mod tests {
 
         std::fs::write(&file, text).unwrap();
         let limits = Config::load(Some(&file), &Overrides::default()).unwrap().limits;
-        let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new())).unwrap();
+        let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new(), OnPartition::Deny)).unwrap();
 
         let sent_back = told["limits"].as_array().unwrap().iter().map(|limit| {
             let name = limit["name"].as_str().unwrap();
             limit_of_json(name, &super::read(name, limit.to_string().as_bytes()).unwrap()).unwrap()
         });
         let again = Limits::new(sent_back).unwrap();
-        assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new())).unwrap(), told);
+        assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new(), OnPartition::Deny)).unwrap(), told);
     }
 
     #[test]

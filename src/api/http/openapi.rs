@@ -13,15 +13,18 @@ use crate::config::json_schema;
 use crate::responses::Problem;
 
 /// The responses that leave out all fields without a value.
-const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
+const SPARSE: [&str; 7] = ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 18] = [
+const OPTIONAL: [(&str, &str); 21] = [
     ("Ban", "network"),
     ("Health", "enforcement"),
     ("Limits", "off"),
     ("Top", "networks"),
     ("Top", "user_agents"),
     ("Cluster", "memcached"),
+    ("Decision", "dry_run"),
+    ("Decision", "window_ms"),
+    ("Limit", "inherited_on_partition"),
     ("Limit", "secret"),
     ("Limit", "protect_usage"),
     ("Limit", "history"),

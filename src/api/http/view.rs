@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use spillgate_core::limit::{Accuracy, Limit, Limits, Origin, Rule, format_instant};
+use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Origin, Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
 use time::OffsetDateTime;
@@ -34,9 +34,9 @@ fn rate(rule: &Rule) -> responses::Rate {
 }
 
 /// All limits. `changes` has those that were set through the API.
-pub fn limits(limits: &Limits, changes: &BTreeMap<String, ChangeView>) -> responses::Limits {
+pub fn limits(limits: &Limits, changes: &BTreeMap<String, ChangeView>, default: OnPartition) -> responses::Limits {
     responses::Limits {
-        limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect(),
+        limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name), default)).collect(),
         off: Vec::new(),
     }
 }
@@ -49,7 +49,7 @@ pub fn limits_in_force(api: &Api) -> responses::Limits {
         since: format_instant(off.since),
         until: off.until.map(format_instant),
     });
-    responses::Limits { off: off.collect(), ..limits(&api.driver.limits(), &api.control.changes()) }
+    responses::Limits { off: off.collect(), ..limits(&api.driver.limits(), &api.control.changes(), api.driver.on_partition()) }
 }
 
 fn window_ms(rule: &Rule) -> u64 {
@@ -60,11 +60,12 @@ fn burst(rule: &Rule) -> Option<u64> {
     (!rule.algorithm().windowed() && !rule.rate().is_fixed()).then(|| rule.capacity())
 }
 
-/// One limit. `change` is present if it was set through the API.
-pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> responses::Limit {
+/// One limit. `change` is present if it was set through the API. `default` is the cluster's.
+pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: OnPartition) -> responses::Limit {
     let rule = limit.rule();
     let spec = rule.spec();
     let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
+    let on_partition = rule.on_partition(default).as_str();
 
     responses::Limit {
         name: name.to_owned(),
@@ -81,7 +82,8 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> response
         },
         confirm_wait_ms: millis(spec.base_wait()),
         confirm_wait_adapts: spec.confirm_wait.is_none(),
-        on_partition: spec.on_partition.as_str().to_owned(),
+        on_partition: on_partition.to_owned(),
+ inherited_on_partition: spec.chosen_on_partition().is_none().then(|| on_partition.to_owned()),
         enforce: spec.enforce,
         secret: limit.has_secret_keys().then_some(true),
         protect_usage: limit.protects_usage().then_some(true),
@@ -246,11 +248,12 @@ mod tests {
         let daily = RuleSpec::new(Algorithm::FixedWindow, "1M/d".parse().unwrap());
         let daily = Limit::new("daily", daily, &[]).unwrap();
         let change = ChangeView { at: UNIX_EPOCH + Duration::from_millis(1500), by: "alice".into() };
-        let json = value(&limits(&Limits::new([api, daily]).unwrap(), &BTreeMap::from([("daily".into(), change)])));
+        let changes = BTreeMap::from([("daily".into(), change)]);
+        let json = value(&limits(&Limits::new([api, daily]).unwrap(), &changes, OnPartition::Share));
         let expected = json!({
             "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
             "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
-            "confirm_wait_adapts": true,
+            "confirm_wait_adapts": true, "inherited_on_partition": "share",
             "on_partition": "share", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
             "timezone": null, "starts": null, "ban": null, "plans": [],
             "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000, "concurrency": null}],

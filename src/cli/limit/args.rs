@@ -3,10 +3,11 @@
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use spillgate_core::limit::Algorithm;
+use spillgate_core::limit::{Algorithm, OnPartition};
 use spillgate_core::time::Nanos;
 
 use crate::cli::duration;
+use crate::cli::serve::on_partition;
 use crate::cli::{AccuracyName, ClientArgs, Exit};
 
 const EXAMPLES: &str = "\
@@ -70,6 +71,9 @@ pub struct SetArgs {
     /// months, quarters or years].
     #[arg(long, value_parser = PossibleValuesParser::new(Algorithm::ALL.map(Algorithm::as_str)))]
     pub algorithm: Option<String>,
+    /// What a node does while peers are silent [default: unchanged, the cluster's for a new limit].
+    #[arg(long, value_name = "CHOICE", value_parser = on_partition(), ignore_case = true)]
+    pub on_partition: Option<OnPartition>,
     /// Who changes the limit, and on which node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -98,14 +102,16 @@ pub struct CommonArgs {
 
 pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
     match &args.command {
-        LimitCommand::Set(SetArgs { name, rate, concurrency, burst, accuracy, algorithm, common }) => {
+        LimitCommand::Set(SetArgs { name, rate, concurrency, burst, accuracy, algorithm, on_partition, common }) => {
             let rate = concurrency.map(|tokens| format!("{tokens} at once")).or(rate.clone()).unwrap_or_default();
             let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
             anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
             let burst = burst.map(|burst| burst.to_string());
             let accuracy = accuracy.map(AccuracyName::as_str);
             let algorithm = algorithm.as_deref();
-            let change = super::LimitChange { name, rate, burst: burst.as_deref().or(said), accuracy, algorithm };
+            let on_partition = on_partition.map(OnPartition::as_str);
+            let burst = burst.as_deref().or(said);
+            let change = super::LimitChange { name, rate, burst, accuracy, algorithm, on_partition };
             common
                 .client
                 .ask(async |client, output| super::set_limit(client, change, common.by.as_deref(), output).await)

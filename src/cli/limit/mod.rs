@@ -27,6 +27,8 @@ pub struct LimitChange<'a> {
     pub accuracy: Option<&'a str>,
     /// The new algorithm; `None` keeps the current one.
     pub algorithm: Option<&'a str>,
+    /// The new `on_partition`; `None` keeps the current one.
+    pub on_partition: Option<&'a str>,
 }
 
 /// Sets a limit on all nodes. Settings that `change` does not contain stay as they are. Exits with 0.
@@ -151,6 +153,10 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         limit.insert("accuracy".to_owned(), accuracy.into());
         limit.remove("max_overshoot");
     }
+    if let Some(choice) = change.on_partition {
+        limit.insert("on_partition".to_owned(), choice.into());
+        limit.remove("inherited_on_partition");
+    }
 
     let calendar = Algorithm::CalendarWindow.as_str();
     let implied = change.rate.parse::<Rate>().is_ok_and(|rate| rate.months() > 0).then_some(calendar);
@@ -218,5 +224,9 @@ fn limit_text(limit: &Limit) -> String {
         1 => ", 1 override".to_owned(),
         n => format!(", {n} overrides"),
     };
-    format!("{rate}, capacity {}, {algorithm}, {accuracy}{overrides}", limit.capacity)
+    let on_partition = match limit.on_partition.as_str() {
+        "" | "share" => String::new(),
+        other => format!(", on partition {}", printable(other)),
+    };
+    format!("{rate}, capacity {}, {algorithm}, {accuracy}{on_partition}{overrides}", limit.capacity)
 }

@@ -1,8 +1,12 @@
 //! The keys of `[cluster]` and `[redis]`.
 
+use spillgate_core::limit::OnPartition;
 use spillgate_core::time::Nanos;
 
 use crate::config::kinds::{Key, Kind, duration, key};
+
+pub(super) const ON_PARTITION: Kind =
+    Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]);
 
 pub(super) static CLUSTER: &[Key] = &[
     key("name", Kind::Name, "The cluster's name. Nodes with other names don't connect.").defaults_to("\"spillgate\""),
@@ -57,6 +61,13 @@ pub(super) static CLUSTER: &[Key] = &[
          stale_after.",
     )
     .defaults_to("\"60s\""),
+    key(
+        "on_partition",
+        ON_PARTITION,
+        "The on_partition of all limits that name none, also of those that requests and Envoy's files define. It spares \
+         strict, metered and concurrency limits. With continue, a dead node costs users no tokens.",
+    )
+    .defaults_to("\"share\""),
     key(
         "join_timeout",
         duration(Nanos::ZERO, Nanos::from_secs(600)),

@@ -1,11 +1,12 @@
 //! The keys of `[[limit]]`, and of the tables in it.
 
 use spillgate_core::limit::{
-    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX, OnPartition,
+    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX,
 };
 use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN};
 use spillgate_core::time::Nanos;
 
+use super::cluster::ON_PARTITION;
 use crate::config::kinds::{Key, Kind, duration, key};
 
 pub(super) static LIMIT: &[Key] = &[
@@ -80,11 +81,11 @@ pub(super) static LIMIT: &[Key] = &[
     ),
     key(
         "on_partition",
-        Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]),
+        ON_PARTITION,
         "What a node does while peers are silent. share: it grants only the shares that it can reach. continue: it \
-         grants the whole limit once the peers count as dead. deny: it denies all requests.",
-    )
-    .defaults_to("\"share\""),
+         grants the whole limit once the peers count as dead. deny: it denies all requests. Default: the \
+         cluster's on_partition, but share for a strict, metered or concurrency limit.",
+    ),
     key("secret", Kind::Flag, "true: the limit's keys are secrets. Lists and logs show only their ends.")
         .defaults_to("false"),
     key(

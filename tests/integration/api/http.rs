@@ -273,6 +273,7 @@ async fn the_limits_and_keys_routes_return_settings_and_state() {
     let expected = json!({
         "name": "api", "algorithm": "token-bucket", "rate": "1/h", "burst": 100, "capacity": 100, "window_ms": 360_000_000,
         "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0, "on_partition": "share", "enforce": true,
+        "inherited_on_partition": "share",
         "confirm_wait_adapts": true,
         "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
         "overrides": [{"key": "vip-*", "rate": "1/h", "burst": 500, "capacity": 500, "window_ms": 1_800_000_000, "concurrency": null}],
@@ -388,13 +389,13 @@ async fn a_draining_node_fails_checks_and_readiness_but_serves_status_and_refund
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}]}"#),
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}],"mode":"all"}"#),
     ] {
-        let rejected = kept.post(path, body).await;
+        let rejected = daemon.post_raw(path, body).await;
         rejected.assert_problem(503, "draining", &["ask another node"]);
         assert_eq!(rejected.header("retry-after"), Some("1"));
     }
-    kept.ask("GET", "/readyz", &[], b"").await.assert_problem(503, "draining", &[]);
-    assert_eq!(kept.ask("GET", "/healthz", &[], b"").await.status, 200);
-    let cluster = kept.ask("GET", "/v1/cluster", &[], b"").await.json();
+    daemon.get_raw("/readyz").await.assert_problem(503, "draining", &[]);
+    assert_eq!(daemon.get_raw("/healthz").await.status, 200);
+    let cluster = daemon.get("/v1/cluster").await;
     assert_eq!(cluster["state"], "draining");
     // refunds still work: the requests that took these tokens were never made
     let refunded = kept.post("/v1/refund", r#"{"limit":"api","key":"k","cost":10}"#).await;

@@ -161,7 +161,7 @@ pub fn rounding(summary: ClusterSummary) -> Amount {
 /// Whether a request for `cost` tokens is granted.
 fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: ClusterSummary) -> Result<(), Reason> {
     let need = Amount::tokens(cost);
-    let on_partition = rule.spec().on_partition;
+    let on_partition = rule.on_partition(summary.on_partition);
     if summary.silent > 0 && on_partition == OnPartition::Deny {
         return Err(Reason::Partition);
     }

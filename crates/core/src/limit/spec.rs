@@ -136,6 +136,9 @@ pub enum OnPartition {
 }
 
 impl OnPartition {
+    /// All choices, in order.
+    pub const ALL: [Self; 3] = [Self::Share, Self::Continue, Self::Deny];
+
     /// The name in configuration and responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -180,6 +183,8 @@ pub struct RuleSpec {
     pub confirm_wait: Option<Nanos>,
     /// What to do while peers are silent.
     pub on_partition: OnPartition,
+    /// Whether `on_partition` is [`OnPartition::Share`] by choice. Otherwise that value gives way to the cluster's default.
+    pub has_chosen_share: bool,
     /// Whether requests are denied. If not, the rule is a dry run.
     pub enforce: bool,
     /// The longest delay of a request under a leaky bucket. `None` means as long as the queue.
@@ -214,6 +219,7 @@ impl RuleSpec {
             accuracy: Accuracy::default(),
             confirm_wait: None,
             on_partition: OnPartition::default(),
+            has_chosen_share: false,
             enforce: true,
             max_delay: None,
             reserve: Vec::new(),
@@ -223,6 +229,18 @@ impl RuleSpec {
             replaced_rate: None,
             lease_ttl: LEASE_TTL_DEFAULT,
         }
+    }
+
+    /// Sets `on_partition`, so that the cluster's default does not apply.
+    pub fn choose_on_partition(&mut self, choice: OnPartition) {
+        self.on_partition = choice;
+        self.has_chosen_share = choice == OnPartition::Share;
+    }
+
+    /// The rule's own `on_partition`. `None` if it has chosen none.
+    #[must_use]
+    pub fn chosen_on_partition(&self) -> Option<OnPartition> {
+        (self.has_chosen_share || self.on_partition != OnPartition::Share).then_some(self.on_partition)
     }
 
     /// How long any request may wait for tokens from peers. After this time, `bounded` uses its overshoot.

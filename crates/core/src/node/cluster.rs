@@ -7,6 +7,7 @@ use super::startup::Startup;
 use super::suspension::Suspensions;
 use crate::clock::Clock;
 use crate::leasing::{Context, Leases, Outcomes};
+use crate::limit::OnPartition;
 use crate::outbox::Outbox;
 use crate::peers::Peers;
 use crate::queues::Queues;
@@ -31,6 +32,8 @@ pub(super) struct Cluster {
     pub suspensions: Suspensions,
     /// Whether the node has stopped granting for good. Its run ends once the peers have its counts.
     pub is_leaving: bool,
+    /// The default of the rules that choose none.
+    pub on_partition: OnPartition,
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
     pub last_tick: Option<Now>,
@@ -60,6 +63,7 @@ impl Cluster {
             startup: Startup::new(config.clustered),
             suspensions: Suspensions::default(),
             is_leaving: false,
+            on_partition: OnPartition::default(),
             must_retry: false,
             last_tick: None,
             allowed_sleep: Nanos::ZERO,
@@ -104,7 +108,7 @@ impl Cluster {
         }
         let knowledge = self.startup.knowledge();
         let is_serving = is_free && !self.is_leaving && knowledge >= Knowledge::Counts;
-        let summary = self.peers.summary(is_serving, knowledge, now);
+        let summary = ClusterSummary { on_partition: self.on_partition, ..self.peers.summary(is_serving, knowledge, now) };
         let before = shared.publish(summary);
         shared.set_heard_all(self.peers.membership().heard_all());
         let standing = |of: ClusterSummary| (of.is_starting(), of.is_guest, of.is_recounting);

@@ -5,6 +5,7 @@ use parking_lot::MutexGuard;
 use super::cluster::Cluster;
 use super::{Knowledge, Node, Outbox, Suspension};
 use crate::leasing::Outcomes;
+use crate::limit::OnPartition;
 use crate::records::PulledFrom;
 use crate::table::Urgency;
 use crate::time::{Instant, Now};
@@ -82,6 +83,13 @@ impl Node {
     pub fn set_suspended(&self, reason: Suspension, holds: bool, now: Now) {
         let mut cluster = self.lock();
         cluster.suspensions.set(reason, holds);
+        cluster.publish(&self.limiter, now.at);
+    }
+
+    /// Sets the cluster's default, see [`Rule::on_partition`](crate::limit::Rule::on_partition).
+    pub fn set_on_partition(&self, default: OnPartition, now: Now) {
+        let mut cluster = self.lock();
+        cluster.on_partition = default;
         cluster.publish(&self.limiter, now.at);
     }
 

@@ -329,6 +329,7 @@ impl Peers {
             is_closed: membership.is_closed(),
             stale_after: ClusterSummary::stale_units(self.pace.stale_after),
             trip_ms: u16::try_from(self.longest_trip(live.into_iter()).as_millis_ceil()).unwrap_or(u16::MAX),
+            ..ClusterSummary::default()
         }
     }
 

@@ -40,7 +40,7 @@ pub(super) fn decide(
     if rule.can_never_grant(cost, reserved) {
         return Err(Reason::TooLarge);
     }
-    if summary.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
+    if summary.silent > 0 && rule.on_partition(summary.on_partition) == OnPartition::Deny {
         return Err(Reason::Partition);
     }
     if entry.is_used_up(levels, need, now) {
@@ -134,7 +134,7 @@ fn decide_beyond_slice(
         return Ok(levels.own.min(need));
     }
 
-    let ignores_partition = summary.has_dead && rule.spec().on_partition == OnPartition::Continue;
+    let ignores_partition = summary.has_dead && rule.on_partition(summary.on_partition) == OnPartition::Continue;
     if ignores_partition && levels.total >= amount {
         // With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers. The slice pays
         // only what it has.

@@ -148,7 +148,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     let max_overshoot = table.fraction("max_overshoot").unwrap_or(MAX_OVERSHOOT_DEFAULT);
     let confirm_wait = table.duration("confirm_wait");
     let max_delay = table.duration("max_delay");
-    let policies = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
+    let policies = OnPartition::ALL;
     let on_partition = table.choice("on_partition", &policies.map(OnPartition::as_str));
     let anchor = Anchor { zone: parsed(table, "timezone"), starts: parsed(table, "starts") };
     let overrides: Vec<Option<OverrideSpec>> = table.tables("override", "key").iter().map(read_override).collect();

@@ -60,7 +60,7 @@ impl Action {
     /// The present value of what the action changes, in words and without the key. `None` if there is none.
     pub fn value(self, api: &Api, limit: Option<&str>, key: Option<&str>) -> Option<String> {
         match self.target {
-            Target::Limit => Some(LimitLine(api.driver.limits().find(limit?)?).to_string()),
+            Target::Limit => Some(LimitLine(api.driver.limits().find(limit?)?, api.driver.on_partition()).to_string()),
             Target::Switch => Some(switch(api, limit?)),
             Target::Settings => settings(api, limit?, key?),
             Target::Ban => ban(api, limit?, key?),

@@ -13,7 +13,7 @@ pub use self::source::RuleSource;
 use super::calendar::Calendar;
 use super::fill::Fill;
 use super::rate::Rate;
-use super::spec::{Accuracy, Algorithm, RuleSpec};
+use super::spec::{Accuracy, Algorithm, OnPartition, RuleSpec};
 use crate::amount::Amount;
 use crate::time::Nanos;
 
@@ -165,5 +165,15 @@ impl Rule {
             return Some((r.fraction * self.capacity as f64).round() as u64);
         }
         (priority == "normal").then_some(0)
+    }
+
+    /// What a node does under this rule while a peer is silent, if the cluster has this `default`.
+    ///
+    /// The default spares the rules that must never be exceeded: strict ones, metered ones, and those of a concurrency.
+    #[must_use]
+    pub fn on_partition(&self, default: OnPartition) -> OnPartition {
+        let is_spared = self.spec.accuracy == Accuracy::Strict || self.is_metered() || self.is_concurrency();
+        let inherited = if is_spared { OnPartition::Share } else { default };
+        self.spec.chosen_on_partition().unwrap_or(inherited)
     }
 }
