@@ -15,7 +15,6 @@ use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
 use super::server::rights::{Need, Rights};
-use super::unavailable::require_decision;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
 
@@ -44,6 +43,19 @@ impl Api {
     pub(super) fn admit_change(&self) -> Result<SemaphorePermit<'_>, Problem> {
         self.admit(Operation::Change)?;
         self.driver.admit_change().ok_or_else(draining)
+    }
+
+    /// Returns the `result` of a charge or a refund, unless it has come too late for the node's peers.
+    pub(super) fn confirm<T>(&self, result: Result<T, CheckError>) -> Result<T, Problem> {
+        let changed = result.map_err(|error| self.problem(&error))?;
+        self.reject_if_unreported().map(|()| changed)
+    }
+
+    /// Returns an error if the node has left its cluster during a change. Redis may have the change, but no bill.
+    pub(super) fn reject_if_unreported(&self) -> Result<(), Problem> {
+        let detail =
+            "this node has left its cluster before the change was complete, so the change may or may not count";
+        if self.driver.has_ended_changes() { Err(Problem::new(Kind::Unavailable, detail)) } else { Ok(()) }
     }
 
     /// One of the [`Api::hold_permits`], if any is free.
@@ -78,7 +90,7 @@ impl Api {
             }
             FirstResult::Open(_permit, decided) => self.check_open(check, wait, decided, eof).await,
         };
-        require_decision(self.driver.conclude(&check, outcome.map_err(|e| self.problem(&e))?))
+        self.require_decision(self.driver.conclude(&check, outcome.map_err(|e| self.problem(&e))?))
     }
 
     /// Awaits the decision for a caller that has not asked to wait. Also returns whether the caller has run into its
@@ -225,7 +237,7 @@ impl Api {
         self.reject_if_draining()?;
         let decided = if self.driver.decides_alone() { Some(self.decide(wanted)?) } else { None };
         let conclude =
-            |decision| require_decision(self.driver.conclude(&wanted.check(), decision)).map(FirstResult::Decided);
+            |decision| self.require_decision(self.driver.conclude(&wanted.check(), decision)).map(FirstResult::Decided);
         match decided {
             Some(decision) if !worth_holding(&decision, wanted.wait) => conclude(decision),
             // the driver bounds the requests that wait for tokens
@@ -338,7 +350,7 @@ pub(super) async fn reached(eof: Option<&Eof>) {
 }
 
 pub(super) fn draining() -> Problem {
-    Problem::new(Kind::Draining, "this node is draining and decides no more; ask another node")
+    Problem::new(Kind::Draining, "this node is draining and decides no more; ask another node").untaken()
 }
 
 /// How long to wait before asking again: after a denial, for the same request; after a peek that found nothing, for a

@@ -90,7 +90,7 @@ impl Api {
         let detail = format!(
             "this node is joining its cluster, and does not have its {lacks} yet; try again, or ask another node"
         );
-        Err(Problem::new(kind, detail))
+        Err(Problem::new(kind, detail).untaken())
     }
 }
 

@@ -119,8 +119,8 @@ pub trait Lifecycle {
     /// Whether this node should get traffic. The API calls this for every check, so it must be cheap.
     fn readiness(&self) -> Readiness;
 
-    /// Whether the node will stop soon. It still decides, and asks clients to connect again, which leads them to
-    /// another node. The API calls this for every request, so it must be cheap.
+    /// Whether the node is drained, or will stop soon. It asks clients to connect again, which leads them to another
+    /// node. The API calls this for every request, so it must be cheap.
     fn is_leaving(&self) -> bool;
 
     /// Rejects checks with status 503 from now on. The process keeps running.

@@ -135,12 +135,20 @@ pub struct Problem {
     pub detail: String,
     /// The index of the item at fault, if the request has a list.
     pub index: Option<usize>,
+    /// Whether the response says that another node can get the request, because it has changed nothing.
+    pub is_untaken: bool,
 }
 
 impl Problem {
     /// Creates an error of this kind.
     pub fn new(kind: Kind, detail: impl Into<String>) -> Self {
-        Self { kind, detail: detail.into(), index: None }
+        Self { kind, detail: detail.into(), index: None, is_untaken: false }
+    }
+
+    /// Sets [`Self::is_untaken`].
+    #[must_use]
+    pub fn untaken(self) -> Self {
+        Self { is_untaken: true, ..self }
     }
 
     /// Adds the check's index in its batch.
@@ -205,6 +213,7 @@ impl Problem {
             status: status.as_u16(),
             detail: self.detail,
             index: self.index,
+            taken: self.is_untaken.then_some(false),
         };
         let body = serde_json::to_vec(&document).expect("strings and a number always serialise");
         let mut response = axum::http::Response::new(body.into());

@@ -44,7 +44,7 @@ fn of_json(text: Vec<u8>) -> axum::http::Response<Bytes> {
 /// The response to one check. `kind_of` returns the kind of a limit.
 pub fn one(decided: Decided<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    decided.json(&mut text);
+    decided.json(kind_of(decided.limit), &mut text);
     let mut response = of_json(text);
     describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
@@ -57,18 +57,25 @@ pub fn charged(
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    decided.json_with(left, &mut text);
+    decided.json_with(left, kind_of(decided.limit), &mut text);
     let mut response = of_json(text);
     describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
     response
 }
 
 /// The response to a count.
-pub fn counted(decided: Decided<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
+pub fn counted(
+    decided: Decided<'_>,
+    is_counted: bool,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
+) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
-    decided.json(&mut text);
+    decided.json(kind_of(decided.limit), &mut text);
     text.pop();
     numbered(br#","used":"#, decided.decision.used, &mut text);
+    if !is_counted {
+        text.extend_from_slice(br#","counted":false"#);
+    }
     text.push(b'}');
     let mut response = of_json(text);
     describe(response.headers_mut(), &[decided], decided.retry_after(), kind_of);
@@ -82,7 +89,7 @@ pub fn leased(
     kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(320);
-    decided.json(&mut text);
+    decided.json(kind_of(decided.limit), &mut text);
     if let Some((id, ttl)) = lease {
         text.pop();
         text.extend_from_slice(format!(r#","lease":"{id}","expires_in_ms":{}}}"#, ttl.as_millis_ceil()).as_bytes());
@@ -109,7 +116,7 @@ pub fn many(
         if i > 0 {
             text.push(b',');
         }
-        decided.json(&mut text);
+        decided.json(kind_of(decided.limit), &mut text);
     }
     text.extend_from_slice(b"]}");
     let mut response = of_json(text);

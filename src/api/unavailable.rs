@@ -3,6 +3,7 @@
 
 use spillgate_core::decision::Decision;
 
+use super::Api;
 use super::problem::{Kind, Problem};
 use super::request::Mode;
 
@@ -12,22 +13,33 @@ pub(super) fn unavailable() -> Problem {
     Problem::new(Kind::Unavailable, detail)
 }
 
-/// Returns the decision, unless the node could not make one.
-#[inline]
-pub(super) fn require_decision(decision: Decision) -> Result<Decision, Problem> {
-    if decision.is_unavailable() { Err(unavailable()) } else { Ok(decision) }
-}
-
-/// Returns an error if the node could not decide a batch. One denial decides a batch of all or none, and the checks
-/// without a decision then count as not at fault.
-pub(super) fn require_decisions(decisions: &mut [Decision], mode: Mode) -> Result<(), Problem> {
-    let is_denial = |decision: &Decision| !decision.allowed && decision.reason.is_some() && !decision.is_unavailable();
-    let is_decided = mode == Mode::All && decisions.iter().any(is_denial);
-    for undecided in decisions.iter_mut().filter(|decision| decision.is_unavailable()) {
-        if !is_decided {
-            return Err(unavailable());
-        }
-        undecided.reason = None;
+impl Api {
+    /// Returns the decision, unless the node could not make one.
+    #[inline]
+    pub(super) fn require_decision(&self, decision: Decision) -> Result<Decision, Problem> {
+        if decision.is_unavailable() { Err(self.undecided(&[decision])) } else { Ok(decision) }
     }
-    Ok(())
+
+    /// Returns an error if the node could not decide a batch. One denial decides a batch of all or none, and the checks
+    /// without a decision then count as not at fault.
+    pub(super) fn require_decisions(&self, decisions: &mut [Decision], mode: Mode) -> Result<(), Problem> {
+        let is_denial =
+            |decision: &Decision| !decision.allowed && decision.reason.is_some() && !decision.is_unavailable();
+        let is_decided = mode == Mode::All && decisions.iter().any(is_denial);
+        if !is_decided && decisions.iter().any(Decision::is_unavailable) {
+            return Err(self.undecided(decisions));
+        }
+
+        for undecided in decisions.iter_mut().filter(|decision| decision.is_unavailable()) {
+            undecided.reason = None;
+        }
+        Ok(())
+    }
+
+    /// The error for a request with these `decisions`, of which some are unavailable.
+    #[cold]
+    fn undecided(&self, decisions: &[Decision]) -> Problem {
+        let has_grants = decisions.iter().any(|decision| decision.allowed && decision.cost > 0);
+        if has_grants || self.driver.may_have_asked_store() { unavailable() } else { unavailable().untaken() }
+    }
 }

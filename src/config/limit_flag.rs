@@ -92,7 +92,7 @@ pub fn limit_flag_help() -> String {
          limit of that name. KEY is algorithm ({}), accuracy ({}) or on_partition ({})",
         Algorithm::ALL.map(Algorithm::as_str).join(", "),
         ACCURACIES.map(Accuracy::as_str).join(", "),
- OnPartition::ALL.map(OnPartition::as_str).join(", ")
+        OnPartition::ALL.map(OnPartition::as_str).join(", ")
     )
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use spillgate_core::limit::{OnPartition, Accuracy, Algorithm, Limit, Limits};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, OnPartition};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{GatewayRule, Listed};
 use spillgate_toml::nearest;

@@ -39,7 +39,12 @@ fn row(limit: String, [before, after]: [Option<String>; 2]) -> ChangeRow {
 }
 
 /// The summary of `limit`, and those of its details that the `other` one lacks.
-fn describe_limit(limit: Option<&Limit>, other: Option<&Limit>, is_secret: bool, default: OnPartition) -> Option<String> {
+fn describe_limit(
+    limit: Option<&Limit>,
+    other: Option<&Limit>,
+    is_secret: bool,
+    default: OnPartition,
+) -> Option<String> {
     let limit = limit?;
     let known = other.map(|other| details(other, is_secret)).unwrap_or_default();
     let mut parts = vec![LimitLine(limit, default).to_string()];

@@ -53,6 +53,12 @@ impl Driver {
         self.0.changes.close();
     }
 
+    /// Whether [`Self::end_changes`] has returned. The peers may not hear of a change that ends afterwards.
+    #[must_use]
+    pub fn has_ended_changes(&self) -> bool {
+        self.0.changes.is_closed()
+    }
+
     /// Charges a cost that is known only afterwards, in full. Returns the tokens that are left, which may be below zero.
     ///
     /// # Errors

@@ -66,7 +66,7 @@ impl Driver {
         let _under_way = self.admit_change();
         let mut decisions = store.decide(self, checks, attempts, all).await?;
 
-        if self.0.changes.is_closed() {
+        if self.has_ended_changes() {
             for grant in decisions.iter_mut().flatten().filter(|decision| decision.allowed) {
                 grant.allowed = false;
                 grant.reason = Some(Reason::Unavailable);

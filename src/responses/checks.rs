@@ -32,6 +32,12 @@ pub struct Decision {
     pub delay_ms: u64,
     #[schema(schema_with = schemas::reason)]
     pub reason: Option<String>,
+    /// Present and `true` if the limit is a dry run, or is switched off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
+    /// The window of the header `RateLimit-Policy`. It is absent unless that header has rounded it up to seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window_ms: Option<u64>,
 }
 
 /// What a refund or a reset has given back.
@@ -106,4 +112,7 @@ pub struct Problem {
     /// The index of the item at fault, if the request has a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<usize>,
+    /// Present and `false` if a request with status 503 has changed nothing, so that it can be sent to another node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub taken: Option<bool>,
 }

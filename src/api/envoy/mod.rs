@@ -165,6 +165,8 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
             rule_count.settle(api, if is_taken { one.hits } else { 0 }, reading, own).await?;
         }
     }
+
+    api.reject_if_unreported().map_err(of_problem)?;
     Ok(decisions)
 }
 

@@ -55,7 +55,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> HandlerResult
     if let Some(turn) = turn {
         turn.end(charged.is_ok().then_some(*cost));
     }
-    let (decision, left) = charged.map_err(|error| api.problem(&error))?;
+    let (decision, left) = api.confirm(charged)?;
 
     let decided = Decided { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
     Ok(replayed_if(done.is_some(), render::charged(decided, left, |limit| api.kind_of(limit)).map(Body::from)))
@@ -93,7 +93,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
         turn.end(refunded.as_ref().ok().map(|refunded| refunded.refunded));
     }
 
-    let mut refunded = refunded.map_err(|error| api.problem(&error))?;
+    let mut refunded = api.confirm(refunded)?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
     Ok(replayed_if(done.is_some(), respond(limit, key, refunded, api.key_warnings(limit, key))))
 }
@@ -153,6 +153,7 @@ async fn fill(
         _ => {}
     }
 
+    api.reject_if_unreported()?;
     if was_banned {
         bans::save(api).await?;
     }

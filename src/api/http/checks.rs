@@ -21,7 +21,6 @@ use crate::api::render::{self, Decided};
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
-use crate::api::unavailable::require_decisions;
 use crate::responses;
 
 /// The decisions of a batch, in the order of its checks.
@@ -42,6 +41,9 @@ struct DecisionAndCount {
     decision: responses::Decision,
     /// The key's count. It can exceed the capacity.
     used: u64,
+    /// Present and `false` if the request is denied although its key has the tokens. Its cost is not counted then.
+    #[schema(nullable = false)]
+    counted: Option<bool>,
 }
 
 /// The headers of a check.
@@ -104,7 +106,7 @@ pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Resu
 
     let mut decisions =
         api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
-    require_decisions(&mut decisions, batch.mode)?;
+    api.require_decisions(&mut decisions, batch.mode)?;
     let results = asked.iter().zip(&decisions);
     results.clone().for_each(|(check, decision)| api.record(check, decision));
 
@@ -131,7 +133,7 @@ pub async fn check_batch(State(api): Shared, request: Request<Body>) -> HandlerR
     many(&api, &body, hold, None).await.map(|r| r.map(Body::from))
 }
 
-/// Decides a check, and counts its cost even if it is denied, unless the key is banned.
+/// Decides a check, and counts its cost even if the key lacks the tokens, unless the key is banned.
 #[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>, params(Headers),
     responses((status = 200, body = DecisionAndCount), (status = 404), (status = 409), (status = 503)))]
 pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult {
@@ -144,11 +146,12 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult 
     // a node that stops waits for the charge of a denial too
     let _under_way = api.driver.admit_change();
     let mut decision = api.finish(&wanted, api.begin_with(&wanted, hold)?, None).await?;
-    if decision.reason.is_some() && cost > 0 {
-        decision = api.driver.count_denied(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
+    let countable = api.countable(&wanted.check(), decision);
+    if let Some(denial) = countable.filter(|decision| decision.reason.is_some() && cost > 0) {
+        decision = api.confirm(api.driver.count_denied(&wanted.check(), &denial).await)?;
     }
     let decision = api.conclude_count(&wanted.check(), decision);
 
     let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(render::counted(decided, |limit| api.kind_of(limit)).map(Body::from))
+    Ok(render::counted(decided, countable.is_some(), |limit| api.kind_of(limit)).map(Body::from))
 }

@@ -21,7 +21,6 @@ use crate::api::render::{self, Decided};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
-use crate::api::unavailable::require_decision;
 use crate::responses::{Decision, Lease, Leases};
 use crate::schemas;
 
@@ -116,7 +115,7 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
     } else {
         decision = api.driver.conclude(&request.check, decision);
     }
-    let decision = require_decision(decision)?;
+    let decision = api.require_decision(decision)?;
     api.record(&request.check, &decision);
     api.reject_too_large(request.check.limit, &decision)?;
 
@@ -195,7 +194,7 @@ fn problem(api: &Api, error: &LeaseError) -> Problem {
         LeaseError::TooMany => Kind::TooManyLeases,
         LeaseError::TooManyOfKey(_) => Kind::TooManyLeasesOfKey,
         LeaseError::Unknown | LeaseError::Ended(_) => Kind::LeaseEnded,
-        LeaseError::Unavailable => Kind::Unavailable,
+        LeaseError::Unavailable => return Problem::new(Kind::Unavailable, error.to_string()).untaken(),
     };
     Problem::new(kind, error.to_string())
 }

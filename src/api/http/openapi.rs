@@ -13,7 +13,8 @@ use crate::config::json_schema;
 use crate::responses::Problem;
 
 /// The responses that leave out all fields without a value.
-const SPARSE: [&str; 7] = ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
+const SPARSE: [&str; 7] =
+    ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
 const OPTIONAL: [(&str, &str); 21] = [
     ("Ban", "network"),

@@ -49,7 +49,10 @@ pub fn limits_in_force(api: &Api) -> responses::Limits {
         since: format_instant(off.since),
         until: off.until.map(format_instant),
     });
-    responses::Limits { off: off.collect(), ..limits(&api.driver.limits(), &api.control.changes(), api.driver.on_partition()) }
+    responses::Limits {
+        off: off.collect(),
+        ..limits(&api.driver.limits(), &api.control.changes(), api.driver.on_partition())
+    }
 }
 
 fn window_ms(rule: &Rule) -> u64 {
@@ -83,7 +86,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
         confirm_wait_ms: millis(spec.base_wait()),
         confirm_wait_adapts: spec.confirm_wait.is_none(),
         on_partition: on_partition.to_owned(),
- inherited_on_partition: spec.chosen_on_partition().is_none().then(|| on_partition.to_owned()),
+        inherited_on_partition: spec.chosen_on_partition().is_none().then(|| on_partition.to_owned()),
         enforce: spec.enforce,
         secret: limit.has_secret_keys().then_some(true),
         protect_usage: limit.protects_usage().then_some(true),

@@ -80,6 +80,15 @@ fn period_in(key: &str) -> Option<u64> {
 }
 
 impl Api {
+    /// Like [`Decision::countable`], but a request also counts if its store may serve it in spite of the denial.
+    pub(in crate::api) fn countable(&self, check: &Check<'_>, decision: Decision) -> Option<Decision> {
+        decision.countable().or_else(|| {
+            let LimitRef::Inline(rule) = check.limit else { return None };
+            let may_be_served = is_plain_counter(rule) || self.is_rewarded(rule, check.key, rule.capacity() + 1);
+            may_be_served.then_some(decision)
+        })
+    }
+
     /// Records the `decision` on a count, and returns the one from which a store draws the right conclusion.
     pub(in crate::api) fn conclude_count(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
         let LimitRef::Inline(rule) = check.limit else {

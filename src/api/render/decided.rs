@@ -4,6 +4,7 @@ use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::time::Nanos;
 
 use crate::api::decide::retry_after;
+use crate::api::limit_kind::LimitKind;
 
 /// A decision, with the limit and the key of its check.
 #[derive(Clone, Copy, Debug)]
@@ -18,12 +19,12 @@ pub struct Decided<'a> {
 
 impl Decided<'_> {
     /// Writes the decision as JSON. This runs for every check, and is faster without serde.
-    pub fn json(&self, text: &mut Vec<u8>) {
-        self.json_with(self.decision.remaining, text);
+    pub fn json(&self, kind: LimitKind, text: &mut Vec<u8>) {
+        self.json_with(self.decision.remaining, kind, text);
     }
 
     /// Writes the decision as JSON, with another number of remaining tokens.
-    pub fn json_with(&self, remaining: impl itoa::Integer, text: &mut Vec<u8>) {
+    pub fn json_with(&self, remaining: impl itoa::Integer, kind: LimitKind, text: &mut Vec<u8>) {
         let d = self.decision;
         text.extend_from_slice(if d.allowed {
             br#"{"allowed":true,"limit":"#
@@ -43,6 +44,14 @@ impl Decided<'_> {
         }
         numbered(br#","reset_after_ms":"#, d.reset_after.as_millis_ceil(), text);
         numbered(br#","delay_ms":"#, d.delay.as_millis_ceil(), text);
+
+        // for a client that counts by itself during an outage
+        if kind == LimitKind::DryRun {
+            text.extend_from_slice(br#","dry_run":true"#);
+        }
+        if !d.window.0.is_multiple_of(Nanos::SECOND.0) {
+            numbered(br#","window_ms":"#, d.window.as_millis_ceil(), text);
+        }
 
         text.extend_from_slice(br#","reason":"#);
         match d.reason {

@@ -289,7 +289,7 @@ pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]]
             [option, ..] => return Err(malformed(format!("{} has no meaning there", shown(option)), CHARGE)),
         };
         let _admitted = api.admit_change()?;
-        let charged = api.driver.charge(named, key, cost).await.map_err(|e| api.problem(&e))?;
+        let charged = api.confirm(api.driver.charge(named, key, cost).await)?;
         Ok((limit, key, charged))
     };
     match charged.await {

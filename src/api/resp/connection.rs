@@ -149,6 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let output = if self.session.is_behind { &mut self.held.later } else { &mut self.output };
             let bytes = &self.input[self.read.clone()];
             let length = match self.args.read(bytes) {
+                Ok(None) if bytes.is_empty() && self.session.is_sent_away() => break Batch::Last,
                 Ok(None) => break Batch::Done,
                 Ok(Some(length)) => length,
                 Err(error) => {

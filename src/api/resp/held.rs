@@ -239,7 +239,7 @@ async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<
     // a client that is sent to another node must not have given the tokens back here already
     api.reject_if_draining()?;
     let _admitted = api.admit_change()?;
-    api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await.map(drop).map_err(|e| api.problem(&e))
+    api.confirm(api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await).map(drop)
 }
 
 async fn charge(resp: Arc<Resp>, args: [Vec<u8>; 3], options: Vec<Vec<u8>>, resp3: bool) -> Vec<u8> {

@@ -83,6 +83,16 @@ impl Session {
         self.rights = self.resp.api.access.rights(self.remote, self.token.as_ref());
     }
 
+    /// Whether the connection ends after this batch, so that the client's next one can lead to another node.
+    ///
+    /// Only a rejected check ends it. A library that connects again at once would otherwise never finish its handshake.
+    pub fn is_sent_away(&self) -> bool {
+        let [checks @ .., _others] = self.counts.commands;
+        checks.iter().any(|count| *count > 0)
+            && self.transaction.is_none()
+            && self.resp.api.reject_if_draining().is_err()
+    }
+
     /// Runs the command whose arguments are in `bytes`. Appends its reply to `out`, unless the reply is held.
     pub fn run(&mut self, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
         let mut name = [0; COMMAND_NAME_MAX];

@@ -1,8 +1,6 @@
 //! The keys of `[[limit]]`, and of the tables in it.
 
-use spillgate_core::limit::{
-    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX,
-};
+use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX};
 use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN};
 use spillgate_core::time::Nanos;
 

@@ -43,7 +43,7 @@ impl Lifecycle for DaemonControl {
     }
 
     fn is_leaving(&self) -> bool {
-        self.is_leaving.load(Relaxed)
+        self.is_leaving.load(Relaxed) || self.is_drained.load(Relaxed)
     }
 
     fn drain(&self) {

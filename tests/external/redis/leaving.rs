@@ -67,10 +67,23 @@ async fn a_stopping_node_reports_the_denied_count_that_redis_is_deciding() {
 
 #[tokio::test]
 async fn a_grant_that_redis_sends_after_the_node_has_left_gets_status_503() {
+    assert_unconfirmed_after_leaving("/v1/check", 100).await;
+}
+
+#[tokio::test]
+async fn a_change_that_redis_makes_after_the_node_has_left_gets_status_503() {
+    for path in ["/v1/charge", "/v1/count", "/v1/refund"] {
+        assert_unconfirmed_after_leaving(path, 101).await;
+    }
+}
+
+async fn assert_unconfirmed_after_leaving(path: &str, cost: u64) {
     let redis = Redis::start().await;
-    let (daemons, mut connection) = stop_during_request(&redis, "/v1/check", 100).await;
+    let (daemons, mut connection) = stop_during_request(&redis, path, cost).await;
     until("the node has left", async || daemons[1].peers("alive").await.is_empty()).await;
     redis.signal("CONT");
 
-    connection.response().await.assert_problem(503, "unavailable", &[]);
+    let response = connection.response().await;
+    response.assert_problem(503, "unavailable", &[]);
+    assert!(response.json()["taken"].is_null(), "{path}: Redis has it, so no client may send it again");
 }

@@ -162,7 +162,9 @@ async fn commands_are_counted_in_metrics_and_a_draining_node_replies_with_an_err
     }
     daemon.post("/v1/drain", json!({})).await.unwrap();
     let mut raw = Raw::connect(daemon.resp.unwrap()).await;
-    raw.ask("CL.THROTTLE k 1 1 60\r\n", "-DRAINING this node is draining").await;
+    raw.ask("PING\r\n", "+PONG\r\n").await;
+    raw.ask("CL.THROTTLE k 1 1 60\r\nPING\r\n", "-DRAINING this node is draining").await;
+    assert!(raw.rest().await.ends_with("+PONG\r\n"), "the connection ends after all replies");
 }
 
 #[tokio::test]

@@ -52,6 +52,35 @@ async fn during_the_stop_delay_a_node_responds_and_closes_client_connections() {
 }
 
 #[tokio::test]
+async fn a_drained_node_closes_each_connection_after_its_pipelined_requests() {
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(LIMIT)).await;
+    let mut client = daemon.connect().await;
+    let mut gateway = daemon.connect().await;
+    let stream = TokioIo::new(TcpStream::connect(daemon.http).await.unwrap());
+    let (mut send, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    let connection = tokio::spawn(connection);
+    assert_eq!(daemon.post_raw("/v1/drain", "").await.status, 200);
+
+    client.send(check_bytes("k").repeat(3)).await;
+    for header in [None, None, Some("close")] {
+        let response = client.response().await;
+        assert_eq!((response.status, response.header("connection")), (503, header));
+        assert_eq!(response.json()["taken"], false);
+    }
+    client.assert_end().await;
+
+    assert_eq!(gateway.ask("GET", "/v1/allow/web", &[], b"").await.header("connection"), Some("close"));
+    gateway.assert_end().await;
+
+    let check = Request::post("http://localhost/v1/check").body(Body::from(r#"{"limit":"api","key":"k"}"#));
+    assert_eq!(send.send_request(check.unwrap()).await.unwrap().status(), 503);
+    timeout(DEADLINE, connection).await.expect("it is told to go away").unwrap().unwrap();
+
+    daemon.client().delete("/v1/drain").await.unwrap();
+    assert_eq!(daemon.post_raw("/v1/check", r#"{"limit":"api","key":"k"}"#).await.header("connection"), None);
+}
+
+#[tokio::test]
 async fn a_node_exits_when_its_stop_delay_ends() {
     let directory = Arc::new(TempDir::new().unwrap());
     let variables = vec![("SPILLGATE_STOP_DELAY".to_owned(), "100ms".to_owned())];

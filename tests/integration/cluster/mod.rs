@@ -3,6 +3,7 @@
 mod accuracy;
 mod any_node;
 mod churn;
+mod dead_node;
 mod forming;
 mod joining;
 mod leaving;

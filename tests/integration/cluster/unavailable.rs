@@ -55,6 +55,19 @@ fn check(limit: &str) -> Value {
 }
 
 #[tokio::test]
+async fn a_503_is_marked_as_not_taken_unless_a_batch_has_kept_a_grant() {
+    let (daemon, _relay) = joining().await;
+    for path in ["/v1/check", "/v1/count", "/v1/charge", "/v1/refund", "/v1/leases"] {
+        assert_eq!(daemon.send("POST", path, check("api")).await.json()["taken"], false, "{path}");
+    }
+
+    for (other, taken) in [("api", json!(false)), ("trial", Value::Null)] {
+        let response = daemon.send("POST", "/v1/checks", json!({"checks": [check("api"), check(other)]})).await;
+        assert_eq!((response.status, &response.json()["taken"]), (503, &taken));
+    }
+}
+
+#[tokio::test]
 async fn a_joining_node_responds_with_503_to_all_that_it_cannot_decide() {
     let (daemon, _relay) = joining().await;
     let batch = |mode: &str, other: &str| json!({"mode": mode, "checks": [check("api"), check(other)]});

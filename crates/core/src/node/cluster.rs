@@ -108,7 +108,8 @@ impl Cluster {
         }
         let knowledge = self.startup.knowledge();
         let is_serving = is_free && !self.is_leaving && knowledge >= Knowledge::Counts;
-        let summary = ClusterSummary { on_partition: self.on_partition, ..self.peers.summary(is_serving, knowledge, now) };
+        let summary =
+            ClusterSummary { on_partition: self.on_partition, ..self.peers.summary(is_serving, knowledge, now) };
         let before = shared.publish(summary);
         shared.set_heard_all(self.peers.membership().heard_all());
         let standing = |of: ClusterSummary| (of.is_starting(), of.is_guest, of.is_recounting);

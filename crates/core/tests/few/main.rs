@@ -1,6 +1,7 @@
 //! Tests of small clusters: what their clients are granted, and which `remaining` they see.
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
+mod dead_node;
 mod nodes;
 mod retry;
 mod store;

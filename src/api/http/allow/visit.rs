@@ -16,7 +16,6 @@ use crate::api::decide::reached;
 use crate::api::render::{self, Decided, LimitKind};
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::cork::Eof;
-use crate::api::unavailable::require_decisions;
 use crate::api::{Api, Readiness};
 
 /// A client's request, with the rule that a gateway has named for it.
@@ -155,7 +154,7 @@ impl<'r> Visit<'r> {
         };
         // the limit has been deleted, or the node is unavailable
         let Some(mut decisions) = decisions else { return self.undecided() };
-        if require_decisions(&mut decisions, Mode::All).is_err() {
+        if self.api.require_decisions(&mut decisions, Mode::All).is_err() {
             return self.undecided();
         }
         self.record_decisions(wanted, &decisions);

@@ -23,10 +23,11 @@ impl Writer {
     /// Writes the response to one check, like [`one`](crate::api::render::one). Calls `kind_of` only to build a new
     /// head: for another limit, and once a second.
     pub fn one(&mut self, decided: Decided<'_>, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind, wire: &mut Vec<u8>) {
-        self.body.clear();
-        decided.json(&mut self.body);
         self.date.update();
         let common_head = self.common_head.of(decided, self.date.second, kind_of);
+        self.body.clear();
+        decided.json(common_head.kind, &mut self.body);
+
         wire.extend_from_slice(&common_head.text);
         left(decided, common_head.kind, wire);
         if let Some(seconds) = decided.retry_after() {

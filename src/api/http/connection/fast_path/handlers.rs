@@ -38,11 +38,13 @@ pub struct Handlers<'a> {
 }
 
 impl Handlers<'_> {
-    /// Whether the request is handled here. hyper rejects a wrong token, and closes the connection of a node that
-    /// leaves.
-    pub(super) fn take(&self, request: &FastRequest<'_>) -> bool {
-        !self.api.control.is_leaving()
-            && self.api.access.of_header(self.remote, request.authorization).allow(Need::Application)
+    /// Whether the request is handled here. It begins the `unhandled` bytes that have been read.
+    ///
+    /// hyper rejects a wrong token, and closes the connection of a node that leaves. It gets the last of the pipelined
+    /// requests for that, or their client would need a new connection for each.
+    pub(super) fn take(&self, request: &FastRequest<'_>, unhandled: usize) -> bool {
+        let closes = request.bytes == unhandled && self.api.control.is_leaving();
+        !closes && self.api.access.of_header(self.remote, request.authorization).allow(Need::Application)
     }
 
     /// The keys that the request uses, or `None` if it does not name them. An invalid request uses none.

@@ -81,7 +81,7 @@ where
     loop {
         let is_fast_path = loop {
             match reader.parse(&input[read.clone()]) {
-                Parsed::Request(request) if handlers.take(&request) => {
+                Parsed::Request(request) if handlers.take(&request, read.len()) => {
                     read.start += request.bytes;
                     output.clear();
                     activity.note_request();

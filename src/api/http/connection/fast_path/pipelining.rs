@@ -82,7 +82,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
                 break false;
             }
             match self.reader.parse(&self.input[begun..]) {
-                Parsed::Request(request) if self.handlers.take(&request) => {
+                Parsed::Request(request) if self.handlers.take(&request, self.input.len() - begun) => {
                     let Some(uses) = self.handlers.key_uses(&request) else { break false };
                     self.begin(&request, uses, pipeline);
                     begun += request.bytes;

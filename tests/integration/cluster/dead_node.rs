@@ -1,0 +1,109 @@
+//! What the users of the other nodes get while one node is dead.
+
+use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster_with, until};
+
+const LIMITS: &str = "
+[[limit]]
+name = 'api'
+rate = '300/365d'
+[[limit]]
+name = 'own'
+rate = '300/365d'
+on_partition = 'share'
+[[limit]]
+name = 'strict'
+rate = '300/365d'
+accuracy = 'strict'
+[[limit]]
+name = 'quota'
+rate = '300/50 years'
+[[limit]]
+name = 'jobs'
+concurrency = 300
+";
+
+async fn start(nodes: usize, on_partition: &str) -> Vec<Daemon> {
+    let cluster = format!("forget_after = '1h'\non_partition = '{on_partition}'");
+    start_cluster_with(nodes, &Setup { cluster, ..Setup::single(LIMITS) }).await
+}
+
+fn sent_limit() -> Value {
+    json!({"name": "shop", "rate": "300/365d", "algorithm": "expiring-counter"})
+}
+
+async fn ask(daemon: &Daemon, path: &str, limit: &Value, cost: u64) -> Value {
+    daemon.post(path, json!({"limit": limit, "key": "ann", "cost": cost})).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_clusters_default_reaches_sent_limits_and_spares_exact_ones() {
+    let mut daemons = start(3, "continue").await;
+    daemons[2].kill().await;
+
+    for limit in [json!("api"), sent_limit()] {
+        until("all tokens are granted", async || ask(&daemons[0], "/v1/check", &limit, 300).await["allowed"] == true)
+            .await;
+    }
+    for limit in ["own", "strict", "quota", "jobs"] {
+        assert_eq!(ask(&daemons[0], "/v1/leases", &json!(limit), 300).await["allowed"], false, "{limit}");
+    }
+}
+
+#[tokio::test]
+async fn a_limit_that_is_set_goes_on_inheriting_until_it_chooses() {
+    let daemons = start(2, "continue").await;
+    for (options, expected) in [
+        ("", "continue"),
+        (" --accuracy strict", "share"),
+        (" --accuracy bounded", "continue"),
+        (" --on-partition continue", "continue"),
+        (" --accuracy strict", "continue"),
+        (" --accuracy bounded --on-partition Share", "share"),
+        ("", "share"),
+    ] {
+        let printed = daemons[0].command(&format!("limit set api 5/s --json{options}")).await.good();
+        let response: Value = serde_json::from_str(&printed).unwrap();
+        assert_eq!(response["limit"]["on_partition"], expected, "{options}");
+    }
+}
+
+#[tokio::test]
+async fn nodes_report_that_their_defaults_differ() {
+    let mut daemons = start(2, "share").await;
+    let mut other = daemons.remove(1);
+    other.stop().await;
+    other.setup.variables.push(("SPILLGATE_ON_PARTITION".into(), "continue".into()));
+    let _other = other.restart().await;
+
+    until("doctor names it", async || daemons[0].command("doctor").await.out.contains("[cluster] on_partition")).await;
+}
+
+#[tokio::test]
+async fn a_count_takes_nothing_if_only_a_dead_node_has_the_tokens() {
+    let mut daemons = start(3, "share").await;
+    let mut dead = daemons.remove(2);
+    dead.kill().await;
+
+    let denial = ask(&daemons[0], "/v1/count", &sent_limit(), 300).await;
+    assert_eq!([&denial["allowed"], &denial["counted"], &denial["used"]], [&json!(false), &json!(false), &json!(0)]);
+
+    daemons.push(dead.restart().await);
+    meet(&daemons).await;
+    until("ann has all tokens", async || ask(&daemons[0], "/v1/count", &sent_limit(), 300).await["allowed"] == true)
+        .await;
+    assert_eq!(ask(&daemons[0], "/v1/count", &sent_limit(), 100).await["used"], 400);
+}
+
+/// Such a store compares the count with a limit that the node does not know.
+#[tokio::test]
+async fn a_plain_counter_of_a_store_counts_in_a_partition() {
+    let mut daemons = start(2, "deny").await;
+    daemons[1].kill().await;
+    until("the peer is silent", async || daemons[0].check("k", 1).await["reason"] == "partition").await;
+
+    let counter = json!({"name": "express", "rate": "1/365d", "algorithm": "expiring-counter", "accuracy": "gossip"});
+    for used in 1..4 {
+        assert_eq!(ask(&daemons[0], "/v1/count", &counter, 1).await["used"], used);
+    }
+}
