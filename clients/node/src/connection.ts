@@ -19,7 +19,8 @@ export interface Request {
   text: string;
   /** Gets the response. If `awaitsLate` is set, it can be called after `fail`. */
   receive(response: Response): void;
-  fail(cause: unknown): void;
+  /** `isUnsent` is true if no byte of the request has left the process. */
+  fail(cause: unknown, isUnsent?: boolean): void;
   /** Whether the response is still read after the timeout. */
   awaitsLate?: boolean;
 }
@@ -42,6 +43,8 @@ export class Connection {
   #owner: Owner | undefined;
   #requests: Request[] = [];
   #received = 0;
+  /** Until the connection is open, the socket keeps what is written. */
+  #isOpen = false;
   #timer: NodeJS.Timeout | undefined;
   #timeout = 0;
   #ticks = 0;
@@ -51,10 +54,14 @@ export class Connection {
 
   constructor(endpoint: Endpoint, owner: Owner) {
     this.#owner = owner;
-    const progress = () => { this.#progress(); };
-    // Only the timer of a batch keeps the process alive.
+    // Only the timer of a batch keeps the process alive. A socket forgets that when it tries another address of its host.
+    const progress = () => {
+      this.#socket.unref();
+      this.#progress();
+    };
     this.#socket = endpoint.connect((bytes) => { this.#receive(bytes, false); }).unref()
       .on('connect', progress).on('secureConnect', progress)
+      .prependListener(endpoint.openEvent, () => { this.#isOpen = true; })
       .on('end', () => {
         this.#receive('', true);
         this.destroy(new Error('the connection was closed'));
@@ -75,7 +82,7 @@ export class Connection {
   /** Fails the requests, and tells the daemon to stop waiting for tokens. Late responses are still read. */
   leave(cause: unknown): void {
     // A request is not sent before the connection is open, and need not be now.
-    if (this.#socket.connecting || !this.#requests[this.#received]?.awaitsLate || !this.#owner) {
+    if (!this.#isOpen || !this.#requests[this.#received]?.awaitsLate || !this.#owner) {
       this.destroy(cause);
       return;
     }
@@ -91,7 +98,7 @@ export class Connection {
     this.#stopTimer();
     this.#socket.destroy();
     this.#retire([]);
-    for (const request of open) request.fail(cause);
+    for (const request of open) request.fail(cause, !this.#isOpen);
   }
 
   #receive(bytes: string, isClosed: boolean): void {

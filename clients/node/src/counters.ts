@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { isUnavailable } from './errors.js';
 import { Client, type ClientOptions, type Limit } from './index.js';
+import { THROWS } from './transport.js';
 
 // the daemon's bounds
 const CAPACITY_MAX = 1e12;
@@ -22,23 +23,25 @@ export interface Count {
   ms: number;
   /** The request is denied although the count is within the limit: other nodes did not give their tokens, or no daemon responds. */
   isUncertain?: boolean;
+  /** The daemon has not added the cost of that denied request. */
+  isUncounted?: boolean;
   /** The key is banned, and `ms` is the time left. */
   isBanned?: boolean;
 }
 
 /**
- * The counters that all stores use. Their methods throw while no daemon responds; `decide` applies `unavailable`. The daemon
- * knows the names of the stores' further counters, so that an operator's commands reach them: see `src/api/incidents/stores.rs`.
+ * The counters that all stores use. Their methods throw while no daemon responds, except under `local`. `decide` applies `unavailable`.
+ * The daemon knows the names of the stores' further counters, so that an operator's commands reach them: see `src/api/incidents/stores.rs`.
  */
 export class Counters {
   readonly #client: Client;
   readonly #unavailable: ClientOptions['unavailable'];
   #last: { counter: Counter; rule: Limit } | undefined;
 
-  constructor({ unavailable = 'allow', ...options }: ClientOptions) {
-    // a misspelt value is passed on, for the client to reject
-    this.#client = new Client({ ...options, unavailable: ['allow', 'deny'].includes(unavailable) ? 'error' : unavailable });
-    this.#unavailable = unavailable;
+  constructor(options: ClientOptions) {
+    const throwing = { ...options, [THROWS]: true };
+    this.#client = new Client(throwing);
+    this.#unavailable = options.unavailable;
   }
 
   get unavailableCount(): number {
@@ -51,7 +54,7 @@ export class Counters {
       return await count;
     } catch (error) {
       if (this.#unavailable === 'error' || !isUnavailable(error)) throw error;
-      if (this.#unavailable === 'allow') return { hits: cost, ms: cost > 0 ? period(window) : 0 };
+      if (this.#unavailable !== 'deny') return { hits: cost, ms: cost > 0 ? period(window) : 0 };
       return { hits: above(limit), ms: 1000, isUncertain: true };
     }
   }
@@ -63,13 +66,23 @@ export class Counters {
   async add(counter: Counter, cost: number): Promise<Count> {
     let last = Math.min(cost, CAPACITY_MAX + 1);
     for (; last > COST_MAX; last -= COST_MAX) await this.#client.count(this.#rule(counter), counter.key, COST_MAX);
-    const { allowed, reason, used, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
+    const { allowed, reason, used, counted, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
     const limit = Math.floor(counter.limit ?? 0);
+    if (counted === false) return { hits: above(counter.limit), ms: 1000, isUncertain: true, isUncounted: true };
     // a ban by an administrator begins no block
     if (!allowed && reason === 'banned') return { hits: Math.max(used, above(counter.limit)), ms, isUncertain: true };
     if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
     if (allowed) return { hits: Math.min(used, limit), ms };
     return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit };
+  }
+
+  /** Like `add`, for points that must count even if the daemon can't grant them now, such as a penalty. */
+  async charge(counter: Counter, cost: number): Promise<Count> {
+    const count = await this.add(counter, cost);
+    if (!count.isUncounted) return count;
+
+    await this.#client.charge(this.#rule(counter), counter.key, Math.min(cost, COST_MAX));
+    return this.get(counter);
   }
 
   async get(counter: Counter): Promise<Count> {
@@ -79,22 +92,29 @@ export class Counters {
 
   /** Bans the key for the length of the window. `clear` lifts the ban. */
   async ban(counter: Counter): Promise<void> {
-    await this.#client.ban(this.#rule(counter), counter.key, `${String(period(counter.window))}ms`);
+    await this.#client.ban(this.#rule(counter), counter.key, `${String(period(counter.window))}ms`).catch(this.#throwUnlessLocal);
   }
 
   /** Lowers a count, but not below zero. Returns by how much. */
   async subtract(counter: Counter, cost: number): Promise<number> {
     let refunded = 0;
     for (let rest = Math.min(cost, CAPACITY_MAX + 1); rest > 0; rest -= COST_MAX) {
-      refunded += (await this.#client.refund(this.#rule(counter), counter.key, Math.min(rest, COST_MAX))).refunded;
+      const part = Math.min(rest, COST_MAX);
+      const refund = await this.#client.refund(this.#rule(counter), counter.key, part).catch(this.#throwUnlessLocal);
+      refunded += refund?.refunded ?? part;
     }
     return refunded;
   }
 
   async clear(counter: Counter): Promise<Count> {
-    await this.#client.reset(this.#rule(counter), counter.key);
+    await this.#client.reset(this.#rule(counter), counter.key).catch(this.#throwUnlessLocal);
     return { hits: 0, ms: 0 };
   }
+
+  /** Under `local`, the client has made a change in the process, even if no daemon responds. */
+  readonly #throwUnlessLocal = (error: unknown): undefined => {
+    if (this.#unavailable !== 'local' || !isUnavailable(error)) throw error;
+  };
 
   /** Most stores ask under the same rule each time, so the last one is kept. */
   #rule(counter: Counter): Limit {

@@ -17,21 +17,29 @@ export class Endpoint {
   /** What follows a request's path, up to the length of its body. */
   readonly #headers: string;
 
-  constructor({ url = 'http://127.0.0.1:8470', token, tls: security }: ClientOptions) {
+  /** `defaultToken` is sent if neither the options nor the URL have credentials. */
+  constructor({ url, token, tls: security }: Pick<ClientOptions, 'token' | 'tls'> & { url: string }, defaultToken?: string) {
+    const shown = url.replace(/^([\w+]+:\/\/)?.*@/s, '$1');
     const isUnix = url.startsWith('unix:');
-    if (!/^(https?:\/\/|unix:\/)./.test(url) || !isUnix && !URL.canParse(url)) {
-      throw new TypeError(`the url is ${url}, it must be like http://host:port, https://host or unix:/path/to/socket`);
+    if (!/^(https?:\/\/|unix:\/)./.test(url) || !isUnix && (!URL.canParse(url) || /[,;]/.test(new URL(url).host))) {
+      throw new TypeError(`the url is ${shown}, it must be like http://host:port, https://host or unix:/path/to/socket`);
     }
     const parsed = new URL(isUnix ? 'http://localhost' : url);
     const isSecure = parsed.protocol === 'https:';
-    if (security && !isSecure) throw new TypeError(`the url is ${url}, but tls needs one like https://host:port`);
+    if (security && !isSecure) throw new TypeError(`the url is ${shown}, but tls needs one like https://host:port`);
     const { hostname, port, auth } = urlToHttpOptions(parsed);
     const host = String(hostname);
     this.#prefix = parsed.pathname.replace(/\/+$/, '');
     this.name = isUnix ? url : parsed.origin + this.#prefix;
     this.#address = isUnix ? { path: url.slice('unix:'.length) } : { host, port: Number(port ?? (isSecure ? 443 : 80)) };
     this.#tls = isSecure ? { servername: net.isIP(host) ? undefined : host, ...security as tls.ConnectionOptions } : undefined;
-    this.#headers = ` HTTP/1.1\r\nhost: ${parsed.host}\r\n${authorization(token, auth)}content-type: application/json\r\ncontent-length: `;
+    const credentials = authorization(token ?? (auth ? /^:(.+)/.exec(auth)?.[1] : defaultToken), auth);
+    this.#headers = ` HTTP/1.1\r\nhost: ${parsed.host}\r\n${credentials}content-type: application/json\r\ncontent-length: `;
+  }
+
+  /** The event of a socket from which on it sends what is written. */
+  get openEvent(): string {
+    return this.#tls ? 'secureConnect' : 'connect';
   }
 
   /** The text of a request. The path must be percent-encoded. `more` has whole lines of headers. */

@@ -2,6 +2,8 @@ import type { Decision } from './types.js';
 
 export class SpillgateError extends Error {
   override name = 'SpillgateError';
+  /** @internal Whether the request has certainly changed nothing. */
+  isUntaken = false;
 
   /**
    * `responseStatus` is the status of the daemon's response, or undefined if there was none. It is not called `status`,

@@ -1,7 +1,9 @@
 import type { ClientRateLimitInfo, Options, Store } from 'express-rate-limit';
 import { Counters, period, type Count, type Counter } from './counters.js';
 import { isUnavailable } from './errors.js';
-import type { ClientOptions } from './index.js';
+import type { Address, ClientOptions } from './index.js';
+import { optionsOf } from './options.js';
+import { Recent } from './recent.js';
 
 export { holdLease } from './express-lease.js';
 
@@ -14,8 +16,11 @@ export class SpillgateStore implements Store {
   readonly #counters: Counters;
   #limit: number | undefined;
   #window = NaN;
+  /** If the library gives denied requests back: those of each key that were never counted, and until when it may do so. */
+  #uncounted: Recent<{ requests: number; until: number }> | undefined;
 
-  constructor({ name = 'express', ...options }: ClientOptions & { name?: string } = {}) {
+  constructor(given: ClientOptions & { name?: string } | Address = {}) {
+    const { name = 'express', ...options } = optionsOf(given);
     this.#name = name;
     this.prefix = (options.prefix ?? '') + name;
     this.#counters = new Counters(options);
@@ -26,18 +31,24 @@ export class SpillgateStore implements Store {
     return this.#counters.unavailableCount;
   }
 
-  init({ limit, windowMs }: { limit: Options['limit'] | string; windowMs: number }): void {
+  init({ limit, windowMs, skipFailedRequests }: { limit: Options['limit'] | string; windowMs: number; skipFailedRequests?: boolean }): void {
     // a limit from an environment variable is text, which the library compares as a number
     this.#limit = typeof limit === 'function' ? undefined : Number(limit);
     this.#window = period(windowMs);
     const terms = `:${String(this.#limit ?? 'function')}:${String(windowMs)}`;
     this.#name += terms;
     this.prefix += terms;
+    if (skipFailedRequests) this.#uncounted = new Recent();
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
     const counter = this.#counter(key);
-    return info(await this.#counters.decide(counter, 1, this.#counters.add(counter, 1)));
+    const count = await this.#counters.decide(counter, 1, this.#counters.add(counter, 1));
+    if (count.isUncounted) {
+      const requests = this.#uncountedOf(counter)?.requests ?? 0;
+      this.#uncounted?.set(counter.key, { requests: requests + 1, until: Date.now() + count.ms });
+    }
+    return info(count);
   }
 
   async get(key: string): Promise<ClientRateLimitInfo | undefined> {
@@ -49,7 +60,10 @@ export class SpillgateStore implements Store {
   /** Never rejects. The library calls it after the response, and before version 8.6 an error would end the process. */
   async decrement(key: string): Promise<void> {
     try {
-      await this.#counters.subtract(this.#counter(key), 1);
+      const counter = this.#counter(key);
+      const uncounted = this.#uncountedOf(counter);
+      if (uncounted?.requests) uncounted.requests--;
+      else await this.#counters.subtract(counter, 1);
     } catch (error) {
       if (!isUnavailable(error)) process.emitWarning(error as Error);
     }
@@ -58,6 +72,11 @@ export class SpillgateStore implements Store {
   async resetKey(key: string): Promise<void> {
     const counter = this.#counter(key);
     await this.#counters.decide(counter, 0, this.#counters.clear(counter));
+  }
+
+  #uncountedOf({ key }: Counter): { requests: number } | undefined {
+    const uncounted = this.#uncounted?.get(key);
+    return uncounted && Date.now() <= uncounted.until ? uncounted : undefined;
   }
 
   /** A key generator can return anything, such as a number or a header that is missing. */

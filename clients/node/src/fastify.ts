@@ -1,6 +1,7 @@
 import type { FastifyRateLimitStore, FastifyRateLimitStoreCtor } from '@fastify/rate-limit';
 import { Counters, period, type Count, type Counter } from './counters.js';
-import type { ClientOptions } from './index.js';
+import type { Address, ClientOptions } from './index.js';
+import { optionsOf } from './options.js';
 
 type Done = Parameters<FastifyRateLimitStore['incr']>[1];
 
@@ -17,7 +18,8 @@ interface Settings {
 type StoreClass = FastifyRateLimitStoreCtor & { readonly unavailableCount: number };
 
 /** A store for @fastify/rate-limit: `register(rateLimit, { max: 100, store: spillgateStore() })`. */
-export function spillgateStore({ name = 'fastify', ...options }: ClientOptions & { name?: string } = {}): StoreClass {
+export function spillgateStore(given: ClientOptions & { name?: string } | Address = {}): StoreClass {
+  const { name = 'fastify', ...options } = optionsOf(given);
   const counters = new Counters(options);
   const unwarned = new Set(['continueExceeding', 'exponentialBackoff'] as const);
 

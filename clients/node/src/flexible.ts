@@ -10,6 +10,9 @@ interface Hooks {
   _afterConsume(resolve: Settle, reject: Settle, key: string, changed: number, result: Result): void;
 }
 
+/** Matches the options of the library and of its other stores. The rest is for the client. */
+const LIBRARY_OPTION = /^(points|duration|keyPrefix|execEvenly|block|inMemory|insurance|store|reject|useRedis|custom|dbName|table|clear)/i;
+
 // the package declares this class, but exports only its subclasses
 const Store = Object.getPrototypeOf(RateLimiterRedis) as typeof RateLimiterStoreAbstract;
 
@@ -25,8 +28,9 @@ export class RateLimiterSpillgate extends Store {
 
   constructor(options: Omit<StoreOptions, 'storeClient'> & ClientOptions) {
     super({ ...options, storeClient: undefined });
+    const own = Object.fromEntries(Object.entries(options).filter(([name]) => !LIBRARY_OPTION.test(name)));
     // the insurance limiter takes over only after an error
-    this.#counters = new Counters(options.insuranceLimiter ? { ...options, unavailable: 'error' } : options);
+    this.#counters = new Counters(options.insuranceLimiter ? { ...own, unavailable: 'error' } : own);
     // limiters in memory need no prefix to count apart
     this.#name = options.keyPrefix ? 'flexible' : `flexible:${String(this.points)}:${String(this.duration)}`;
   }
@@ -47,7 +51,10 @@ export class RateLimiterSpillgate extends Store {
   _afterConsume(resolve: Settle, reject: Settle, key: string, changed: number, result: Result): void {
     const deny = () => { reject(this._getRateLimiterRes(key, changed, result)); };
     const base = Store.prototype as unknown as Hooks;
-    if (!(this.blockDuration > 0) || result.isBanned || result.hits <= this.points) {
+    if (result.isUncounted) {
+      // the library could block the key in memory
+      deny();
+    } else if (!(this.blockDuration > 0) || result.isBanned || result.hits <= this.points) {
       base._afterConsume.call(this, resolve, reject, key, changed, result);
     } else if (result.isUncertain) {
       deny();
@@ -95,7 +102,8 @@ export class RateLimiterSpillgate extends Store {
     const rewarded = await this.#counters.get(credit(counter));
     if (rewarded.isBanned) return this.#changeBlocked({ ...counter, window: rewarded.ms }, change);
     if (change <= 0) return this.#reward(counter, -change);
-    const count = lessCredit(await this.#counters.add(counter, change), rewarded);
+    const added = await (isPenalty ? this.#counters.charge(counter, change) : this.#counters.add(counter, change));
+    const count = lessCredit(added, rewarded);
     // after a penalty beyond the limit, the key is denied until its window ends, and no request starts a block
     const exceeds = isPenalty && this.blockDuration > 0 && count.hits > this.points && !count.isUncertain;
     if (exceeds) await this.#block({ ...counter, window: count.ms }, count.hits).catch(() => undefined);
@@ -106,7 +114,7 @@ export class RateLimiterSpillgate extends Store {
     const before = await this.#counters.get(counter);
     // a window begins only with a point, which is given back with the reward
     const opening = before.ms > 0 ? 0 : 1;
-    const { ms } = opening ? await this.#counters.add(counter, opening) : before;
+    const { ms } = opening ? await this.#counters.charge(counter, opening) : before;
     const reward = opening + points;
     const surplus = reward - await this.#counters.subtract(counter, Math.min(reward, before.hits + opening));
     if (reward >= before.hits + opening) {
@@ -134,7 +142,7 @@ export class RateLimiterSpillgate extends Store {
       if (isUnavailable(error) || this.blockDuration > 0) throw error;
     }
     await this.#clear(counter);
-    return hits > 0 ? this.#counters.add(counter, hits) : this.#reward(counter, -hits);
+    return hits > 0 ? this.#counters.charge(counter, hits) : this.#reward(counter, -hits);
   }
 
   /** Blocks a key for the counter's window. Its count begins anew afterwards. */

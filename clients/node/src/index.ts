@@ -1,9 +1,11 @@
-import { SpillgateError } from './errors.js';
+import { isUnavailable, SpillgateError } from './errors.js';
 import { body, keyText } from './keys.js';
 import { take, type Lease } from './lease.js';
+import { optionsOf } from './options.js';
+import { turn } from './timers.js';
 import { Transport } from './transport.js';
 import type {
-  Ban, ChangeOptions, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund,
+  Address, Ban, ChangeOptions, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund,
   SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
 } from './types.js';
 
@@ -29,8 +31,8 @@ type Work<T> = (lease: Lease) => T | Promise<T>;
 export class Client {
   readonly #transport: Transport;
 
-  constructor(options: ClientOptions = {}) {
-    this.#transport = new Transport(options);
+  constructor(options: ClientOptions | Address = {}) {
+    this.#transport = new Transport(optionsOf(options));
   }
 
   /** How many calls got no response. Calls that manage keys and bans are not counted. */
@@ -41,14 +43,19 @@ export class Client {
   /** Checks whether a request is allowed, and takes its tokens if it is. */
   async check(limit: Limit, key: Key, options: Options = {}): Promise<Decision> {
     const check = { ...options, limit, key };
-    return this.#post<Decision>('/v1/check', body(check), options.wait_ms, (error) => this.#transport.decide(error, check));
+    return this.#post<Decision>('/v1/check', body(check), options.wait_ms, (error) => (
+      { ...this.#transport.decide(error, check), ...this.#transport.local?.decide(check) }
+    ));
   }
 
   /** Sends several checks in one request. With mode `all`, either all are granted or none. */
   async checks(checks: Check[], mode: 'each' | 'all' = 'each'): Promise<{ allowed: boolean; results: Decision[] }> {
     const wait = Math.max(0, ...checks.map((check) => check.wait_ms ?? 0));
     return this.#post('/v1/checks', { checks: checks.map(body), mode }, wait, (error) => {
-      const results = checks.map((check) => this.#transport.decide(error, check));
+      const { local } = this.#transport;
+      const defaults = checks.map((check) => this.#transport.decide(error, check));
+      const verdicts = mode === 'all' ? local?.decideAll(checks) : checks.map((check) => local?.decide(check));
+      const results = defaults.map((decision, i) => ({ ...decision, ...verdicts?.[i] }));
       return { allowed: results.every((result) => result.allowed), results };
     });
   }
@@ -56,21 +63,29 @@ export class Client {
   /** Checks a request, and counts its cost even if it is denied. A cost of 0 only reads the count. */
   async count(limit: Limit, key: Key, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Counted> {
     const check = { limit, key, cost, plan };
-    return this.#post<Counted>('/v1/count', body(check), 0, (error) => ({ ...this.#transport.decide(error, check), used: 0 }));
+    return this.#post<Counted>('/v1/count', body(check), 0, (error) => (
+      { ...this.#transport.decide(error, check), used: 0, ...this.#transport.local?.decide(check, true) }
+    ));
   }
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
   async charge(limit: Limit, key: Key, cost: number, { plan, idempotency_key }: ChangeOptions = {}): Promise<Decision> {
-    return this.#change('/v1/charge', body({ limit, key, cost, plan }), idempotency_key);
+    const check = { limit, key, cost, plan };
+    return this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
+      if (isUnavailable(error)) this.#transport.local?.decide(check, true);
+      throw error;
+    });
   }
 
   /** Gives tokens back. */
   async refund(limit: Limit, key: Key, cost = 1, { plan, idempotency_key }: ChangeOptions = {}): Promise<Refund> {
+    this.#transport.local?.refund({ limit, key, cost });
     return this.#change('/v1/refund', body({ limit, key, cost, plan }), idempotency_key);
   }
 
   /** Gives a key its whole capacity back, and lifts its ban. */
   async reset(limit: Limit, key: Key): Promise<Refund> {
+    this.#transport.local?.refund({ limit, key, cost: Infinity });
     return this.#post('/v1/reset', body({ limit, key }));
   }
 
@@ -88,6 +103,13 @@ export class Client {
     } finally {
       await lease.end();
     }
+  }
+
+  /** Ends all leases that this client holds, and waits for the ends that are under way. Await it before `process.exit`. */
+  async endLeases(): Promise<void> {
+    // a handler may settle right after its response
+    await turn();
+    await Promise.all([...this.#transport.leases].map((lease) => lease.end()));
   }
 
   /** What a key has used of a configured limit, with its plan, its next reset and its ban. */
@@ -170,13 +192,16 @@ export class Client {
 
   /** Bans a key on all nodes for a time like `15m`, in place of any earlier ban. */
   async ban(limit: Limit, key: Key, duration: string): Promise<Ban> {
+    if (typeof limit === 'string') return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${this.#transport.segment(key)}`, { for: duration });
+
     // applications ban while they handle a request, so it has the timeout of a check
-    if (typeof limit !== 'string') return this.#post('/v1/ban', body({ limit, key, for: duration }));
-    return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${this.#transport.segment(key)}`, { for: duration });
+    this.#transport.local?.ban({ limit, key }, duration);
+    return this.#post('/v1/ban', body({ limit, key, for: duration }));
   }
 
   /** Lifts the ban of a key, and keeps its count. */
   async unban(limit: Limit, key: Key): Promise<void> {
+    this.#transport.local?.forget({ limit, key });
     await this.#manage('DELETE', `/v1/bans/${encodeURIComponent(typeof limit === 'string' ? limit : limit.name)}/${this.#transport.segment(key)}`);
   }
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { BACKGROUND_TIMEOUT } from './connection.js';
-import { hasStatus, isUnavailable, LeaseLost, Refused } from './errors.js';
+import { hasStatus, isUnavailable, LeaseLost, Refused, SpillgateError } from './errors.js';
 import { body } from './keys.js';
 import type { Reply, Transport } from './transport.js';
 import type { Check, Decision, LeaseOptions } from './types.js';
@@ -43,6 +43,8 @@ export class Lease implements AsyncDisposable {
   readonly #transport: Transport;
   readonly #request: Request;
   readonly #isSlot: boolean;
+  /** The node that has granted the lease. Without a cluster, no other knows it. */
+  readonly #node: Grant['node'];
   readonly #interrupted = new AbortController();
   readonly #ended = new AbortController();
   #expires = 0;
@@ -52,18 +54,23 @@ export class Lease implements AsyncDisposable {
   #failure: unknown;
   #isLost = false;
   #isSettled = false;
+  /** Whether one of several nodes may have booked an attempt to end the lease, without a response. */
+  #mayBeBooked = false;
   #ending: Promise<unknown> = Promise.resolve();
 
   /** Use `Client.lease`. */
-  constructor(transport: Transport, request: Request, { content, headers }: Grant, asked: number) {
+  constructor(transport: Transport, request: Request, { content, headers, node }: Grant, asked: number) {
     const { lease, expires_in_ms: ttl = 0, ...decision } = content;
     [this.id, this.decision, this.#transport, this.#request] = [lease, decision, transport, request];
     this.#isSlot = String(headers['ratelimit-policy']).includes('qu="concurrent-requests"');
     this.ttl = ttl;
+    this.#node = node;
     const { signal } = request;
     if (signal?.aborted) this.#interrupted.abort(signal.reason);
     signal?.addEventListener('abort', () => { this.#interrupted.abort(signal.reason); }, { signal: this.#ended.signal });
     if (lease === undefined) return;
+
+    transport.leases.add(this);
     this.#live(performance.now() + ttl);
     // The grant may be as old as the request, if the application has read it late.
     void this.#renew(asked + ttl / 3 - performance.now());
@@ -115,13 +122,15 @@ export class Lease implements AsyncDisposable {
   /** Renews the lease until it ends or is lost. The first renewal is after `pause` milliseconds. */
   async #renew(pause: number): Promise<void> {
     const { signal } = this.#ended;
+    // a node that hangs must leave time for the next
+    const wait = Math.min(BACKGROUND_TIMEOUT, this.#transport.hasSeveralNodes ? this.ttl / 4 : Infinity);
     while (await sleep(Math.max(pause, 0), true, { signal, ref: false }).catch(() => false)) {
       this.#notice();
       if (this.#isLost) return;
       const sent = performance.now();
       this.#isRenewing = true;
       try {
-        await this.#change('POST', '/renew', undefined, BACKGROUND_TIMEOUT);
+        await this.#change('POST', '/renew', undefined, wait);
         this.#live(sent + this.ttl);
         [this.#failure, pause] = [undefined, sent + this.ttl / 3 - performance.now()];
       } catch (error) {
@@ -149,6 +158,7 @@ export class Lease implements AsyncDisposable {
   #lose(what: string, cause: unknown): void {
     if (this.#ended.signal.aborted) return;
     this.#isLost = true;
+    this.#transport.leases.delete(this);
     this.#tell(what, cause);
   }
 
@@ -162,10 +172,11 @@ export class Lease implements AsyncDisposable {
     this.#notice();
     this.#ended.abort();
     clearTimeout(this.#expiry);
-    const attempt = this.#report(cost, wasOpen);
-    this.#ending = Promise.all([this.#ending, attempt.catch(() => undefined)]);
+
+    const attempt = this.#report(cost, wasOpen).then((wasHeld) => wasHeld ? undefined : this.#chargeRest(cost));
+    this.#ending = Promise.all([this.#ending, attempt.catch(() => undefined)]).then(() => this.#transport.leases.delete(this));
     try {
-      if (!await attempt) await this.#chargeRest(cost);
+      await attempt;
     } catch (error) {
       if (isAsked && (!isUnavailable(error) || this.#transport.unavailable === 'error')) throw error;
     }
@@ -188,7 +199,7 @@ export class Lease implements AsyncDisposable {
     do {
       await sleep(RETRY_PAUSE, undefined, { ref: false });
       const wasHeld = await this.#close(cost, BACKGROUND_TIMEOUT).catch(() => undefined);
-      if (wasHeld === false) await this.#chargeRest(cost);
+      if (wasHeld === false && !this.#mayBeBooked) await this.#chargeRest(cost);
       if (wasHeld !== undefined) return;
     } while (this.#left > 0);
   }
@@ -201,6 +212,9 @@ export class Lease implements AsyncDisposable {
       if (hasStatus(error, 410)) return false;
       // a slot whose grant did not say what it is
       if (hasStatus(error, 422) && cost === this.#kept) return this.#close(0, wait);
+
+      const isUnanswered = error instanceof SpillgateError && error.unavailable && !error.isUntaken;
+      this.#mayBeBooked ||= isUnanswered && this.#transport.hasSeveralNodes;
       throw error;
     }
   }
@@ -212,6 +226,7 @@ export class Lease implements AsyncDisposable {
   }
 
   #change(method: string, action: string, content: object | undefined, wait: number): Promise<unknown> {
-    return this.#transport.send(method, `/v1/leases/${encodeURIComponent(String(this.id))}${action}`, content, wait, { lane: wait > 0 ? 'background' : 'ending' });
+    const lane = wait > 0 ? 'background' : 'ending';
+    return this.#transport.send(method, `/v1/leases/${encodeURIComponent(String(this.id))}${action}`, content, wait, { lane, preferred: this.#node });
   }
 }

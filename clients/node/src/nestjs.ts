@@ -1,13 +1,14 @@
 import type { ThrottlerStorage } from '@nestjs/throttler';
 import { Counters, type Count, type Counter } from './counters.js';
-import type { ClientOptions } from './index.js';
+import type { Address, ClientOptions } from './index.js';
+import { optionsOf } from './options.js';
 
 /** A storage for @nestjs/throttler: `ThrottlerModule.forRoot({ throttlers, storage: new SpillgateStorage() })`. */
 export class SpillgateStorage implements ThrottlerStorage {
   readonly #counters: Counters;
 
-  constructor(options: ClientOptions = {}) {
-    this.#counters = new Counters(options);
+  constructor(options: ClientOptions | Address = {}) {
+    this.#counters = new Counters(optionsOf(options));
   }
 
   /** How many calls got no response. */

@@ -1,23 +1,37 @@
 import type { SpillgateError } from './errors.js';
-import type { ClientOptions } from './types.js';
+import type { ClientOptions, Unavailable } from './types.js';
 
 /** The least time between two warnings of one kind, in milliseconds. */
 const WARNING_PAUSE = 60_000;
+
+/** What happens to requests during an outage, and what has happened to them afterwards. */
+const CONSEQUENCES: Record<Unavailable, [string, string]> = {
+  allow: ['pass uncounted', 'passed uncounted'],
+  deny: ['are denied', 'were denied'],
+  error: ['fail', 'failed'],
+  local: ['are counted only in this process', 'were counted only in this process'],
+};
 
 /** Makes the calls without a response visible: by a counter, a callback and a warning. */
 export class Outages {
   count = 0;
   readonly #callback: ClientOptions['onUnavailable'];
-  readonly #warnedAt = { outage: -Infinity, callback: -Infinity };
+  readonly #warnedAt = { outage: -Infinity, callback: -Infinity, end: -Infinity, node: -Infinity };
+  readonly #consequence: [string, string];
+  /** The count when the end of an outage was last reported. */
+  #reported = 0;
 
-  constructor(callback: ClientOptions['onUnavailable']) {
+  constructor(unavailable: Unavailable, callback: ClientOptions['onUnavailable']) {
     if (callback !== undefined && typeof callback !== 'function') throw new TypeError('onUnavailable must be a function');
     this.#callback = callback;
+    this.#consequence = CONSEQUENCES[unavailable];
   }
 
   record(error: SpillgateError): void {
     this.count++;
-    this.#warn('outage', `${error.message}. The option \`unavailable\` decides until it answers; calls so far: ${String(this.count)}`);
+    const text = `${error.message}. Requests ${this.#consequence[0]} until it answers, as the option \`unavailable\` decides`;
+    if (this.#warn('outage', `${text}; calls so far: ${String(this.count)}`)) this.#warnedAt.end = -Infinity;
+
     // A callback that fails must not change the decision, or end the process.
     if (this.#callback) {
       new Promise((resolve) => { resolve(this.#callback?.(error)); })
@@ -25,10 +39,24 @@ export class Outages {
     }
   }
 
-  #warn(kind: 'outage' | 'callback', text: string): void {
+  /** Notes that a node has decided a request, which ends an outage. */
+  decided(): void {
+    const missed = this.count - this.#reported;
+    if (missed > 0 && this.#warn('end', `spillgate answers again; ${String(missed)} calls ${this.#consequence[1]}`)) this.#reported = this.count;
+  }
+
+  /** Notes that one of several nodes has failed. */
+  readonly nodeFailed = (name: string, cause: unknown): void => {
+    this.#warn('node', `spillgate at ${name} has failed, so the other addresses are asked until it is ready: ${String(cause)}`);
+  };
+
+  /** Returns whether the warning was due. */
+  #warn(kind: 'outage' | 'callback' | 'end' | 'node', text: string): boolean {
     const now = performance.now();
-    if (now - this.#warnedAt[kind] < WARNING_PAUSE) return;
+    if (now - this.#warnedAt[kind] < WARNING_PAUSE) return false;
+
     this.#warnedAt[kind] = now;
     process.emitWarning(text, 'SpillgateWarning');
+    return true;
   }
 }

@@ -88,8 +88,14 @@ export class Pool implements Owner {
   probe(): Promise<boolean> {
     return this.#runningProbe ??= this.#probe(this.#timeout / 2).then((outcome) => {
       this.#runningProbe = undefined;
-      return outcome === 'responded';
+      return typeof outcome === 'number';
     });
+  }
+
+  /** Finds out whether the daemon should get requests. A proxy that hides the route can't tell, so that counts too. */
+  async isReady(): Promise<boolean> {
+    const outcome = await this.#probe(Math.max(this.#timeout, PROBE_TIMEOUT), '/readyz').catch(() => 'failed');
+    return typeof outcome === 'number' && outcome < 500;
   }
 
   silent(cause: Error): void {
@@ -153,7 +159,7 @@ export class Pool implements Owner {
       connection.send(requests, timeout);
       return connection;
     } catch (error) {
-      for (const request of requests) request.fail(error);
+      for (const request of requests) request.fail(error, true);
       return undefined;
     }
   }
@@ -164,11 +170,11 @@ export class Pool implements Owner {
     this.#silence = undefined;
   }
 
-  /** Sends a request that charges nothing, on a new connection. */
-  #probe(timeout: number): Promise<'responded' | 'silent' | 'failed'> {
+  /** Sends a request that charges nothing, on a new connection. A number is the status of its response. */
+  #probe(timeout: number, path = '/healthz'): Promise<number | 'silent' | 'failed'> {
     return new Promise((resolve) => {
       const owner: Owner = { idle: (connection) => { connection.destroy(); }, closed: () => undefined, silent: () => { resolve('silent'); } };
-      const probe = { text: this.#endpoint.request('GET', '/healthz'), receive: () => { resolve('responded'); }, fail: () => { resolve('failed'); } };
+      const probe: Request = { text: this.#endpoint.request('GET', path), receive: ({ status }) => { resolve(status); }, fail: () => { resolve('failed'); } };
       new Connection(this.#endpoint, owner).send([probe], timeout, true);
     });
   }

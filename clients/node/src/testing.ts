@@ -5,7 +5,7 @@ import { Socket } from 'node:net';
 
 import { Endpoint } from './endpoint.js';
 import { hasStatus } from './errors.js';
-import { Pool } from './pool.js';
+import { Nodes } from './nodes.js';
 import { testing, Transport } from './transport.js';
 
 /** In milliseconds. With the usual timeout, requests would pass undecided on a busy machine. */
@@ -36,14 +36,13 @@ export async function startSpillgate(options: TestOptions = {}): Promise<TestNod
   const { url = env.SPILLGATE_TEST_URL, token = env.SPILLGATE_TEST_TOKEN, program = env.SPILLGATE_TEST_PROGRAM ?? 'spillgate' } = options;
   const node = url ? { url, stop: () => Promise.resolve() } : await serve(program, options.config);
 
-  const endpoint = new Endpoint({ url: node.url, token });
-  const pool = new Pool(endpoint, TIMEOUT);
+  const nodes = new Nodes([new Endpoint({ url: node.url, token })], TIMEOUT);
   const reset = () => {
-    testing.route = { endpoint, pool, prefix: `test-${randomBytes(8).toString('hex')}:` };
+    testing.route = { nodes, prefix: `test-${randomBytes(8).toString('hex')}:` };
   };
   const stop = async () => {
-    if (testing.route?.pool === pool) testing.route = undefined;
-    pool.close();
+    if (testing.route?.nodes === nodes) testing.route = undefined;
+    nodes.close();
     await node.stop();
   };
 

@@ -1,15 +1,21 @@
-import { Endpoint, idempotency } from './endpoint.js';
+import type { Request } from './connection.js';
+import { idempotency } from './endpoint.js';
 import { isUnavailable, SpillgateError } from './errors.js';
 import { keyText, prefixed, prefixText, removePrefix, withPrefix } from './keys.js';
+import { Local } from './local.js';
+import { isUntaken, Nodes, type Node } from './nodes.js';
+import { endpoints, warnOfUnknown } from './options.js';
 import { Outages } from './outages.js';
 import { Places } from './places.js';
-import { Pool, type Lane } from './pool.js';
-import type { Check, ClientOptions, Decision, Key } from './types.js';
+import type { Lane } from './pool.js';
+import type { Check, ClientOptions, Decision, Key, Unavailable } from './types.js';
 import { headers, type Response } from './wire.js';
 
 export interface Reply<T> {
   content: T;
   headers: Record<string, string>;
+  /** The node that has responded. */
+  node?: Node;
 }
 
 interface Waiting<T> {
@@ -19,38 +25,58 @@ interface Waiting<T> {
   late?: (reply: Reply<T>) => void;
   lane?: Lane;
   idempotencyKey?: string;
+  preferred?: Node;
 }
 
 /** Where requests go, and the text before their keys. */
 interface Route {
-  endpoint: Endpoint;
-  pool: Pool;
+  nodes: Nodes;
   prefix: string;
 }
 
 /** During a test, all clients take this route. Their own prefix follows its prefix. */
 export const testing: { route?: Route } = {};
 
-/** The requests to a daemon, and the decisions while it does not respond. */
+/** An option of the stores. Their checks throw under `allow` and `deny` too, because one decision can take several calls. */
+export const THROWS = Symbol('throws');
+
+/** A request before it is addressed to a node. */
+interface Message {
+  method: string;
+  path: string;
+  content: object | undefined;
+  prefix: string;
+}
+
+/** The requests to the nodes, and the decisions while none responds. */
 export class Transport {
-  readonly unavailable: 'allow' | 'deny' | 'error';
+  readonly unavailable: Unavailable;
+  readonly local: Local | undefined;
+  /** The leases that are held, or whose end is under way. */
+  readonly leases = new Set<{ end(): Promise<void> }>();
   readonly outages: Outages;
   readonly #own: Route;
   readonly #places = new Places();
 
-  constructor(options: ClientOptions) {
+  constructor(options: ClientOptions & { [THROWS]?: true }) {
+    warnOfUnknown(options);
     const { unavailable = 'allow', onUnavailable } = options;
-    const endpoint = new Endpoint(options);
-    if (!['allow', 'deny', 'error'].includes(unavailable)) {
-      throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny or error`);
+    if (!['allow', 'deny', 'error', 'local'].includes(unavailable)) {
+      throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny, error or local`);
     }
     // A timeout from an environment variable is text.
     const timeout: unknown = options.timeout ?? 100;
     const ms = Number(timeout);
     if (!(ms >= 0)) throw new TypeError(`the timeout is ${String(timeout)}, it must be a number of milliseconds`);
-    this.#own = { endpoint, pool: new Pool(endpoint, ms), prefix: prefixText(options.prefix ?? '') };
-    this.unavailable = unavailable;
-    this.outages = new Outages(onUnavailable);
+
+    this.local = unavailable === 'local' ? new Local() : undefined;
+    this.unavailable = options[THROWS] && !this.local ? 'error' : unavailable;
+    this.outages = new Outages(unavailable, onUnavailable);
+    this.#own = { nodes: new Nodes(endpoints(options), ms, this.outages.nodeFailed), prefix: prefixText(options.prefix ?? '') };
+  }
+
+  get hasSeveralNodes(): boolean {
+    return this.#route.nodes.areSeveral;
   }
 
   get #route(): Route {
@@ -65,49 +91,66 @@ export class Transport {
   /** Sends a request together with others. A check that must wait for peers is repeated alone, so that it delays no other key. */
   post<T>(path: string, content: object, idempotencyKey?: string): Promise<T> {
     return new Promise((resolve, reject) => {
-      const route = this.#route;
+      const { nodes, prefix } = this.#route;
+      const message = { method: 'POST', path, content, prefix };
       const called = performance.now();
       const isCheck = DECIDING.has(path);
-      const receive = (response: Response) => { this.#read(route, 'POST', path, response, resolve as (content: unknown) => void, reject); };
-      const fail = (cause: unknown) => { reject(this.#silence(cause)); };
+      const more = isCheck ? 'spillgate-hold: never\r\n' : idempotency(prefix, idempotencyKey);
 
-      route.pool.send({
-        text: text(route, 'POST', path, content, isCheck ? 'spillgate-hold: never\r\n' : idempotency(route.prefix, idempotencyKey)),
-        receive: (response) => {
-          if (isCheck && response.status === 409) this.#repeat(route, path, content, called).then(receive, fail);
-          else receive(response);
+      nodes.send({
+        send: (node, receive, fail) => {
+          const repeat = (response: Response) => {
+            if (response.status === 409) this.#repeat(node, message, called, { receive, fail });
+            else receive(response);
+          };
+          node.pool.send({ text: text(node, message, more), receive: isCheck ? repeat : receive, fail });
         },
-        fail,
+        receive: (node, response) => { this.#read(node, message, response, resolve as (content: unknown) => void, reject); },
+        fail: (node, cause, isUnsent) => { reject(silence(node, cause, isUnsent)); },
       });
     });
   }
 
   /** Sends a check again, and lets the daemon hold it. The wait counts from the time at which it was `called`. */
-  #repeat(route: Route, path: string, content: { key?: Key; checks?: Check[] }, called: number): Promise<Response> {
-    const keys = (content.checks ?? [content]).map(({ key }) => key).join();
-    return this.#places.run(keys, () => new Promise((receive, fail) => {
-      const hold = `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`;
-      route.pool.sendHeld({ text: text(route, 'POST', path, content, hold), wait: 0, receive, fail });
-    }));
+  #repeat(node: Node, message: Message, called: number, caller: Pick<Request, 'receive' | 'fail'>): void {
+    const keys = checksOf(message).map(({ key }) => key).join();
+    this.#places.run(keys, () => new Promise<void>((done) => {
+      node.pool.sendHeld({
+        text: text(node, message, `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`),
+        wait: 0,
+        receive: (response) => {
+          done();
+          caller.receive(response);
+        },
+        fail: (cause, isUnsent) => {
+          done();
+          caller.fail(cause, isUnsent);
+        },
+      });
+    })).catch(caller.fail);
   }
 
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
-  send<T>(method: string, path: string, content: object | undefined, wait: number, { signal, late, lane, idempotencyKey }: Waiting<T> = {}): Promise<Reply<T>> {
+  send<T>(method: string, path: string, content: object | undefined, wait: number, waiting: Waiting<T> = {}): Promise<Reply<T>> {
     return new Promise((resolve, reject) => {
+      const { signal, late, lane, idempotencyKey, preferred } = waiting;
+      const { nodes, prefix } = this.#route;
+      const message = { method, path, content, prefix };
+      const more = idempotency(prefix, idempotencyKey);
       let deliver: Waiting<T>['late'] = resolve;
-      const route = this.#route;
-      route.pool.sendHeld({
-        text: text(route, method, path, content, idempotency(route.prefix, idempotencyKey)),
-        wait,
+
+      nodes.send({
+        preferred,
         signal,
-        lane,
-        awaitsLate: late !== undefined,
-        receive: (response) => {
-          this.#read(route, method, path, response, (read) => deliver?.({ content: read as T, headers: headers(response) }), reject);
+        send: (node, receive, fail) => {
+          node.pool.sendHeld({ text: text(node, message, more), wait, signal, lane, awaitsLate: late !== undefined, receive, fail });
         },
-        fail: (cause) => {
+        receive: (node, response) => {
+          this.#read(node, message, response, (read) => deliver?.({ content: read as T, headers: headers(response), node }), reject);
+        },
+        fail: (node, cause, isUnsent) => {
           deliver = late;
-          reject(this.#silence(cause));
+          reject(silence(node, cause, isUnsent));
         },
       });
     });
@@ -118,42 +161,70 @@ export class Transport {
     if (isUnavailable(error)) this.outages.record(error as SpillgateError);
   }
 
-  /** Applies `unavailable` to a check that has failed. Throws the error unless it allows a decision. */
+  /** Applies `unavailable` to a check that has failed. Throws the error unless it allows a decision. `local` allows it here. */
   decide(error: unknown, { limit, key, cost = 1 }: Check): Decision {
     if (this.unavailable === 'error' || !isUnavailable(error)) throw error;
-    const allowed = this.unavailable === 'allow';
+    const allowed = this.unavailable !== 'deny';
     const name = typeof limit === 'string' ? limit : limit.name;
     const times = { retry_after_ms: allowed ? 0 : 1000, reset_after_ms: 0, delay_ms: 0 };
     return { allowed, limit: name, key: String(key), cost, capacity: 0, remaining: 0, ...times, reason: 'unavailable' };
   }
 
   close(): void {
-    this.#own.pool.close();
+    this.#own.nodes.close();
   }
 
-  #read({ prefix }: Route, method: string, path: string, { status, body }: Response, resolve: (content: unknown) => void, reject: (error: Error) => void): void {
-    if (status === 204 && method === 'DELETE') {
-      resolve(undefined);
-    } else if (status !== 200) {
-      const problem = /"urn:spillgate:problem:([\w-]+)"/.exec(body)?.[1];
-      reject(new SpillgateError(`spillgate answered ${String(status)}: ${body}`, status, undefined, problem));
-    } else {
-      const content = parse(body);
-      if (content && prefix) removePrefix(prefix, content);
-      if (content && (typeof content.allowed === 'boolean' || !DECIDING.has(path))) resolve(content);
-      else reject(this.#silence(new Error(`the response to ${path} is not spillgate's, it begins with ${JSON.stringify(body.slice(0, 40))}`)));
+  #read(node: Node, message: Message, response: Response, resolve: (content: unknown) => void, reject: (error: Error) => void): void {
+    const { method, path, prefix } = message;
+    const { status, body } = response;
+    if (status !== 200) {
+      if (status === 204 && method === 'DELETE') resolve(undefined);
+      else reject(rejection(response));
+      return;
     }
+
+    const content = parse(body);
+    const isDecision = DECIDING.has(path);
+    if (!content || (isDecision && typeof content.allowed !== 'boolean')) {
+      reject(silence(node, new Error(`the response to ${path} is not spillgate's, it begins with ${JSON.stringify(body.slice(0, 40))}`), false));
+      return;
+    }
+
+    if (prefix) removePrefix(prefix, content);
+    resolve(content);
+    if (isDecision) this.#observe(message, content as Decision, response);
   }
 
-  #silence(cause: unknown): SpillgateError {
-    // A host with several addresses fails with an error for each.
-    const reason = cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
-    return new SpillgateError(`no answer from spillgate at ${this.#route.endpoint.name}: ${reason}`, undefined, cause);
+  #observe(message: Message, content: Decision & { results?: Decision[] }, { head }: Response): void {
+    this.outages.decided();
+    if (!this.local || message.path === '/v1/leases') return;
+
+    for (const [i, check] of checksOf(message).entries()) this.local.observe(check, content.results?.[i] ?? content, head);
   }
 }
 
-function text({ endpoint, prefix }: Route, method: string, path: string, content: object | undefined, headers: string): string {
+function text({ endpoint }: Node, { method, path, content, prefix }: Message, headers: string): string {
   return endpoint.request(method, path, content && prefix ? withPrefix(prefix, content) : content, headers);
+}
+
+function checksOf({ content }: Message): Check[] {
+  return (content as { checks?: Check[] }).checks ?? [content as Check];
+}
+
+function rejection(response: Response): SpillgateError {
+  const { status, body } = response;
+  const problem = /"urn:spillgate:problem:([\w-]+)"/.exec(body)?.[1];
+  const error = new SpillgateError(`spillgate answered ${String(status)}: ${body}`, status, undefined, problem);
+  error.isUntaken = isUntaken(response);
+  return error;
+}
+
+function silence({ endpoint }: Node, cause: unknown, isUnsent: boolean): SpillgateError {
+  // A host with several addresses fails with an error for each.
+  const reason = cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
+  const error = new SpillgateError(`no answer from spillgate at ${endpoint.name}: ${reason}`, undefined, cause);
+  error.isUntaken = isUnsent;
+  return error;
 }
 
 /** The paths whose responses are decisions. */

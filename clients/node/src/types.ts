@@ -59,12 +59,18 @@ export interface Decision {
   delay_ms: number;
   /** Why the request was denied. */
   reason: Reason | null;
+  /** Present if the limit is a dry run, or is switched off. */
+  dry_run?: true;
+  /** The limit's window, unless that is a whole number of seconds. */
+  window_ms?: number;
 }
 
 /** The response to `count`. */
 export interface Counted extends Decision {
   /** The key's count after this request. It can exceed `capacity`. */
   used: number;
+  /** Present if the request is denied although its key has the tokens. Its cost is not counted then. */
+  counted?: false;
 }
 
 export interface Refund {
@@ -189,19 +195,24 @@ export interface LeaseOptions extends Options {
   signal?: AbortSignal;
 }
 
+/** `http://host:port`, `https://host` or `unix:/path/to/socket`, or several of them in order of preference. */
+export type Address = string | URL | readonly (string | URL)[];
+
+export type Unavailable = 'allow' | 'deny' | 'error' | 'local';
+
 export interface ClientOptions {
-  /** `http://host:port`, `https://host`, or `unix:/path/to/socket`. */
-  url?: string;
+  /** By default `SPILLGATE_URLS`, `SPILLGATE_URL` or `http://127.0.0.1:8470`. */
+  url?: Address;
   /** A text like `shop:` before each key, so that applications with the same limits count apart. Results lack it. */
   prefix?: string;
-  /** The bearer token. Required if the daemon has a `token_file`. Of several lines, the first is sent. */
+  /** The bearer token. Of several lines, the first is sent. The default addresses get `SPILLGATE_TOKEN` otherwise. */
   token?: string;
   /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */
   tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
   /** How long the daemon may be silent, in milliseconds; 100 by default. `wait_ms` is added to this. */
   timeout?: number;
-  /** The result of a check if no daemon responds in time: allowed (default), denied, or a SpillgateError. */
-  unavailable?: 'allow' | 'deny' | 'error';
+  /** The result of a check if no daemon responds in time: allowed (default), denied, a SpillgateError, or counted in this process. */
+  unavailable?: Unavailable;
   /** Called for each call that `unavailableCount` counts, with the cause. */
   onUnavailable?: (error: SpillgateError) => unknown;
 }

@@ -30,8 +30,8 @@ export async function daemon(t, ...args) {
       while (!readdirSync(threads).every((id) => readFileSync(`${threads}/${id}/stat`, 'utf8').includes(') T '))) await sleep(1);
     },
     wake: () => child.kill('SIGCONT'),
-    async die() {
-      child.kill('SIGKILL');
+    async die(signal = 'SIGKILL') {
+      child.kill(signal);
       await once(child, 'exit');
     },
   };

@@ -1,0 +1,157 @@
+// Counts in the process while no node responds. Nothing of that is sent afterwards.
+import { keyText } from './keys.js';
+import { defined, milliseconds, UNLIMITED, widened, type Policy } from './policy.js';
+import { Recent } from './recent.js';
+import type { Check, Counted, Decision, Limit } from './types.js';
+
+/** How many denials of one key are remembered, for different costs, plans and priorities. */
+const DENIALS_MAX = 4;
+
+interface Denial {
+  /** See `termsOf`. */
+  terms: string;
+  /** The lowest cost that is denied. */
+  cost: number;
+  until: number;
+  result: Pick<Counted, 'reason' | 'capacity' | 'used'>;
+}
+
+interface Count {
+  used: number;
+  /** When a bucket was last refilled, or when a window has begun. */
+  since: number;
+}
+
+/** What the process adds to a decision that allows the request. */
+export type Verdict = Partial<Counted>;
+
+export class Local {
+  readonly #limits = new Recent<{ policy: Policy | undefined; isDryRun: boolean }>();
+  readonly #denials = new Recent<Denial[]>();
+  readonly #counts = new Recent<Count>();
+
+  /** Learns from a node's decision. `head` has the headers of its response. */
+  observe(check: Check, decision: Decision & Verdict, head: string): void {
+    const { allowed, reason, capacity, retry_after_ms: wait } = decision;
+    const name = nameOf(check.limit);
+    // a daemon of version 0.6.0 shows a dry run only by what it would have denied
+    const isDryRun = decision.dry_run ?? (allowed && reason !== null);
+    this.#limits.set(name, { policy: widened(this.#limits.get(name)?.policy, decision, head), isDryRun });
+
+    const isEmptyPeek = allowed && !isDryRun && wait !== 0;
+    if (isEmptyPeek || (!allowed && (reason === 'over_limit' || reason === 'banned'))) {
+      const result = { reason: reason ?? 'over_limit', capacity, used: decision.used ?? capacity };
+      this.#remember(check, { terms: termsOf(check), cost: allowed ? 1 : decision.cost, until: performance.now() + (wait ?? Infinity), result });
+    } else if (allowed && this.#denial(check)) {
+      this.forget(check);
+    }
+  }
+
+  /** Decides a check. With `countsDenial`, its cost is taken in any case. */
+  decide(check: Check, countsDenial = false): Verdict {
+    const { cost = 1 } = check;
+    const isDryRun = this.#limits.get(nameOf(check.limit))?.isDryRun;
+    const denial = this.#denial(check);
+    if (denial && (!isDryRun || denial.result.reason === 'banned')) return repeated(denial, cost, countsDenial);
+
+    const policy = this.#policy(check.limit);
+    if (!policy || isDryRun || policy.capacity >= UNLIMITED) return countsDenial ? { used: cost } : {};
+
+    const count = this.#count(check, policy);
+    const allowed = count.used + cost <= policy.capacity;
+    if (cost > 0 && (allowed || countsDenial)) {
+      count.used += cost;
+      this.#counts.set(idOf(check), count);
+    }
+    return { ...described(count, policy, cost, allowed), ...(countsDenial && { used: Math.ceil(count.used) }) };
+  }
+
+  /** Decides checks of which either all are granted or none. */
+  decideAll(checks: Check[]): Verdict[] {
+    const verdicts = checks.map((check) => this.decide(check));
+    if (verdicts.every(({ allowed }) => allowed !== false)) return verdicts;
+
+    return checks.map((check, i) => {
+      if (verdicts[i]?.allowed) this.#lower(check);
+      return { ...verdicts[i], allowed: false };
+    });
+  }
+
+  /** Gives the cost back. An infinite cost resets the key. */
+  refund(check: Check): void {
+    this.forget(check);
+    this.#lower(check);
+  }
+
+  ban(check: Check, duration: string): void {
+    const result = { reason: 'banned', capacity: 0, used: 0 };
+    this.#remember(check, { terms: termsOf(check), cost: 0, until: performance.now() + milliseconds(duration), result });
+  }
+
+  /** Forgets the denials of a key. */
+  forget(check: Check): void {
+    this.#denials.delete(idOf(check));
+  }
+
+  #lower(check: Check): void {
+    const count = this.#counts.get(idOf(check));
+    if (count) count.used = Math.max(count.used - (check.cost ?? 1), 0);
+  }
+
+  #remember(check: Check, denial: Denial): void {
+    const id = idOf(check);
+    const others = this.#denials.get(id)?.filter(({ terms, cost }) => terms !== denial.terms || cost !== denial.cost) ?? [];
+    this.#denials.set(id, [denial, ...others].slice(0, DENIALS_MAX));
+  }
+
+  /** A peek finds the denial of one token too, so that it shows the key as used up. */
+  #denial(check: Check): Denial | undefined {
+    if (this.#denials.isEmpty) return undefined;
+    const asked = Math.max(check.cost ?? 1, 1);
+    return this.#denials.get(idOf(check))?.find(({ terms, cost, until }) => cost <= asked && performance.now() < until && terms === termsOf(check));
+  }
+
+  #policy(limit: Limit): Policy | undefined {
+    return (typeof limit === 'string' ? undefined : defined(limit)) ?? this.#limits.get(nameOf(limit))?.policy;
+  }
+
+  /** The key's count, without the tokens that have come back. */
+  #count(check: Check, { capacity, window, isBucket }: Policy): Count {
+    const now = performance.now();
+    const { used, since } = this.#counts.get(idOf(check)) ?? { used: 0, since: now };
+    if (isBucket) return { used: Math.max(used - (now - since) * capacity / window, 0), since: now };
+    return used > 0 && now < since + window ? { used, since } : { used: 0, since: now };
+  }
+}
+
+/** A rule that a request defines is separate from a configured limit of the same name. */
+function nameOf(limit: Limit): string {
+  return typeof limit === 'string' ? limit : `=${limit.name}`;
+}
+
+function idOf({ limit, key }: Check): string {
+  return `${nameOf(limit)} ${keyText(key)}`;
+}
+
+/** What two checks of a key must have in common, so that the denial of one holds for the other. */
+function termsOf({ limit, plan, priority }: Check): string {
+  return `${String(typeof limit === 'string' ? plan ?? '' : defined(limit)?.capacity)} ${priority ?? 'normal'}`;
+}
+
+function repeated({ cost: lowest, until, result }: Denial, cost: number, countsDenial: boolean): Verdict {
+  if (countsDenial && result.reason !== 'banned') result.used += cost;
+
+  const { reason, capacity, used } = result;
+  const wait = until < Infinity ? Math.ceil(until - performance.now()) : null;
+  const state = { capacity, retry_after_ms: wait, reset_after_ms: wait ?? 0, ...(countsDenial && { used }) };
+  return cost < lowest ? state : { ...state, allowed: false, reason };
+}
+
+function described({ used, since }: Count, { capacity, window, isBucket }: Policy, cost: number, allowed: boolean): Verdict {
+  const timeFor = (tokens: number) => {
+    if (tokens <= 0 || capacity === 0) return 0;
+    return Math.ceil(isBucket ? tokens * window / capacity : since + window - performance.now());
+  };
+  const wait = cost > capacity ? null : timeFor(allowed ? 0 : used + cost - capacity);
+  return { allowed, capacity, remaining: Math.max(Math.floor(capacity - used), 0), retry_after_ms: wait, reset_after_ms: timeFor(used) };
+}

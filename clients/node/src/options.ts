@@ -1,0 +1,39 @@
+// Reads the options of a client or a store, and completes them from the environment.
+import { Endpoint } from './endpoint.js';
+import type { Address, ClientOptions } from './types.js';
+
+const DEFAULT_URL = 'http://127.0.0.1:8470';
+const NAMES = ['url', 'prefix', 'token', 'tls', 'timeout', 'unavailable', 'onUnavailable'];
+
+/** Accepts an address in place of the options. */
+export function optionsOf<T extends ClientOptions>(given: T | Address): T {
+  const isAddress = typeof given === 'string' || given instanceof URL || Array.isArray(given);
+  return (isAddress ? { url: given } : given) as T;
+}
+
+/** A misspelt `url` would make the client ask the default address, and allow all requests. */
+export function warnOfUnknown(options: ClientOptions): void {
+  const unknown = Object.keys(options).filter((name) => !NAMES.includes(name));
+  if (unknown.length === 0) return;
+  process.emitWarning(`spillgate ignores the unknown options ${unknown.join(', ')}; it has ${NAMES.join(', ')}`, 'SpillgateWarning');
+}
+
+/** The nodes to ask, in order of preference. The environment's token goes only to its own addresses, and to the default. */
+export function endpoints({ url, token, tls }: ClientOptions): Endpoint[] {
+  const lists = [variable('SPILLGATE_URLS'), variable('SPILLGATE_URL'), DEFAULT_URL].filter((list) => list !== undefined);
+  const trusted = lists.flatMap(split);
+  const urls = [url ?? lists[0]].flat().map(String).flatMap(split);
+  if (urls.length === 0) throw new TypeError('the url is an empty list, it must have an address like http://host:port');
+
+  return urls.map((one) => new Endpoint({ url: one, token, tls }, trusted.includes(one) ? variable('SPILLGATE_TOKEN') : undefined));
+}
+
+function variable(name: string): string | undefined {
+  const value = process.env[name]?.trim();
+  return value === '' ? undefined : value;
+}
+
+/** Splits a text with several addresses. */
+function split(list: string): string[] {
+  return list.split(/[\s,;]+(?=https?:|unix:)/).map((url) => url.trim().replace(/[/,;]+$/, ''));
+}

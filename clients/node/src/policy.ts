@@ -1,0 +1,49 @@
+// What a limit grants, as far as a client can tell from its definition or from a response.
+import type { Decision, Rule } from './types.js';
+
+export interface Policy {
+  capacity: number;
+  /** The milliseconds in which all tokens come back. */
+  window: number;
+  /** Whether they come back one by one. */
+  isBucket: boolean;
+}
+
+/** The capacity of an unlimited key. */
+export const UNLIMITED = 1e12;
+
+const DAY = 86_400_000;
+const UNITS: [RegExp, number][] = [
+  [/^(ms|milli)/, 1], [/^s/, 1000], [/^m($|in)/, 60_000], [/^h/, 3_600_000], [/^d/, DAY], [/^w/, 7 * DAY], [/^mo/, 30 * DAY],
+  [/^q/, 91 * DAY], [/^y/, 365 * DAY],
+];
+const FACTORS: Record<string, number> = { k: 1e3, K: 1e3, M: 1e6, G: 1e9 };
+
+/** Reads a time like `15m` or `hour`. Returns NaN for any other form. */
+export function milliseconds(text: string): number {
+  const [, number = '1', unit = ''] = /^([\d.]+)? *([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
+  return Number(number) * (UNITS.find(([name]) => name.test(unit))?.[1] ?? NaN);
+}
+
+/** Reads a rule with a rate like `100/s`, `5 per 15 minutes` or `1.5k rpm`. Returns undefined for any other form. */
+export function defined({ rate, burst, algorithm }: Rule): Policy | undefined {
+  if (/unlimited/i.test(rate)) return { capacity: UNLIMITED, window: 1, isBucket: true };
+
+  const [, digits = '', factor = '', period = ''] = /^([\d,_.]+) *([kMG]?)[a-z ]*?(?:\/|per|[rq]p)(.+)$/i.exec(rate.trim()) ?? [];
+  const tokens = Math.round(Number(digits.replace(/[,_]/g, '')) * (FACTORS[factor] ?? 1));
+  const capacity = burst ?? tokens;
+  const window = milliseconds(period) * (tokens === 0 ? 1 : capacity / tokens);
+  return window > 0 ? { capacity, window, isBucket: algorithm?.endsWith('bucket') ?? true } : undefined;
+}
+
+/** Widens the `known` policy of a limit, so that it also grants what the key of `decision` has. */
+export function widened(known: Policy | undefined, { limit, capacity, window_ms }: Decision, head: string): Policy | undefined {
+  const item = `"${limit}";q=${String(capacity)};w=`;
+  const at = head.indexOf(item);
+  const window = window_ms ?? (at < 0 ? 0 : 1000 * parseInt(head.slice(at + item.length)));
+  if (!(window > 0 && capacity > 0 && capacity < UNLIMITED)) return known;
+  if (!known) return { capacity, window, isBucket: true };
+
+  const largest = Math.max(capacity, known.capacity);
+  return { capacity: largest, window: Math.min(window * (largest / capacity), known.window * (largest / known.capacity)), isBucket: true };
+}

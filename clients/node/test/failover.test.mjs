@@ -1,0 +1,131 @@
+// Tests where the client sends its requests: with several addresses, and with those of the environment.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import http from 'node:http';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { Client } from 'spillgate';
+import { SpillgateStore } from 'spillgate/express';
+import { RateLimiterSpillgate } from 'spillgate/flexible';
+import { clusterWith, daemon, daemonWith, until, warnings } from './daemon.mjs';
+
+const timeout = 2000;
+const QUOTA = '[[limit]]\nname = "api"\nrate = "1M/50 years"\n[[limit]]\nname = "jobs"\nconcurrency = 9\nlease_ttl = "1h"';
+const FAULTS = { killed: (node) => node.die(), stopped: (node) => node.die('SIGTERM'), hung: (node) => node.hang(), drained: (node) => node.drain() };
+
+async function run(program, env = {}) {
+  const options = { cwd: fileURLToPath(new URL('.', import.meta.url)), timeout: 20_000, env: { ...process.env, ...env } };
+  return (await promisify(execFile)('node', ['-e', `const { Client } = require('spillgate'); ${program}`], options)).stdout.trim();
+}
+
+async function serve(t, handle) {
+  const server = http.createServer(handle).listen(0, '127.0.0.1');
+  t.after(() => server.close().closeAllConnections());
+  await once(server, 'listening');
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+for (const [name, fault] of Object.entries(FAULTS)) {
+  test(`the next node takes over from a ${name} one, and bills nothing twice`, async (t) => {
+    const nodes = await clusterWith(t, 2, QUOTA);
+    const warned = warnings(t);
+    const client = new Client({ url: nodes.map(({ url }) => url), timeout });
+    let sent = 0;
+    let goal = Infinity;
+    const callers = ['check', 'charge', 'check', 'charge'].map(async (method) => {
+      while (sent < goal) await client[method]('api', sent++, method === 'charge' ? 1 : {}).catch(() => undefined);
+    });
+
+    await until('the first node decides', () => sent > 50);
+    await fault(nodes[0]);
+    goal = sent + 100;
+    await Promise.all(callers);
+    assert.ok(client.unavailableCount <= (name === 'drained' ? 0 : callers.length), String(client.unavailableCount));
+    assert.match(warned.join(), /the other addresses are asked/);
+
+    const used = new Map();
+    for await (const row of new Client({ url: nodes[1].url, timeout }).listUsage('api')) used.set(row.key, row.used);
+    assert.deepEqual([...new Set(used.values()), used.has(String(goal - 1))], [1, true]);
+  });
+}
+
+test('returns to a node that is ready, and leaves a lease with the node that has granted it', async (t) => {
+  warnings(t);
+  const first = await daemon(t, '--limit', 'api=5/d');
+  const second = await daemonWith(t, QUOTA);
+  const client = new Client({ url: `${first.url}, ${second.url}`, timeout, unavailable: 'error' });
+  await first.drain();
+  const lease = await client.lease('jobs', 'ann');
+
+  await fetch(`${first.url}/v1/drain`, { method: 'DELETE' });
+  await until('the first node decides', async () => (await client.check('api', 'ann')).capacity === 5);
+  await lease.release();
+  assert.deepEqual(await second.leases(), []);
+});
+
+test('a request that a node may have taken goes to no other', async (t) => {
+  warnings(t);
+  const { url } = await daemonWith(t, QUOTA);
+  for (const handle of [(_, response) => response.writeHead(503).end(), (request) => request.socket.destroy()]) {
+    const client = new Client({ url: [await serve(t, handle), url], timeout });
+    await assert.rejects(client.charge('api', 'ann', 1), { unavailable: true });
+    assert.equal((await client.usage('api', 'ann')).used, 0);
+  }
+});
+
+test('reads the environment, and sends its token only to its addresses', async (t) => {
+  const echo = (name) => serve(t, ({ headers }, response) => response.end(JSON.stringify({ allowed: true, key: `${name} ${headers.authorization}` })));
+  const [a, b] = [await echo('a'), await echo('b')];
+  const asked = (url, env) => run(`new Client({ url: ${JSON.stringify(url)}, timeout: 9000 }).check('api', 'k').then((d) => console.log(d.key))`, {
+    SPILLGATE_URL: a, SPILLGATE_TOKEN: 'secret\n', ...env,
+  });
+
+  assert.equal(await asked(undefined, { SPILLGATE_URLS: '' }), 'a Bearer secret');
+  assert.equal(await asked(undefined, { SPILLGATE_URLS: `unix:/nowhere,${b},` }), 'b Bearer secret');
+  assert.equal(await asked(b), 'b undefined');
+  assert.equal(await asked(b.replace('//', '//:own@')), 'b Bearer own');
+  assert.throws(() => new Client('spillgate://:secret@host'), ({ message }) => !message.includes('secret'));
+});
+
+test('takes an address in place of the options, and warns of unknown ones', async (t) => {
+  const warned = warnings(t);
+  const { url } = await daemonWith(t, QUOTA);
+  for (const address of [url, new URL(url), [url]]) assert.equal((await new Client(address).usage('api', 'ann')).used, 0);
+  assert.throws(() => new Client([]), /empty list/);
+
+  new SpillgateStore({ urls: [url], name: 'shop' });
+  new RateLimiterSpillgate({ url, points: 1, duration: 1, blockDuration: 1, on_unavailable: 'deny' });
+  assert.deepEqual(warned.map((text) => /unknown options (.*);/.exec(text)[1]), ['urls', 'on_unavailable']);
+});
+
+test('a process exits although the first address of a name has refused', async (t) => {
+  const { port } = new URL((await daemonWith(t, QUOTA)).url);
+  const lookup = `require('dns').lookup = (_, __, done) => setImmediate(done, null, [2, 1].map((n) => ({ address: '127.0.0.' + n, family: 4 })));`;
+  assert.equal(await run(`${lookup} new Client('http://localhost:${port}').usage('api', 'k').then((u) => console.log(String(u.used)))`), '0');
+});
+
+test('a process that awaits `endLeases` leaves no lease behind', async (t) => {
+  const { url, leases } = await daemonWith(t, QUOTA);
+  await run(`const client = new Client({ url: '${url}', timeout: 9000, unavailable: 'error' });
+    Promise.all([1, 2].map(() => client.lease('jobs', 'k'))).then(([one]) => { one.end(); return client.endLeases(); }).then(() => process.exit())`);
+  assert.deepEqual(await leases(), []);
+});
+
+test('the stores neither refund nor lose what a node has not counted', async (t) => {
+  const [{ url }, other] = await clusterWith(t, 2, '[cluster]\non_partition = "deny"');
+  const express = new SpillgateStore({ url, timeout });
+  express.init({ limit: 90, windowMs: 3_600_000, skipFailedRequests: true });
+  await express.increment('ann');
+  await other.die();
+  await until('the peer is silent', async () => (await express.increment(Math.random())).totalHits > 90);
+
+  assert.equal((await express.increment('ann')).totalHits, 91);
+  await express.decrement('ann');
+  assert.equal((await express.get('ann')).totalHits, 1);
+
+  const flexible = new RateLimiterSpillgate({ url, timeout, points: 90, duration: 3600 });
+  await assert.rejects(flexible.consume('ann'));
+  assert.equal((await flexible.penalty('ann', 5)).consumedPoints, 5);
+});
