@@ -13,6 +13,7 @@ from .aio_lease import AsyncLease
 from .aio_pool import Pool
 from .base import Base
 from .calls import Call, body
+from .nodes import Node, in_order
 from .response import Response
 from .types import (
     Ban,
@@ -74,7 +75,7 @@ class AsyncClient(Base):
         try:
             decisions: Decisions = await self._post("/v1/checks", content, wait_ms)
         except SpillgateError as error:
-            return self._decide_all(error, checks)
+            return self._decide_all(error, checks, mode)
         return decisions
 
     async def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
@@ -83,7 +84,7 @@ class AsyncClient(Base):
         try:
             counted: Counted = await self._post("/v1/count", body(check))
         except SpillgateError as error:
-            return {**self._decide(error, check), "used": 0}
+            return self._decide_count(error, check)
         return counted
 
     async def charge(
@@ -201,9 +202,10 @@ class AsyncClient(Base):
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         if self._process == os.getpid():
-            self._breaker.end()
-            for pool in self._pools.copy().values():
-                pool.idle.close()
+            for node in self._nodes:
+                node.breaker.end()
+                for pools in self._pools.copy().values():
+                    pools[node.index].idle.close()
 
     async def _list(self, field: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
         after, has_warned = "", False
@@ -221,40 +223,53 @@ class AsyncClient(Base):
         try:
             return self._read(call, await self._call(call))
         except SpillgateError as error:
-            self._outage.record(error)
+            self._record(call, error)
             raise
 
     async def _content(self, call: Call) -> Any:
         return self._read(call, await self._call(call))
 
     async def _call(self, call: Call) -> Response:
+        """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        loop = asyncio.get_running_loop()
-        pool = self._pools.get(loop) or self._add_pool(loop)
-        try:
-            if not call.wait:
-                return await (self._check(pool, call) if call.is_check else pool.share(self._request(call)))
-            async with pool.lanes[call.lane] if call.lane else nullcontext():
-                return await pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
-        except OSError as error:
-            raise self._no_response(error) from error
+        others = in_order(self._nodes, call.node)
+        while True:
+            node, *others = others
+            try:
+                response = await self._send(node, call)
+            except OSError as error:
+                if not self._passes_on(node, error, others):
+                    raise self._no_response(node, error) from error.__cause__ or error
+            else:
+                if response.status < 500 or not self._passes_on(node, response, others):
+                    return response._replace(node=node.index) if node.index else response
 
-    async def _check(self, pool: Pool, call: Call) -> Response:
+    async def _send(self, node: Node, call: Call) -> Response:
+        loop = asyncio.get_running_loop()
+        pool = (self._pools.get(loop) or self._add_pools(loop))[node.index]
+        if not call.wait:
+            return await (self._check(node, pool, call) if call.is_check else pool.share(self._request(node, call)))
+        async with pool.lanes[call.lane] if call.lane else nullcontext():
+            return await pool.alone(
+                self._request(node, call), call.timeout(self._timeout), call.late, call.has_deadline
+            )
+
+    async def _check(self, node: Node, pool: Pool, call: Call) -> Response:
         """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""
         called = time.monotonic()
-        response = await pool.share(self._request(call, "never"))
+        response = await pool.share(self._request(node, call, "never"))
         if response.status != 409:
             return response
 
         async with pool.lane_of(call.checked_keys), pool.waiting:
-            return await pool.alone(self._repetition(call, called), self._timeout, None)
+            return await pool.alone(self._repetition(node, call, called), self._timeout, None)
 
-    def _add_pool(self, loop: asyncio.AbstractEventLoop) -> Pool:
+    def _add_pools(self, loop: asyncio.AbstractEventLoop) -> list[Pool]:
         """Connections belong to the loop that opened them. Those of closed loops are dropped."""
         for other in self._pools.copy():
             if other.is_closed():
                 self._pools.pop(other, None)
-        return self._pools.setdefault(loop, Pool(self._endpoint, self._timeout, self._breaker))
+        return self._pools.setdefault(loop, [Pool(node.endpoint, self._timeout, node.breaker) for node in self._nodes])
 
     def _forget_connections(self) -> None:
-        self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
+        self._pools: dict[asyncio.AbstractEventLoop, list[Pool]] = {}

@@ -10,6 +10,7 @@ from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
 from .circuit_breaker import CircuitBreaker
+from .connection import UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -62,8 +63,11 @@ class Pool:
     async def _connection(self, timeout: float) -> Connection:
         if self._breaker.is_open:
             await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
+        try:
             self._breaker.raise_if_open()
-        return self.idle.take() or await Connection.open(self._endpoint, timeout)
+            return self.idle.take() or await Connection.open(self._endpoint, timeout)
+        except OSError as error:
+            raise UnsentError from error
 
     def _add_sender(self) -> None:
         self._senders += 1

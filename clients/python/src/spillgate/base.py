@@ -4,21 +4,26 @@ import json
 import os
 import re
 import ssl
+import threading
 import time
-from collections.abc import Callable
-from typing import Any, get_args
+from collections.abc import Callable, Sequence
+from typing import Any, cast, get_args
 from urllib.parse import quote
 
 from . import route
+from .addresses import endpoints
 from .calls import Call, key_text
-from .circuit_breaker import CircuitBreaker
-from .endpoint import Endpoint
+from .connection import UnsentError
+from .local import Local
+from .nodes import Node
 from .outage import Outage
 from .prefix import prefix_text, prefixed, prefixed_idempotency_key, remove_prefix, with_prefix
 from .response import Response
-from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
+from .types import Check, Counted, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
 DECIDING = {"/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases"}
+ENDING_OUTAGES = DECIDING - {"/v1/charge"}
+"""A drained node still takes charges."""
 _encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _decode = json.JSONDecoder().raw_decode
 
@@ -26,7 +31,7 @@ _decode = json.JSONDecoder().raw_decode
 class Base:
     def __init__(
         self,
-        url: str = "http://127.0.0.1:8470",
+        url: str | Sequence[str] | None = None,
         *,
         prefix: str = "",
         token: str | None = None,
@@ -37,20 +42,24 @@ class Base:
     ) -> None:
         """Create a client. It connects when it sends the first request.
 
-        url: `http://host:port`, `https://host` or `unix:/path/to/socket`.
+        url: `http://host:port`, `https://host` or `unix:/path/to/socket`, or a list in order of preference.
+            By default `SPILLGATE_URLS`, `SPILLGATE_URL` or `http://127.0.0.1:8470`.
         prefix: a text like `shop:` before each key, so that applications with the same limits count apart.
         token: the content of the daemon's `token_file`. Of several lines, the first is sent.
+            The default addresses get `SPILLGATE_TOKEN` otherwise.
         tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
         timeout: how long the daemon may be silent, in seconds; `wait_ms` is added to this.
-        unavailable: the result of a check if no daemon responds in time: allowed, denied, or a SpillgateError.
+        unavailable: the result of a check if no daemon responds in time: allowed, denied, a SpillgateError, or
+            counted in this process.
         on_unavailable: a callback for the error of each check, charge, refund, reset or lease without a response.
         """
-        self.url = url
-        self._own_route = route.Route(Endpoint(url, token, tls), timeout, prefix_text(prefix))
+        self._own_route = route.Route(endpoints(url, token, tls), timeout, prefix_text(prefix))
+        self.url = url if isinstance(url, str) else self._own_route.endpoints[0].name
         if unavailable not in get_args(Unavailable):
-            raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny or error")
+            raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny, error or local")
         self._unavailable = unavailable
-        self._outage = Outage(on_unavailable)
+        self._outage = Outage(unavailable, on_unavailable)
+        self._local = Local() if unavailable == "local" else None
         self._begin()
 
     @property
@@ -61,10 +70,12 @@ class Base:
     def _begin(self) -> None:
         """Make the state that belongs to one process and one test. A forked child has no use for its parent's."""
         test = route.of_test
-        self._endpoint, self._timeout, _ = test or self._own_route
+        addresses, self._timeout, _ = test or self._own_route
         self._prefix = (test.prefix if test else "") + self._own_route.prefix
 
-        self._breaker = CircuitBreaker(self._endpoint, self._timeout)
+        if self._local:
+            self._local.lock = threading.RLock()  # Another thread may have held it during the fork.
+        self._nodes = [Node(index, endpoint, self._timeout) for index, endpoint in enumerate(addresses)]
         self._forget_connections()
         self._process = os.getpid()
         self._test = test
@@ -80,7 +91,7 @@ class Base:
     def _forget_connections(self) -> None:
         raise NotImplementedError
 
-    def _request(self, call: Call, hold: str = "") -> bytes:
+    def _request(self, node: Node, call: Call, hold: str = "") -> bytes:
         path = call.path
         if call.key is not None:
             path = path.format(key=quote(prefixed(self._prefix, call.key), safe=""))
@@ -92,14 +103,31 @@ class Base:
         idempotency_key = call.idempotency_key
         if idempotency_key is not None:
             idempotency_key = prefixed_idempotency_key(self._prefix, idempotency_key)
-        return self._endpoint.request(call.method, path, content, idempotency_key, hold)
+        return node.endpoint.request(call.method, path, content, idempotency_key, hold)
 
-    def _repetition(self, check: Call, called: float) -> bytes:
+    def _repetition(self, node: Node, check: Call, called: float) -> bytes:
         """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""
-        return self._request(check, f"waited={1000 * (time.monotonic() - called):.0f}")
+        return self._request(node, check, f"waited={1000 * (time.monotonic() - called):.0f}")
 
-    def _no_response(self, error: OSError) -> SpillgateError:
-        return SpillgateError(f"no answer from spillgate at {self.url}: {error!r}")
+    def _passes_on(self, node: Node, failure: OSError | Response, others: list[Node]) -> bool:
+        """Take note that a node has failed. Return whether the request goes to the first of the `others`."""
+        if len(self._nodes) > 1 and not node.is_down:
+            node.is_down = True
+            cause = f"status {failure.status}" if isinstance(failure, Response) else repr(failure)
+            self._outage.note_failed_node(node.endpoint.name, cause)
+
+        is_untaken = failure.is_untaken if isinstance(failure, Response) else isinstance(failure, UnsentError)
+        return is_untaken and bool(others)
+
+    def _no_response(self, node: Node, cause: OSError) -> SpillgateError:
+        error = SpillgateError(f"no answer from spillgate at {node.endpoint.name}: {cause!r}")
+        error._is_untaken = isinstance(cause, UnsentError)
+        return error
+
+    def _record(self, call: Call, error: SpillgateError) -> None:
+        self._outage.record(error)
+        if self._local and error.unavailable:
+            self._local.carry_out(call)
 
     def _read(self, call: Call, response: Response) -> Any:
         """Return the JSON of a response, or raise its error."""
@@ -109,7 +137,10 @@ class Base:
         text = response.content.decode(errors="replace")
         if status != 200:
             problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
-            raise SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
+            error = SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
+            error._is_untaken = response.is_untaken
+            raise error
+
         try:
             content = _decode(text.lstrip())[0]
         except ValueError:
@@ -118,20 +149,37 @@ class Base:
             raise SpillgateError(f"the answer is not one of spillgate: {response.content[:100]!r}")
         if self._prefix:
             remove_prefix(self._prefix, content)
+
+        if call.path in ENDING_OUTAGES:
+            self._outage.note_decision()
+        if self._local:
+            self._local.observe(call, content, response.head)
         return content
 
     def _allows(self, error: SpillgateError) -> bool:
         """Return whether a request that has failed with this error is allowed, or raise the error."""
         if self._unavailable == "error" or not error.unavailable:
             raise error
-        return self._unavailable == "allow"
+        return self._unavailable != "deny"
 
-    def _decide(self, error: SpillgateError, check: Check | LeaseRequest) -> Decision:
-        return _decision(check, self._allows(error))
+    def _decide_lease(self, error: SpillgateError, request: LeaseRequest) -> Decision:
+        return _decision(request, self._allows(error))
 
-    def _decide_all(self, error: SpillgateError, checks: list[Check]) -> Decisions:
+    def _decide(self, error: SpillgateError, check: Check) -> Decision:
+        return self._decide_all(error, [check], "each")["results"][0]
+
+    def _decide_count(self, error: SpillgateError, check: Check) -> Counted:
+        decision = _decision(check, self._allows(error))
+        verdict = self._local.decide(check, counts_denial=True) if self._local else {}
+        return cast(Counted, {**decision, "used": 0, **verdict})
+
+    def _decide_all(self, error: SpillgateError, checks: list[Check], mode: str) -> Decisions:
         allowed = self._allows(error)
-        return {"allowed": allowed, "results": [_decision(check, allowed) for check in checks]}
+        results = [_decision(check, allowed) for check in checks]
+        if self._local:
+            for result, verdict in zip(results, self._local.decide_all(checks, mode), strict=True):
+                result.update(cast(Decision, verdict))
+        return {"allowed": allowed and all(result["allowed"] for result in results), "results": results}
 
 
 def _decision(check: Check | LeaseRequest, allowed: bool) -> Decision:

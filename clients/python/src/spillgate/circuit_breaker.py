@@ -7,7 +7,7 @@ import weakref
 from concurrent.futures import Future
 from contextlib import closing
 
-from .connection import Connection
+from .connection import Connection, UnsentError
 from .endpoint import Endpoint
 
 PROBE_TIMEOUT = 1
@@ -45,7 +45,7 @@ class CircuitBreaker:
 
         def find_out() -> None:
             try:
-                _ask(self._endpoint, self._timeout / 2)
+                ask(self._endpoint, self._timeout / 2)
             except OSError:
                 is_alive.set_result(False)
             else:
@@ -75,14 +75,15 @@ class CircuitBreaker:
 
 
 def _is_silence(error: BaseException, since: float, timeout: float) -> bool:
-    return isinstance(error, TimeoutError | socket.gaierror) and time.monotonic() - since >= timeout / 2
+    cause = error.__cause__ if isinstance(error, UnsentError) else error
+    return isinstance(cause, TimeoutError | socket.gaierror) and time.monotonic() - since >= timeout / 2
 
 
-def _ask(endpoint: Endpoint, timeout: float) -> None:
-    """Send a request that charges nothing on a new connection, and wait for its response."""
+def ask(endpoint: Endpoint, timeout: float, path: str = "/healthz") -> int:
+    """Send a request that charges nothing on a new connection, and return the status of its response."""
     with closing(Connection(endpoint, timeout)) as connection:
-        connection.send(endpoint.request("GET", "/healthz"), timeout)
-        connection.receive(timeout)
+        connection.send(endpoint.request("GET", path), timeout)
+        return connection.receive(timeout).status
 
 
 def _watch(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
@@ -92,7 +93,7 @@ def _watch(breaker: weakref.ref[CircuitBreaker], ended: threading.Event, endpoin
         while breaker() and not ended.is_set():
             began = time.monotonic()
             try:
-                _ask(endpoint, probe_timeout)
+                ask(endpoint, probe_timeout)
                 return
             except OSError as error:
                 if not _is_silence(error, began, timeout):

@@ -11,6 +11,7 @@ from . import calls
 from .base import Base
 from .calls import Call, body
 from .lease import Lease
+from .nodes import Node, in_order
 from .pool import Pool
 from .response import Response
 from .types import (
@@ -72,7 +73,7 @@ class Client(Base):
         try:
             decisions: Decisions = self._post("/v1/checks", {"checks": [*map(body, checks)], "mode": mode}, wait_ms)
         except SpillgateError as error:
-            return self._decide_all(error, checks)
+            return self._decide_all(error, checks, mode)
         return decisions
 
     def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
@@ -81,7 +82,7 @@ class Client(Base):
         try:
             counted: Counted = self._post("/v1/count", body(check))
         except SpillgateError as error:
-            return {**self._decide(error, check), "used": 0}
+            return self._decide_count(error, check)
         return counted
 
     def charge(
@@ -197,8 +198,9 @@ class Client(Base):
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         if self._process == os.getpid():
-            self._breaker.end()
-            self._pool.idle.close()
+            for node, pool in zip(self._nodes, self._pools, strict=True):
+                node.breaker.end()
+                pool.idle.close()
 
     def _list(self, field: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
         after, has_warned = "", False
@@ -213,31 +215,43 @@ class Client(Base):
         try:
             return self._read(call, self._call(call))
         except SpillgateError as error:
-            self._outage.record(error)
+            self._record(call, error)
             raise
 
     def _content(self, call: Call) -> Any:
         return self._read(call, self._call(call))
 
     def _call(self, call: Call) -> Response:
+        """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        try:
-            if not call.wait:
-                return self._check(call) if call.is_check else self._pool.share(self._request(call))
-            with self._pool.lanes[call.lane] if call.lane else nullcontext():
-                return self._pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
-        except OSError as error:
-            raise self._no_response(error) from error
+        others = in_order(self._nodes, call.node)
+        while True:
+            node, *others = others
+            try:
+                response = self._send(node, call)
+            except OSError as error:
+                if not self._passes_on(node, error, others):
+                    raise self._no_response(node, error) from error.__cause__ or error
+            else:
+                if response.status < 500 or not self._passes_on(node, response, others):
+                    return response._replace(node=node.index) if node.index else response
 
-    def _check(self, call: Call) -> Response:
+    def _send(self, node: Node, call: Call) -> Response:
+        pool = self._pools[node.index]
+        if not call.wait:
+            return self._check(node, pool, call) if call.is_check else pool.share(self._request(node, call))
+        with pool.lanes[call.lane] if call.lane else nullcontext():
+            return pool.alone(self._request(node, call), call.timeout(self._timeout), call.late, call.has_deadline)
+
+    def _check(self, node: Node, pool: Pool, call: Call) -> Response:
         """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""
         called = time.monotonic()
-        response = self._pool.share(self._request(call, "never"))
+        response = pool.share(self._request(node, call, "never"))
         if response.status != 409:
             return response
 
-        with self._pool.lane_of(call.checked_keys), self._pool.waiting:
-            return self._pool.alone(self._repetition(call, called), self._timeout, None)
+        with pool.lane_of(call.checked_keys), pool.waiting:
+            return pool.alone(self._repetition(node, call, called), self._timeout, None)
 
     def _forget_connections(self) -> None:
-        self._pool = Pool(self._endpoint, self._timeout, self._breaker)
+        self._pools = [Pool(node.endpoint, self._timeout, node.breaker) for node in self._nodes]

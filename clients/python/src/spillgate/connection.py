@@ -21,6 +21,13 @@ Probe = Callable[[], Future[bool]]
 """Begins to find out whether the daemon responds to another request."""
 
 
+class UnsentError(OSError):
+    """No byte of the request has left the process. The error's cause says why."""
+
+    def __repr__(self) -> str:
+        return repr(self.__cause__)
+
+
 class Connection:
     """Each wait for the daemon has the whole timeout, and ends with a look at the socket.
 

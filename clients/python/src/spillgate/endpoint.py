@@ -4,14 +4,30 @@ import re
 import socket
 import ssl
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 Address = tuple[socket.AddressFamily, Any]
 """A family of sockets, and an address in it."""
 
 
+def split_token(url: str) -> tuple[str, str | None]:
+    """Split `scheme://:TOKEN@host` into the URL without the token, and the token. That may have slashes."""
+    if url.startswith("unix:") or ":///" in url or not (parts := re.fullmatch(r"(?s)([\w+]+://)?(.*)@(.*)", url)):
+        return url, None
+    user, _, password = parts[2].partition(":")
+    return (parts[1] or "") + parts[3], unquote(password or user) or None
+
+
 class Endpoint:
-    def __init__(self, url: str, token: str | None, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, url: str, token: str | None, tls: ssl.SSLContext | None, default_token: str | None = None
+    ) -> None:
+        """Send the `token`, or else the one in the URL, or else the `default_token`."""
+        url, own_token = split_token(url)
+        token = (own_token or default_token) if token is None else token
+        self.name = url
+        """The URL for messages. It has no token."""
+
         message = f"the url is {url!r}, it must be like http://host:port, https://host or unix:/path/to/socket"
         try:
             parts = urlsplit(url)
@@ -21,7 +37,7 @@ class Endpoint:
             self.port = parts.port or (443 if parts.scheme == "https" else 80)
         except ValueError as error:
             raise ValueError(message) from error
-        if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("[!-~]+", self.host))):
+        if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("(?!.*[,;])[!-~]+", self.host))):
             raise ValueError(message)
         if tls and parts.scheme != "https":
             raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")

@@ -43,6 +43,10 @@ class Holding:
         self._ttl = self._asked = self._expires = 0.0
         self._process: int | None = None
         self._has_ended = self._is_settled = False
+        self._node = 0
+        """The node that has granted the lease. Without a cluster, no other knows it."""
+        self._may_be_booked = False
+        """Whether one of several nodes may have booked an attempt to end the lease, without a response."""
 
     def _in_background(self, steps: Steps) -> None:
         raise NotImplementedError
@@ -70,13 +74,14 @@ class Holding:
         content, headers = self._base._read(self._take, response), response.headers()
         self.id, self._ttl = content.pop("lease", None), content.pop("expires_in_ms", 0) / 1000
         self.decision, self._expires = content, time.monotonic() + self._ttl
+        self._node = response.node
         self.is_slot = 'qu="concurrent-requests"' in headers.get("ratelimit-policy", "")
         if not self.decision["allowed"]:
             raise Refused(self.decision, {name: text for name, text in headers.items() if "ratelimit" in name})
 
     def _do_without(self, error: SpillgateError) -> None:
         self._base._outage.record(error)
-        self.decision = self._base._decide(error, self._request)
+        self.decision = self._base._decide_lease(error, self._request)
         if not self.decision["allowed"]:
             raise Refused(self.decision)
 
@@ -91,15 +96,16 @@ class Holding:
     def _renewing(self) -> Steps:
         # The lease may be as old as its request, because the application may have read the grant late.
         due = self._asked + self._ttl / 3
+        path = f"{_path(self.id)}/renew"
+        # A node that hangs must leave time for the next.
+        wait = min(BACKGROUND_TIMEOUT, self._ttl / 4) if len(self._base._nodes) > 1 else BACKGROUND_TIMEOUT
         while True:
             yield max(min(due, self._expires) - time.monotonic(), 0.0)
             sent = time.monotonic()
             if self._has_ended or self._is_inherited or sent >= self._expires:
                 break
             try:
-                yield Call(
-                    "POST", f"{_path(self.id)}/renew", None, BACKGROUND_TIMEOUT, self._expires - sent, lane="keeping"
-                )
+                yield Call("POST", path, None, wait, self._expires - sent, lane="keeping", node=self._node)
                 self._expires, due = sent + self._ttl, sent + self._ttl / 3
             except SpillgateError as error:
                 if error.status == 410:
@@ -175,19 +181,20 @@ class Holding:
                 if time.monotonic() >= expires:
                     raise
                 pause = RETRY_PAUSE
-        if not was_held:
+        if not (was_held or self._may_be_booked):
             yield from self._charging(cost)
 
     def _closing(self, lease: str, cost: int, wait: float) -> Generator[Call, Any, bool]:
         """Return whether the daemon still had the lease."""
         method, path, content = ("POST", "/settle", {"cost": cost}) if cost else ("DELETE", "", None)
         try:
-            yield Call(method, _path(lease) + path, content, wait, lane="keeping")
+            yield Call(method, _path(lease) + path, content, wait, lane="keeping", node=self._node)
         except SpillgateError as error:
             if error.status == 410:
                 return False
             if error.status == 422 and 0 < cost == self._kept:  # a slot whose grant did not say what it is
                 return (yield from self._closing(lease, 0, wait))
+            self._may_be_booked |= error.unavailable and not error._is_untaken and len(self._base._nodes) > 1
             raise
         return True
 

@@ -2,11 +2,11 @@
 
 After the import of this module, these packages accept `storage_uri="spillgate://127.0.0.1:8470"`. The strategies for
 asyncio take a storage from `async+spillgate://127.0.0.1:8470`. The option `tls`, or `+https` at the end of the
-scheme, turns TLS on.
+scheme, turns TLS on. `spillgate://:TOKEN@a:8470,b:8470` has a token and two nodes. With only `spillgate://`, the
+environment names them.
 """
 
 from typing import Any, TypeVar, cast
-from urllib.parse import urlsplit
 
 from limits import storage
 from limits.aio import storage as aio
@@ -14,6 +14,7 @@ from limits.storage.base import TimestampedSlidingWindow
 
 from .aio import AsyncClient
 from .client import Client
+from .endpoint import split_token
 from .strategies import Steps, Strategies
 from .types import SpillgateError, Unavailable
 
@@ -156,9 +157,24 @@ class AsyncSpillgateStorage(
 def connect(
     kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
 ) -> tuple[C, Strategies]:
-    address = urlsplit(uri)
-    scheme = "https" if address.scheme.endswith("+https") or options.get("tls") else "http"
-    url = f"{scheme}://{address.netloc}" if address.netloc else f"unix:{address.path}"
-    # the strategies decide while no daemon responds; a misspelt value is passed on, for the client to reject
-    client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
+    uri, token = split_token(uri)
+    if options.get("token") is None:
+        options["token"] = token
+    options.setdefault("url", _urls(uri, has_tls=bool(options.get("tls"))))
+
+    client = kind(unavailable=unavailable, **options)
+    if unavailable != "local":
+        client._unavailable = "error"  # The strategies decide, because one decision can take several calls.
     return client, Strategies(key_prefix, unavailable)
+
+
+def _urls(uri: str, *, has_tls: bool) -> list[str] | None:
+    """Return the addresses in a storage's URI, or None if it has none."""
+    own_scheme, _, rest = uri.partition(":")
+    rest = rest.removeprefix("//")
+    if rest.startswith("/"):
+        return [f"unix:{rest}"]
+
+    scheme = "https" if own_scheme.lower().endswith("+https") or has_tls else "http"
+    hosts = [host.strip().removeprefix(f"{own_scheme}://") for host in rest.split(",")]
+    return [f"{scheme}://{host}" for host in hosts if host] or None

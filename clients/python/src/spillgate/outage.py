@@ -6,10 +6,18 @@ import math
 import time
 from collections.abc import Callable
 
-from .types import SpillgateError
+from .types import SpillgateError, Unavailable
 
 WARNING_PAUSE = 60
 """The least seconds between two warnings. A daemon that comes and goes must not flood the log either."""
+
+CONSEQUENCES = {
+    "allow": ("pass uncounted", "passed uncounted"),
+    "deny": ("are denied", "were denied"),
+    "error": ("fail", "failed"),
+    "local": ("are counted only in this process", "were counted only in this process"),
+}
+"""What happens to requests during an outage, and what has happened to them afterwards."""
 
 log = logging.getLogger("spillgate")
 
@@ -17,12 +25,15 @@ log = logging.getLogger("spillgate")
 class Outage:
     """Reports calls without a response with a warning, a counter and a callback."""
 
-    def __init__(self, on_unavailable: Callable[[SpillgateError], object] | None) -> None:
+    def __init__(self, unavailable: Unavailable, on_unavailable: Callable[[SpillgateError], object] | None) -> None:
         if on_unavailable is not None and (not callable(on_unavailable) or inspect.iscoroutinefunction(on_unavailable)):
             raise TypeError(f"on_unavailable is {on_unavailable!r}, it must be a function that is not async")
         self._callback = on_unavailable
         self.count = 0
-        self._logged = {"outage": -math.inf, "callback": -math.inf}
+        self._reported = 0
+        """The count when the end of an outage was last logged."""
+        self._happens, self._has_happened = CONSEQUENCES[unavailable]
+        self._logged = dict.fromkeys(["outage", "callback", "end", "node"], -math.inf)
 
     def record(self, error: SpillgateError) -> None:
         """Take note of a call that has failed, unless the daemon has rejected it."""
@@ -31,13 +42,28 @@ class Outage:
         self.count += 1
         if self._is_due("outage"):
             # The log gets only the text, because a handler that keeps the error would keep the client too.
-            log.warning("%s; the option `unavailable` decides (calls so far: %d)", str(error), self.count)
+            text = "%s; requests %s until it answers, as the option `unavailable` decides (calls so far: %d)"
+            log.warning(text, str(error), self._happens, self.count)
+            self._logged["end"] = -math.inf
         if self._callback:
             try:
                 self._callback(error)
             except Exception:
                 if self._is_due("callback"):
                     log.exception("on_unavailable has failed")
+
+    def note_decision(self) -> None:
+        """Take note that a node has decided a request, which ends an outage."""
+        if (missed := self.count - self._reported) and self._is_due("end"):
+            self._reported += missed
+            log.warning("spillgate answers again; %d calls %s", missed, self._has_happened)
+
+    def note_failed_node(self, name: str, cause: str) -> None:
+        """Take note that one of several nodes has failed."""
+        if self._is_due("node"):
+            log.warning(
+                "spillgate at %s has failed, so the other addresses are asked until it is ready: %s", name, cause
+            )
 
     def _is_due(self, kind: str) -> bool:
         now = time.monotonic()

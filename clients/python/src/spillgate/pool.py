@@ -9,7 +9,7 @@ from typing import get_args
 from weakref import WeakValueDictionary
 
 from .circuit_breaker import CircuitBreaker
-from .connection import Connection
+from .connection import Connection, UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -70,8 +70,11 @@ class Pool:
     def _connection(self, timeout: float) -> Connection:
         if self._breaker.is_open:
             time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
+        try:
             self._breaker.raise_if_open()
-        return self.idle.take() or Connection(self._endpoint, timeout)
+            return self.idle.take() or Connection(self._endpoint, timeout)
+        except OSError as error:
+            raise UnsentError from error
 
     def _enqueue(self, request: bytes) -> Response:
         future = Future[Response]()

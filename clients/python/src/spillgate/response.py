@@ -9,6 +9,8 @@ LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d{1,10})[ \t]*\r\n")
 CHUNKED = re.compile(rb"\r\ntransfer-encoding:[^\r]*chunked")
 CLOSE = re.compile(rb"\r\nconnection:[^\r]*close")
 CHUNK = re.compile(rb"([0-9a-fA-F]{1,8})[ \t]*(;[^\r]*)?")
+UNTAKEN = re.compile(rb'"taken":false|"urn:spillgate:problem:draining"')
+"""A daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining."""
 
 
 class BadResponseError(OSError):
@@ -24,6 +26,13 @@ class Response(NamedTuple):
     content: bytes
     closes: bool
     """Whether the other end has announced that it handles no further request of the connection."""
+    node: int = 0
+    """The index of the address that has responded."""
+
+    @property
+    def is_untaken(self) -> bool:
+        """Whether the response says that its request has changed nothing."""
+        return self.status == 503 and UNTAKEN.search(self.content) is not None
 
     def headers(self) -> dict[str, str]:
         lines = (line.partition(":") for line in self.head.decode("latin-1").split("\r\n")[1:-1])

@@ -6,7 +6,7 @@ from .endpoint import Endpoint
 
 
 class Route(NamedTuple):
-    endpoint: Endpoint
+    endpoints: list[Endpoint]
     timeout: float
     prefix: str
 

@@ -54,16 +54,15 @@ class Strategies:
         except SpillgateError as error:
             if self._unavailable == "error" or not error.unavailable:
                 raise
-            return allow if self._unavailable == "allow" else deny
+            return deny if self._unavailable == "deny" else allow
 
     # all strategies
 
     def check(self) -> Steps[bool]:
         try:
-            yield from self._count_resets(0)
+            return (yield from self._count_resets(0))
         except SpillgateError:
             return False
-        return True
 
     def clear(self, key: str) -> Steps[None]:
         return self._decide(self._clear(counter(*limit_of(key)), key), allow=None, deny=None)
@@ -76,16 +75,23 @@ class Strategies:
 
         def steps() -> Steps[int]:
             ends, now = self._ends, time.monotonic()
-            yield from self._count_resets(1)
+            if not (yield from self._count_resets(1)):
+                return 0
             return sum(end > now for end in list(ends.values()))
 
         return self._decide(steps(), allow=0, deny=0)
 
-    def _count_resets(self, more: int) -> Steps[None]:
+    def _count_resets(self, more: int) -> Steps[bool]:
+        """Return whether a daemon has responded. Under `local`, an outage raises no error."""
         counted: Counted = yield lambda client: client.count(RESETS, self._prefix or ":", more)
+        self._resets_read = time.monotonic()
+        if counted["reason"] == "unavailable":
+            return False
+
         if counted["used"] != self._resets:
             self._ends = OrderedDict()
-        self._resets, self._resets_read = counted["used"], time.monotonic()
+        self._resets = counted["used"]
+        return True
 
     def _remember(self, key: str, decision: Decision) -> None:
         ends = self._ends
@@ -98,8 +104,16 @@ class Strategies:
 
     def _clear(self, rule: Rule, *keys: str) -> Steps[None]:
         for key in keys:
-            yield call("reset", rule, self._key(key))
+            yield from self._change("reset", rule, self._key(key))
             self._ends.pop(hash(key), None)
+
+    def _change(self, method: str, *arguments: Any) -> Steps[None]:
+        """Under `local`, the client makes a refund or a reset in the process, even if no daemon responds."""
+        try:
+            yield call(method, *arguments)
+        except SpillgateError as error:
+            if self._unavailable != "local" or not error.unavailable:
+                raise
 
     def _count(self, rule: Rule, key: str, cost: int) -> Steps[Counted]:
         for piece in pieces(cost):
@@ -130,8 +144,10 @@ class Strategies:
         def steps() -> Steps[int]:
             if amount < 0:
                 for piece in pieces(-amount):
-                    yield call("refund", counter(limit, expiry), self._key(key), piece)
+                    yield from self._change("refund", counter(limit, expiry), self._key(key), piece)
             counted = yield from self._count(counter(limit, expiry), key, amount)
+            if counted.get("counted") is False:
+                return limit + 1
             if amount <= 0 or not 1 <= limit < CAPACITY_MAX:
                 return counted["used"]
             # the count lacks what other nodes have just added, but the decision holds for all nodes
@@ -186,7 +202,7 @@ class Strategies:
             if decision["allowed"] and decision["capacity"] - decision["remaining"] > room:
                 # another request came in between
                 for piece in pieces(amount):
-                    yield call("refund", rule, self._key(current_key), piece)
+                    yield from self._change("refund", rule, self._key(current_key), piece)
                 return (yield from self._deny(key))
             return decision["allowed"]
 

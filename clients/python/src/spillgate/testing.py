@@ -41,7 +41,7 @@ def spillgate_url(pytestconfig: pytest.Config) -> Iterator[str]:
 def spillgate_limits(spillgate_url: str) -> Iterator[Client]:
     """Make all clients and stores of this process send to that node, with a new prefix. The value is such a client."""
     endpoint = Endpoint(spillgate_url, os.environ.get("SPILLGATE_TEST_TOKEN"), None)
-    route.of_test = route.Route(endpoint, TIMEOUT, f"test-{secrets.token_hex(8)}:")
+    route.of_test = route.Route([endpoint], TIMEOUT, f"test-{secrets.token_hex(8)}:")
     try:
         with closing(Client(spillgate_url, unavailable="error")) as client:
             _wait_until_ready(client)

@@ -63,10 +63,13 @@ class Decision(TypedDict):
     reset_after_ms: int
     delay_ms: int
     reason: Reason | None
+    dry_run: NotRequired[bool]
+    window_ms: NotRequired[int]
 
 
 class Counted(Decision):
     used: int
+    counted: NotRequired[bool]
 
 
 class Decisions(TypedDict):
@@ -200,11 +203,14 @@ class Ban(TypedDict):
     ends_in_ms: int
 
 
-Unavailable = Literal["allow", "deny", "error"]
+Unavailable = Literal["allow", "deny", "error", "local"]
 
 
 class SpillgateError(Exception):
     """No daemon responded in time, or the daemon responded with an error."""
+
+    _is_untaken = False
+    """Whether the request has certainly changed nothing."""
 
     def __init__(self, message: str, status: int | None = None, problem: str | None = None) -> None:
         super().__init__(message)

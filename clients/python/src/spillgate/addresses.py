@@ -1,0 +1,31 @@
+"""Reads the addresses of a client, and completes them from the environment."""
+
+import os
+import re
+import ssl
+from collections.abc import Sequence
+
+from .endpoint import Endpoint
+
+DEFAULT_URL = "http://127.0.0.1:8470"
+
+
+def endpoints(url: str | Sequence[str] | None, token: str | None, tls: ssl.SSLContext | None) -> list[Endpoint]:
+    """Return the nodes in order of preference. The environment's token is for its own addresses and the default."""
+    defaults = [text for text in (_variable("SPILLGATE_URLS"), _variable("SPILLGATE_URL"), DEFAULT_URL) if text]
+    trusted = _split(defaults)
+    urls = _split(defaults[0] if url is None else url)
+    if not urls:
+        raise ValueError("the url is an empty list, it must have an address like http://host:port")
+
+    return [Endpoint(one, token, tls, _variable("SPILLGATE_TOKEN") if one in trusted else None) for one in urls]
+
+
+def _variable(name: str) -> str | None:
+    return os.environ.get(name, "").strip() or None
+
+
+def _split(urls: str | Sequence[str]) -> list[str]:
+    """Return the single addresses. One text may have several."""
+    texts = [urls] if isinstance(urls, str) else urls
+    return [url.rstrip("/,;") for text in texts for url in re.split(r"[\s,;]+(?=https?:|unix:)", text.strip())]

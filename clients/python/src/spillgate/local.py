@@ -1,0 +1,201 @@
+"""Counts in the process while no node responds. Nothing of that is sent afterwards."""
+
+import math
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from .calls import Call, fitting
+from .policy import Policy, defined, widened
+from .windows import CAPACITY_MAX
+
+T = TypeVar("T")
+Asked = Mapping[str, Any]
+"""The content of a check, a charge, a refund or a reset."""
+Verdict = dict[str, Any]
+"""What the process changes in a decision that allows the request."""
+
+ENTRIES_MAX = 50_000
+DENIALS_MAX = 4
+"""How many denials of one key are remembered, for different costs, plans and priorities."""
+
+
+class Recent(Generic[T]):
+    """A map of bounded size. It forgets the entry that has not been used for the longest time."""
+
+    def __init__(self) -> None:
+        self.entries = OrderedDict[Hashable, T]()
+
+    def get(self, key: Hashable, default: T) -> T:
+        if key in self.entries:
+            self.entries.move_to_end(key)
+        return self.entries.get(key, default)
+
+    def set(self, key: Hashable, value: T) -> None:
+        self.entries[key] = value
+        if len(self.entries) > ENTRIES_MAX:
+            self.entries.popitem(last=False)
+
+
+@dataclass(slots=True)
+class Denial:
+    terms: Hashable
+    cost: int
+    """The lowest cost that is denied."""
+    until: float
+    reason: str
+    capacity: int
+    used: int
+
+
+@dataclass(slots=True)
+class Count:
+    used: float
+    since: float
+    """When a bucket was last refilled, or when a window has begun."""
+
+
+class Local:
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self._limits = Recent[tuple[Policy | None, bool]]()
+        """The largest policy of each limit, and whether the limit is a dry run."""
+        self._denials = Recent[list[Denial]]()
+        self._counts = Recent[Count]()
+
+    def observe(self, call: Call, content: Any, head: bytes) -> None:
+        """Learn from a node's response."""
+        asked = call.content or {}
+        with self.lock:
+            if not call.is_check:
+                self._give_back(call)
+                return
+            for check, decision in zip(asked.get("checks", [asked]), content.get("results", [content]), strict=False):
+                self._learn(check, decision, head)
+
+    def carry_out(self, call: Call) -> None:
+        """Apply a charge, a refund or a reset that got no response."""
+        with self.lock:
+            if call.content and call.path == "/v1/charge":
+                self.decide(call.content, counts_denial=True)
+            self._give_back(call)
+
+    def decide(self, check: Asked, *, counts_denial: bool = False) -> Verdict:
+        """Decide a check. With `counts_denial`, its cost is taken in any case."""
+        cost = check.get("cost", 1)
+        with self.lock:
+            seen, is_dry_run = self._limits.get(_name(check), (None, False))
+            denial = self._denial(check)
+            if denial and (not is_dry_run or denial.reason == "banned"):
+                return _repeated(denial, cost, counts_denial)
+
+            policy = defined(check["limit"]) or seen
+            if not policy or is_dry_run or policy.capacity >= CAPACITY_MAX:
+                return {"used": cost} if counts_denial else {}
+
+            count = self._count(check, policy)
+            allowed = count.used + cost <= policy.capacity
+            if cost > 0 and (allowed or counts_denial):
+                count.used += cost
+                self._counts.set(_id(check), count)
+            return _described(count, policy, cost, allowed) | ({"used": math.ceil(count.used)} if counts_denial else {})
+
+    def decide_all(self, checks: Sequence[Asked], mode: str) -> list[Verdict]:
+        with self.lock:
+            verdicts = [self.decide(check) for check in checks]
+            if mode != "all" or all(verdict.get("allowed", True) for verdict in verdicts):
+                return verdicts
+
+            for check, verdict in zip(checks, verdicts, strict=True):
+                if verdict.get("allowed"):
+                    self._lower(check, check.get("cost", 1))
+            return [verdict | {"allowed": False} for verdict in verdicts]
+
+    def _learn(self, check: Asked, decision: Any, head: bytes) -> None:
+        allowed, reason, capacity = decision["allowed"], decision["reason"], decision["capacity"]
+        # A daemon of version 0.6.0 shows a dry run only by what it would have denied.
+        is_dry_run = decision.get("dry_run", allowed and reason is not None)
+        known, _ = self._limits.get(_name(check), (None, False))
+        self._limits.set(_name(check), (widened(known, decision, head), is_dry_run))
+        if capacity == 0 and reason != "banned" and defined(check["limit"]):
+            return  # Stores ask under such a rule for keys that are within their limit too.
+
+        wait = decision["retry_after_ms"]
+        is_empty_peek = allowed and not is_dry_run and wait != 0
+        if is_empty_peek or (not allowed and reason in ("over_limit", "banned")):
+            until = math.inf if wait is None else time.monotonic() + wait / 1000
+            cost = 1 if allowed else decision["cost"]
+            new = Denial(_terms(check), cost, until, reason or "over_limit", capacity, decision.get("used", capacity))
+            others = [old for old in self._denials.get(_id(check), []) if (old.terms, old.cost) != (new.terms, cost)]
+            self._denials.set(_id(check), [new, *others][:DENIALS_MAX])
+        elif allowed and self._denial(check):
+            del self._denials.entries[_id(check)]
+
+    def _give_back(self, call: Call) -> None:
+        if call.content and call.path in ("/v1/refund", "/v1/reset"):
+            self._denials.entries.pop(_id(call.content), None)
+            self._lower(call.content, call.content.get("cost", math.inf))
+
+    def _lower(self, check: Asked, cost: float) -> None:
+        if count := self._counts.entries.get(_id(check)):
+            count.used = max(count.used - cost, 0)
+
+    def _denial(self, check: Asked) -> Denial | None:
+        """A peek finds the denial of one token too, so that it shows the key as used up."""
+        cost = max(check.get("cost", 1), 1)
+        for denial in self._denials.get(_id(check), []):
+            if denial.cost <= cost and time.monotonic() < denial.until and denial.terms == _terms(check):
+                return denial
+        return None
+
+    def _count(self, check: Asked, policy: Policy) -> Count:
+        """Return the key's count, without the tokens that have come back."""
+        now = time.monotonic()
+        count = self._counts.get(_id(check), Count(0, now))
+        if policy.is_bucket:
+            return Count(max(count.used - (now - count.since) * policy.capacity / policy.window, 0), now)
+        return count if count.used > 0 and now < count.since + policy.window else Count(0, now)
+
+
+def _name(check: Asked) -> str:
+    """A rule that a request defines is separate from a configured limit of the same name."""
+    limit = check["limit"]
+    return limit if isinstance(limit, str) else f"={limit['name']}"
+
+
+def _id(check: Asked) -> Hashable:
+    return _name(check), fitting(check["key"])
+
+
+def _terms(check: Asked) -> Hashable:
+    """Return what two checks of a key must have in common, so that the denial of one holds for the other."""
+    return defined(check["limit"]), check.get("plan"), check.get("priority", "normal")
+
+
+def _repeated(denial: Denial, cost: int, counts_denial: bool) -> Verdict:
+    wait = max(math.ceil(1000 * (denial.until - time.monotonic())), 1) if denial.until < math.inf else None
+    verdict: Verdict = {"capacity": denial.capacity, "retry_after_ms": wait, "reset_after_ms": wait or 0}
+    if counts_denial:
+        denial.used += 0 if denial.reason == "banned" else cost
+        verdict["used"] = denial.used
+    return verdict if cost < denial.cost else verdict | {"allowed": False, "reason": denial.reason}
+
+
+def _described(count: Count, policy: Policy, cost: int, allowed: bool) -> Verdict:
+    capacity, window, is_bucket = policy
+
+    def time_for(tokens: float) -> int:
+        if tokens <= 0 or capacity == 0:
+            return 0
+        return math.ceil(1000 * (tokens * window / capacity if is_bucket else count.since + window - time.monotonic()))
+
+    return {
+        "allowed": allowed,
+        "capacity": capacity,
+        "remaining": max(math.floor(capacity - count.used), 0),
+        "retry_after_ms": None if cost > capacity else time_for(0 if allowed else count.used + cost - capacity),
+        "reset_after_ms": time_for(count.used),
+    }

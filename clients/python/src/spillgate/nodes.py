@@ -1,0 +1,50 @@
+"""Chooses among the addresses of a client."""
+
+import math
+import threading
+import time
+from contextlib import suppress
+
+from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker, ask
+from .endpoint import Endpoint
+
+PROBE_PAUSE = 1
+"""The seconds between two probes of a node that has failed."""
+
+
+class Node:
+    def __init__(self, index: int, endpoint: Endpoint, timeout: float) -> None:
+        self.index = index
+        self.endpoint = endpoint
+        self.breaker = CircuitBreaker(endpoint, timeout)
+        self.is_down = False
+        """Set from a failure until the node is ready again."""
+        self._probe_timeout = max(timeout, PROBE_TIMEOUT)
+        self._probe_at = 0.0
+
+    def probe_if_due(self) -> None:
+        """Begin to find out whether the node is ready. Requests call this, so an unused client keeps no thread."""
+        if not self.is_down or time.monotonic() < self._probe_at:
+            return
+
+        self._probe_at = math.inf
+        try:
+            threading.Thread(target=self._probe, name="spillgate readiness", daemon=True).start()
+        except RuntimeError:  # The process can start no more threads.
+            self._probe_at = time.monotonic() + PROBE_PAUSE
+
+    def _probe(self) -> None:
+        with suppress(OSError):
+            # A proxy that hides the route can't tell, so that counts as ready.
+            self.is_down = ask(self.endpoint, self._probe_timeout, "/readyz") >= 500
+        self._probe_at = time.monotonic() + PROBE_PAUSE
+
+
+def in_order(nodes: list[Node], preferred: int) -> list[Node]:
+    """Return the nodes in the order in which a request tries them. Those that are down come last."""
+    if preferred == 0 and not nodes[0].is_down:
+        return nodes
+
+    for node in nodes:
+        node.probe_if_due()
+    return sorted(nodes, key=lambda node: (node.is_down, node.index != preferred))

@@ -1,0 +1,56 @@
+"""What a limit grants, as far as a client can tell from its definition or from a response."""
+
+import re
+from functools import lru_cache
+from typing import NamedTuple
+
+from .types import Decision, Rule
+from .windows import CAPACITY_MAX
+
+DAY = 86_400
+UNITS = {"ms|milli": 0.001, "s": 1, "m$|min": 60, "h": 3600, "d": DAY, "w": 7 * DAY}
+CALENDAR_UNITS = {"mo": 30 * DAY, "q": 91 * DAY, "y": 365 * DAY}
+FACTORS = {"k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9}
+RATE = re.compile(r"(\d[\d,]*(?:\.\d+)?) *([kMG]?)[a-z ]*?(?:/|per|[rq]p) *(\d+(?:\.\d+)?)? *([a-z]+)", re.IGNORECASE)
+
+
+class Policy(NamedTuple):
+    capacity: int
+    window: float
+    """The seconds in which all tokens come back."""
+    is_bucket: bool = True
+    """Whether they come back one by one."""
+
+
+def defined(limit: str | Rule) -> Policy | None:
+    """Read a rule with a rate like `100/s`, `5 per 15 minutes` or `1.5k rpm`. Return None for any other limit."""
+    return None if isinstance(limit, str) else _defined(limit["rate"], limit.get("burst"), limit.get("algorithm"))
+
+
+@lru_cache(256)
+def _defined(rate: str, burst: int | None, algorithm: str | None) -> Policy | None:
+    if "unlimited" in rate.lower():
+        return Policy(CAPACITY_MAX, 1)
+    if not (parts := RATE.fullmatch(rate.strip().replace("_", ""))):
+        return None
+
+    digits, factor, periods, word = parts.groups()
+    unit = next((unit for name, unit in (UNITS | CALENDAR_UNITS).items() if re.match(name, word.lower())), 0)
+    tokens = round(float(digits.replace(",", "")) * FACTORS.get(factor, 1))
+    capacity = int(burst or tokens)
+    window = float(periods or 1) * unit * (capacity / tokens if tokens else 1)
+    return Policy(capacity, window, (algorithm or "bucket").endswith("bucket")) if window > 0 else None
+
+
+def widened(known: Policy | None, decision: Decision, head: bytes) -> Policy | None:
+    """Widen the known policy of a limit, so that it also grants what the key of this decision has."""
+    capacity = decision["capacity"]
+    seconds = re.match(rb"\d+", head.partition(f'"{decision["limit"]}";q={capacity};w='.encode())[2])
+    window = decision.get("window_ms", 0) / 1000 or int(seconds[0] if seconds else 0)
+    if not (window and 0 < capacity < CAPACITY_MAX):
+        return known
+    if not known:
+        return Policy(capacity, window)
+
+    largest = max(capacity, known.capacity)
+    return Policy(largest, min(window * (largest / capacity), known.window * (largest / known.capacity)))

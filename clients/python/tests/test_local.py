@@ -1,0 +1,100 @@
+"""Tests `unavailable="local"`."""
+
+import pytest
+from conftest import until
+from limits import parse
+from limits.storage import storage_from_string
+from limits.strategies import STRATEGIES
+
+import spillgate.limits  # noqa: F401 - registers the URI scheme
+from spillgate import Client, SpillgateError
+
+OPTIONS = {"timeout": 20, "unavailable": "local"}
+LIMITS = """limit = [
+  { name = "api", rate = "7/d", plan = [{ name = "gold", rate = "9/d" }, { name = "staff", rate = "unlimited" }] },
+  { name = "trial", rate = "1/d", enforce = false },
+  { name = "fast", rate = "1000/s", burst = 10 },
+]"""
+
+
+@pytest.fixture
+def node(configured):
+    return configured(LIMITS)
+
+
+def passed(client, *check, **options):
+    return sum(client.check(*check, **options)["allowed"] for _ in range(20))
+
+
+def test_a_key_counts_under_the_largest_policy_and_a_dry_run_stays_one(node, checker):
+    asker = checker(node.url, **OPTIONS)
+    for limit, plan in [("api", "gold"), ("api", "staff"), ("api", None), ("trial", None), ("fast", None)]:
+        asker.check(limit, str(plan), plan=plan)
+    node.die()
+
+    assert [passed(asker, limit, "ann") for limit in ("api", "trial", "unseen")] == [9, 20, 20]
+    assert asker.check("fast", "ann", cost=10)["reset_after_ms"] == 10
+
+
+def test_a_key_counts_under_the_definition_in_the_request(node):
+    node.die()
+    client = Client(node.url, **OPTIONS)
+    for rate, capacity, seconds in [("5 per 15 Minutes", 5, 900), ("1.5k rpm", 1500, 60), ("1,000 req/h", 1000, 3600)]:
+        decision = client.check({"name": "own", "rate": rate}, rate, cost=capacity)
+        assert (decision["allowed"], decision["capacity"], decision["reset_after_ms"]) == (
+            True,
+            capacity,
+            1000 * seconds,
+        )
+    assert [passed(client, {"name": "own", "rate": rate}, rate) for rate in ("0/s", "3/h", "unlimited")] == [0, 3, 20]
+
+    short = {"name": "short", "rate": "1/200ms", "algorithm": "expiring-counter"}
+    until("the key is used up", lambda: not client.check(short, "k")["allowed"])
+    until("its window has ended", lambda: client.check(short, "k")["allowed"])
+
+
+def test_a_denial_stays_for_the_same_terms_until_a_refund(node):
+    client = Client(node.url, **OPTIONS)
+    client.ban("api", "bob", "1h")
+    assert [passed(client, "api", key, cost=2) for key in ("ann", "bob")] == [3, 0]
+    node.die()
+
+    assert [client.check("api", key, cost=3)["reason"] for key in ("ann", "bob")] == ["over_limit", "banned"]
+    assert client.check("api", "ann")["allowed"]
+    assert client.check("api", "ann", cost=2, plan="gold")["allowed"]
+    with client.lease("api", "ann", cost=2) as lease:
+        assert lease.id is None
+
+    with pytest.raises(SpillgateError):
+        client.refund("api", "ann", 2)
+    assert passed(client, "api", "ann", cost=2) == 3
+
+
+def test_a_denied_batch_takes_nothing_and_a_flood_of_keys_displaces_the_oldest(node):
+    client = Client(node.url, **OPTIONS)
+    client.check("api", "a")
+    node.die()
+    assert not client.checks([{"limit": "api", "key": "ann", "cost": 4}] * 2, "all")["allowed"]
+    assert passed(client, "api", "ann") == 7
+
+    client.checks([{"limit": "api", "key": key} for key in range(50_001)])
+    assert [passed(client, "api", key) for key in ("ann", 50_000)] == [7, 6]
+
+
+@pytest.mark.parametrize("strategy", STRATEGIES)
+def test_a_storage_counts_in_the_process(node, strategy):
+    storage = storage_from_string(f"spillgate://{node.address}", **OPTIONS)
+    storage.reset()
+    limiter, limit = STRATEGIES[strategy](storage), parse("3/year")
+
+    def hits(key):
+        return sum(limiter.hit(limit, key) for _ in range(9))
+
+    assert hits("ann") == 3
+    node.die()
+    assert not storage.check()
+    assert [hits("ann"), hits("bob")] == [0, 3]
+    assert not limiter.test(limit, "ann")
+
+    limiter.clear(limit, "bob")
+    assert hits("bob") == 3
