@@ -1,23 +1,22 @@
+//! The client: its options, and how it sends a request.
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::json;
 
+use crate::addresses;
 use crate::error::{Error, NoResponse};
-use crate::message::fitting;
+use crate::local::Memory;
+use crate::nodes::{Call, Nodes, Request};
 use crate::outage::{Callback, Outages};
 use crate::places::Places;
 use crate::prefix::Prefix;
-use crate::transport::{Call, Endpoint, Lane, Pool, Timing};
-use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
-
-/// Tells the daemon whether it may hold a response while it asks its peers.
-const HOLD: HeaderName = HeaderName::from_static("spillgate-hold");
+use crate::transport::{Endpoint, Lane, Timing};
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,18 +28,34 @@ pub enum Unavailable {
     Deny,
     /// Returns [`Error::Unavailable`].
     Error,
+    /// Counts in this process, under the limit's definition or the largest policy that the client has seen for it.
+    /// Without either, and for a lease, it allows the request.
+    Local,
+}
+
+impl Unavailable {
+    /// What happens to requests during an outage, and what has happened to them afterwards.
+    const fn consequence(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Allow => ("pass uncounted", "passed uncounted"),
+            Self::Deny => ("are denied", "were denied"),
+            Self::Error => ("fail", "failed"),
+            Self::Local => ("are counted only in this process", "were counted only in this process"),
+        }
+    }
 }
 
 /// A client of a daemon. It keeps its connections open, and its clones share them.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pool: Arc<Pool>,
-    places: Arc<Places>,
+    pub(crate) nodes: Nodes,
+    memory: Arc<Memory>,
+    pub(crate) places: Arc<Places>,
     pub(crate) prefix: Prefix,
     outages: Arc<Outages>,
     on_unavailable: Option<Callback>,
     /// What each request has beside the usual headers.
-    headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
     timeout: Duration,
     unavailable: Unavailable,
 }
@@ -48,19 +63,48 @@ pub struct Client {
 impl Client {
     /// Creates a client of the daemon at `http://host:port` or `unix:/path`. It connects when it sends the first
     /// request. With the feature `tls`, `https://host:port` works too, and trusts the authorities of the system.
+    ///
+    /// Commas separate several addresses, see [`Client::with_urls`].
     pub fn new(url: &str) -> Result<Self, Error> {
-        Self::of_endpoint(Endpoint::new(url), url)
+        Self::of_list(url, Endpoint::new)
+    }
+
+    /// Creates a client of several nodes, in order of preference.
+    ///
+    /// It asks the next node while one is down, drains or hangs. It repeats only requests that were not taken.
+    pub fn with_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, Error> {
+        Self::new(&Vec::from_iter(urls.into_iter().map(|url| url.as_ref().to_owned())).join(","))
+    }
+
+    /// Creates a client of the nodes in `SPILLGATE_URLS` or `SPILLGATE_URL`, or else of `http://127.0.0.1:8470`. It sends
+    /// the token in `SPILLGATE_TOKEN`.
+    pub fn from_env() -> Result<Self, Error> {
+        let client = Self::new(&addresses::of_environment())?;
+        Ok(match addresses::variable("SPILLGATE_TOKEN") {
+            Some(token) if !client.headers.contains_key(AUTHORIZATION) => client.token(&token),
+            _ => client,
+        })
     }
 
     /// Creates a client of the daemon at `https://host:port`, with authorities of its own or a client certificate.
+    /// Commas separate several addresses.
     #[cfg(feature = "tls")]
     pub fn with_tls(url: &str, tls: &crate::Tls) -> Result<Self, Error> {
-        Self::of_endpoint(Endpoint::with_tls(url, tls), url)
+        Self::of_list(url, |url| Endpoint::with_tls(url, tls))
     }
 
-    fn of_endpoint(endpoint: Option<Endpoint>, url: &str) -> Result<Self, Error> {
-        Ok(Self {
-            pool: Arc::new(Pool::new(endpoint.ok_or_else(|| Error::Url(url.to_owned()))?)),
+    fn of_list(list: &str, parse: impl Fn(&str) -> Option<Endpoint>) -> Result<Self, Error> {
+        let mut endpoints = Vec::new();
+        let mut token = None;
+        for (url, own_token) in addresses::split(list).into_iter().map(addresses::split_token) {
+            let Some(endpoint) = parse(&url) else { return Err(Error::Url(url)) };
+            endpoints.push((url, endpoint));
+            token = token.or(own_token);
+        }
+
+        let client = Self {
+            nodes: Nodes::new(endpoints),
+            memory: Arc::default(),
             places: Arc::new(Places::new()),
             prefix: Prefix::default(),
             outages: Arc::default(),
@@ -68,6 +112,10 @@ impl Client {
             headers: HeaderMap::new(),
             timeout: Duration::from_millis(100),
             unavailable: Unavailable::default(),
+        };
+        Ok(match token {
+            Some(token) => client.token(&token),
+            None => client,
         })
     }
 
@@ -76,7 +124,11 @@ impl Client {
     pub fn token(mut self, token: &str) -> Self {
         let first = token.trim_start_matches('\u{feff}').trim().lines().next().unwrap_or_default();
         match HeaderValue::from_str(&format!("Bearer {}", first.trim_end())) {
-            Ok(value) => self.headers.insert(AUTHORIZATION, value),
+            Ok(mut value) => {
+                // keeps it out of the output of `Debug`
+                value.set_sensitive(true);
+                self.headers.insert(AUTHORIZATION, value)
+            }
             Err(_) => self.headers.remove(AUTHORIZATION),
         };
         self
@@ -122,69 +174,6 @@ impl Client {
         self.outages.count()
     }
 
-    /// Checks whether a request is allowed, and takes its tokens if so.
-    pub async fn check(&self, check: &Check) -> Result<Decision, Error> {
-        Ok(self.check_with_headers(check).await?.0)
-    }
-
-    /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
-    pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
-        let timing = self.timing(Lane::Checks, check.wait());
-        let response = self.send_check("/v1/check", &check.key, check, timing).await;
-        self.or_decide(response, |allowed| (check.unanswered(allowed), HeaderMap::new()))
-    }
-
-    /// Sends several checks in one request.
-    pub async fn checks(&self, checks: &[Check], mode: Mode) -> Result<Decisions, Error> {
-        let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
-        let body = json!({ "checks": checks, "mode": mode });
-        let keys: String = checks.iter().map(|check| check.key.as_str()).collect();
-        let response = self.send_check("/v1/checks", &keys, &body, timing).await;
-        self.or_decide(response.map(|(decisions, _)| decisions), |allowed| Decisions {
-            allowed,
-            results: checks.iter().map(|check| check.unanswered(allowed)).collect(),
-        })
-    }
-
-    /// Takes tokens for a cost that is known only afterwards. Always takes the full cost, even if the key's tokens
-    /// become negative.
-    pub async fn charge(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Decision, Error> {
-        self.update("/v1/charge", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
-    }
-
-    /// Checks whether a request is allowed, and takes its tokens even if it is not.
-    pub async fn count(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Counted, Error> {
-        let body = json!({ "limit": limit.into(), "key": fitting(key), "cost": cost });
-        Ok(self.send_check("/v1/count", key, &body, self.timing(Lane::Updates, Duration::ZERO)).await?.0)
-    }
-
-    /// Gives tokens back.
-    pub async fn refund(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Refund, Error> {
-        self.update("/v1/refund", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
-    }
-
-    /// Like [`Client::charge`], but safe to repeat at any node. Calls with the same `idempotency_key` count once.
-    pub async fn charge_once(
-        &self,
-        limit: impl Into<Limit>,
-        key: &str,
-        cost: u64,
-        idempotency_key: &str,
-    ) -> Result<Decision, Error> {
-        self.with_idempotency_key(idempotency_key)?.charge(limit, key, cost).await
-    }
-
-    /// Like [`Client::refund`], but safe to repeat at any node. Calls with the same `idempotency_key` count once.
-    pub async fn refund_once(
-        &self,
-        limit: impl Into<Limit>,
-        key: &str,
-        cost: u64,
-        idempotency_key: &str,
-    ) -> Result<Refund, Error> {
-        self.with_idempotency_key(idempotency_key)?.refund(limit, key, cost).await
-    }
-
     pub(crate) fn with_idempotency_key(&self, text: &str) -> Result<Self, Error> {
         let quoted = format!("\"{}\"", self.prefix.before_idempotency_key(text));
         let value = HeaderValue::try_from(quoted.into_bytes()).map_err(|_| Error::Refused {
@@ -197,11 +186,6 @@ impl Client {
         Ok(client)
     }
 
-    /// Gives a key its whole capacity back.
-    pub async fn reset(&self, limit: impl Into<Limit>, key: &str) -> Result<Refund, Error> {
-        self.update("/v1/reset", &json!({ "limit": limit.into(), "key": fitting(key) })).await
-    }
-
     /// Sends a request to any route of the HTTP API, and returns the response whatever its status is. `path` begins
     /// with a slash and is percent-encoded. `json` may be empty. `wait` is added to the timeout.
     pub async fn request(
@@ -211,29 +195,37 @@ impl Client {
         json: Vec<u8>,
         wait: Duration,
     ) -> Result<Response<Bytes>, NoResponse> {
-        self.call(&method, path, &json, self.timing(Lane::Alone, wait))?.response().await
+        self.call(&method, path, json, self.timing(Lane::Alone, wait))?.response().await
     }
 
     /// Returns the daemon's response. If there is none, reports that, and applies [`Client::unavailable`]. `own` makes
     /// the client's own decision, which allows or denies.
     pub(crate) fn or_decide<T>(&self, response: Result<T, Error>, own: impl FnOnce(bool) -> T) -> Result<T, Error> {
+        let (happens, has_happened) = self.unavailable.consequence();
         let Err(cause @ Error::Unavailable(_)) = &response else {
-            self.outages.responded();
+            if let Some(missed) = self.outages.responded(Instant::now) {
+                tracing::warn!("spillgate answers again; {missed} calls {has_happened}");
+            }
             return response;
         };
 
         if self.outages.missed(Instant::now()) {
             let unavailable = self.unavailable;
             let count = self.outages.count();
-            tracing::warn!(%cause, ?unavailable, count, "requests are decided without spillgate");
+            tracing::warn!(%cause, ?unavailable, count, "requests are decided without spillgate, and {happens}");
         }
         self.on_unavailable.iter().for_each(|callback| callback.0(cause));
 
         match self.unavailable {
-            Unavailable::Allow => Ok(own(true)),
+            Unavailable::Allow | Unavailable::Local => Ok(own(true)),
             Unavailable::Deny => Ok(own(false)),
             Unavailable::Error => response,
         }
+    }
+
+    /// What the client remembers, if it counts by itself during an outage.
+    pub(crate) fn memory(&self) -> Option<&Memory> {
+        (self.unavailable == Unavailable::Local).then_some(&self.memory)
     }
 
     /// The timing of a request that the daemon may hold for `wait`. If it may hold it at all, the request is sent alone.
@@ -244,36 +236,6 @@ impl Client {
     /// The timing of a request for which the daemon may be silent for `more` than the timeout.
     pub(crate) fn extended_timing(&self, lane: Lane, more: Duration) -> Timing {
         Timing { lane, timeout: self.timeout.saturating_add(more), wait: Duration::ZERO }
-    }
-
-    async fn update<T: DeserializeOwned>(&self, path: &str, content: &impl Serialize) -> Result<T, Error> {
-        Ok(self.send(Method::POST, path, Some(content), self.timing(Lane::Updates, Duration::ZERO)).await?.0)
-    }
-
-    /// Sends a check. One that must wait for peers is repeated alone, so that it delays no other key.
-    async fn send_check<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        key: &str,
-        content: &impl Serialize,
-        timing: Timing,
-    ) -> Result<(T, HeaderMap), Error> {
-        let called = Instant::now();
-        let json = self.prefix.encode(content).map_err(unavailable)?;
-        let send = |hold, timing| {
-            let mut headers = self.headers.clone();
-            headers.insert(HOLD, hold);
-            self.pool.send(&Method::POST, path, &headers, &json, timing)
-        };
-
-        let response = send(HeaderValue::from_static("never"), timing).response().await;
-        if !response.as_ref().is_ok_and(|response| response.status() == StatusCode::CONFLICT) {
-            return parse(response, &self.prefix);
-        }
-
-        let _place = self.places.take(key).await;
-        let waited = HeaderValue::try_from(format!("waited={}", called.elapsed().as_millis())).map_err(unavailable)?;
-        parse(send(waited, Timing { lane: Lane::Alone, ..timing }).response().await, &self.prefix)
     }
 
     /// Sends a request, and parses the body of a successful response.
@@ -296,10 +258,10 @@ impl Client {
         timing: Timing,
     ) -> Result<Call, Error> {
         let json = content.map_or(Ok(Vec::new()), |content| self.prefix.encode(content)).map_err(unavailable)?;
-        self.call(method, path, &json, timing).map_err(unavailable)
+        self.call(method, path, json, timing).map_err(unavailable)
     }
 
-    fn call(&self, method: &Method, path: &str, json: &[u8], timing: Timing) -> Result<Call, NoResponse> {
+    fn call(&self, method: &Method, path: &str, json: Vec<u8>, timing: Timing) -> Result<Call, NoResponse> {
         let target = match PathAndQuery::try_from(path) {
             Ok(target) if path.starts_with('/') => target,
             _ => {
@@ -307,7 +269,14 @@ impl Client {
                 return Err(NoResponse::Exchange(cause));
             }
         };
-        Ok(self.pool.send(method, target.as_str(), &self.headers, json, timing))
+        let path = target.as_str().to_owned();
+        Ok(self.nodes.send(Request {
+            method: method.clone(),
+            path,
+            headers: self.headers.clone(),
+            json: json.into(),
+            timing,
+        }))
     }
 }
 
@@ -326,7 +295,7 @@ pub(crate) fn parse<T: DeserializeOwned>(
     }
 }
 
-fn unavailable(cause: impl std::fmt::Display) -> Error {
+pub(crate) fn unavailable(cause: impl std::fmt::Display) -> Error {
     Error::Unavailable(cause.to_string())
 }
 

@@ -10,12 +10,16 @@
 //! # Ok(()) }
 //! ```
 
+mod addresses;
+mod checks;
 mod client;
 mod error;
 mod keys;
 mod layer;
 mod lease;
+mod local;
 mod message;
+mod nodes;
 mod outage;
 mod places;
 mod prefix;

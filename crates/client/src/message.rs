@@ -18,6 +18,19 @@ pub enum Limit {
     Own(Rule),
 }
 
+impl Limit {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Named(name) => name,
+            Self::Own(rule) => &rule.name,
+        }
+    }
+
+    pub(crate) const fn rule(&self) -> Option<&Rule> {
+        if let Self::Own(rule) = self { Some(rule) } else { None }
+    }
+}
+
 impl From<&str> for Limit {
     fn from(name: &str) -> Self {
         Self::Named(name.into())
@@ -48,15 +61,15 @@ pub struct Rule {
 /// A request to take tokens from a key under a limit.
 #[derive(Clone, Debug, Serialize)]
 pub struct Check {
-    limit: Limit,
+    pub(crate) limit: Limit,
     pub(crate) key: String,
-    cost: u64,
+    pub(crate) cost: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     wait_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    priority: Option<String>,
+    pub(crate) priority: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<String>,
+    pub(crate) plan: Option<String>,
 }
 
 impl Check {
@@ -100,13 +113,9 @@ impl Check {
 
     /// The client's own decision if no daemon responds.
     pub(crate) fn unanswered(&self, allowed: bool) -> Decision {
-        let name = match &self.limit {
-            Limit::Named(name) => name,
-            Limit::Own(rule) => &rule.name,
-        };
         Decision {
             allowed,
-            limit: name.clone(),
+            limit: self.limit.name().to_owned(),
             key: self.key.clone(),
             cost: self.cost,
             capacity: 0,

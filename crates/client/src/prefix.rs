@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 128;
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The text before each key. It may be empty.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Prefix(Arc<str>);
 
 impl Prefix {

@@ -11,16 +11,19 @@ use spillgate_client::{Check, Client, RateLimit, Tls, Unavailable};
 fn client() -> Client {
     let url = var("SPILLGATE_URL").unwrap();
     let mut client = match std::fs::read("ca.pem") {
-        Ok(authority) => Client::with_tls(&url, &Tls::new(Some(&authority), None).unwrap()).unwrap(),
-        Err(_) => Client::new(&url).unwrap(),
+        Ok(authority) => Client::with_tls(&url, &Tls::new(Some(&authority), None).unwrap())
+            .unwrap()
+            .token(&var("SPILLGATE_TOKEN").unwrap()),
+        Err(_) => Client::from_env().unwrap(),
     };
-    if let Ok(token) = var("SPILLGATE_TOKEN") {
-        client = client.token(&token);
-    }
     if let Ok(millis) = var("SPILLGATE_TIMEOUT") {
         client = client.timeout(Duration::from_millis(millis.parse().unwrap()));
     }
-    if var("SPILLGATE_UNAVAILABLE").is_ok() { client.unavailable(Unavailable::Deny) } else { client }
+    match var("SPILLGATE_UNAVAILABLE").as_deref() {
+        Ok("local") => client.unavailable(Unavailable::Local),
+        Ok(_) => client.unavailable(Unavailable::Deny),
+        Err(_) => client,
+    }
 }
 
 #[tokio::main]

@@ -25,10 +25,22 @@ static TOKEN_FILE: LazyLock<PathBuf> = LazyLock::new(|| {
     file
 });
 
+static SECRET_FILE: LazyLock<PathBuf> = LazyLock::new(|| {
+    let file = TOKEN_FILE.with_extension("secret");
+    std::fs::write(&file, Command::new(program()).arg("secret").output().unwrap().stdout).unwrap();
+    file
+});
+
+fn program() -> String {
+    std::env::var("SPILLGATE").expect("SPILLGATE names the daemon to test with")
+}
+
 /// The daemon in the environment variable SPILLGATE, on a free port. It ends with the test.
 pub struct Daemon {
     process: Child,
     pub url: String,
+    /// Where its peers reach it.
+    seed: Option<String>,
 }
 
 impl Daemon {
@@ -41,6 +53,26 @@ impl Daemon {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
     }
 
+    /// Starts a cluster of three nodes with `on_partition = "continue"`, and waits until they have met.
+    pub async fn cluster(limit: &str) -> Vec<Self> {
+        let mut nodes: Vec<Self> = Vec::new();
+        for id in ["a", "b", "c"] {
+            let mut args = vec!["--node-id", id, "--limit", limit, "--on-partition", "continue"];
+            args.extend(["--cluster-listen", "127.0.0.1:0", "--secret-file", SECRET_FILE.to_str().unwrap()]);
+            args.extend(nodes.iter().flat_map(|node| ["--seed", node.seed.as_deref().unwrap()]));
+            nodes.push(Self::serve("127.0.0.1:0", &args));
+        }
+
+        for node in &nodes {
+            until("the nodes have met", async || {
+                let view = node.ask("GET /v1/cluster");
+                view.contains(r#""state":"ready""#) && view.matches(r#""state":"alive""#).count() == 3
+            })
+            .await;
+        }
+        nodes
+    }
+
     /// Starts another daemon at the address of this one, which must have been killed.
     pub fn restart(&mut self, limit: &str) {
         *self = Self::serve(self.address(), &["--limit", limit]);
@@ -51,20 +83,17 @@ impl Daemon {
     }
 
     fn serve(address: &str, args: &[&str]) -> Self {
-        let program = std::env::var("SPILLGATE").expect("SPILLGATE names the daemon to test with");
-        let mut process = Command::new(program)
+        let mut process = Command::new(program())
             .args(["serve", "--http", address, "--token-file"])
             .arg(&*TOKEN_FILE)
             .args(args)
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let log = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
-        let address = log
-            .filter(|line| line.contains("listening"))
-            .find_map(|line| Some(line.split_once("http=\"")?.1.split_once('"')?.0.to_owned()))
-            .expect("the daemon says where it listens");
-        Self { process, url: format!("http://{address}") }
+        let mut log = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
+        let line = log.find(|line| line.contains("listening")).expect("the daemon says where it listens");
+        let field = |name: &str| Some(line.split_once(&format!("{name}=\""))?.1.split_once('"')?.0.to_owned());
+        Self { process, url: format!("http://{}", field("http").unwrap()), seed: field("cluster") }
     }
 
     /// A client with a long timeout, for which a missing response is an error.
@@ -78,12 +107,18 @@ impl Daemon {
     }
 
     pub fn drain(&self) {
+        self.ask("POST /v1/drain");
+    }
+
+    /// Sends a request without a body, like `GET /readyz`, and returns the whole response. That must have status 200.
+    pub fn ask(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(self.address()).unwrap();
         let headers = "host: localhost\r\nauthorization: Bearer secret\r\nconnection: close";
-        write!(stream, "POST /v1/drain HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+        write!(stream, "{request} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        response
     }
 
     pub fn kill(&mut self) {

@@ -12,7 +12,7 @@ use crate::{DEADLINE, Daemon, TOKEN};
 
 /// A relay on a free port. It ends with the runtime.
 pub struct Relay {
-    url: String,
+    pub url: String,
     state: Arc<State>,
 }
 

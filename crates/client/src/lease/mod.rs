@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use self::held::{Ending, Held, Reply};
 pub use self::layer::{HoldLease, HoldingLease, LeasedBody};
 use crate::client::parse;
-use crate::transport::{Call, Lane};
+use crate::nodes::Call;
+use crate::transport::Lane;
 use crate::{Check, Client, Decision, Error};
 
 const HOLDER_BYTES_MAX: usize = 256;
@@ -159,21 +160,34 @@ impl Client {
         is_repeatable: bool,
         mut caller: oneshot::Sender<Result<(Leased, HeaderMap), Error>>,
     ) {
-        let leased = |response| parse(response, &self.prefix).map(|(body, headers)| (self.hold(body, asked), headers));
+        let leased = |response, node| {
+            parse(response, &self.prefix).map(|(body, headers)| (self.hold(body, asked, node), headers))
+        };
         tokio::select! {
             biased;
             () = caller.closed() => {}
-            response = call.response() => drop(caller.send(leased(response))),
+            response = call.response() => drop(caller.send(leased(response, call.node))),
         }
+
+        let node = call.node;
         if !is_repeatable && let Some(response) = call.abandon().await {
-            drop(leased(Ok(response)));
+            drop(leased(Ok(response), node));
         }
     }
 
     /// Begins to renew the lease in the response, if it has one.
-    fn hold(&self, LeaseResponse { decision, lease, expires_in_ms }: LeaseResponse, asked: Instant) -> Leased {
+    fn hold(
+        &self,
+        LeaseResponse { decision, lease, expires_in_ms }: LeaseResponse,
+        asked: Instant,
+        node: usize,
+    ) -> Leased {
         let Some(id) = lease else { return Leased::Denied(decision) };
-        let held = Arc::new(Held::new(self.clone(), id, Duration::from_millis(expires_in_ms)));
+        // without a cluster, no other node knows the lease
+        let mut client = self.clone();
+        client.nodes.preferred = node;
+
+        let held = Arc::new(Held::new(client, id, Duration::from_millis(expires_in_ms)));
         let (end, ended) = oneshot::channel();
         let (renewed, deadline) = watch::channel(held.deadline(Instant::now()));
         tokio::spawn(held.clone().keep(asked, ended, renewed));

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::health::Health;
-use super::job::{Job, Timing};
+use super::job::{Failure, Job, Timing};
 use super::response::Received;
 use crate::error::NoResponse;
 
@@ -46,7 +46,7 @@ pub(super) async fn exchange(
     };
     let mut connection = match connected {
         Ok(connection) => connection,
-        Err(error) => return fail(&mut jobs, &error),
+        Err(cause) => return fail(&mut jobs, &Failure { cause, is_unsent: true }),
     };
 
     jobs.retain(|job| !job.is_cancelled());
@@ -63,7 +63,7 @@ pub(super) async fn exchange(
             }
             Err(error) => {
                 jobs.push_front(job);
-                let outcome = fail(&mut jobs, &error);
+                let outcome = fail(&mut jobs, &Failure { cause: error.clone(), is_unsent: false });
                 if matches!(error, NoResponse::Timeout(_)) {
                     tokio::spawn(linger(connection, jobs));
                 }
@@ -74,8 +74,8 @@ pub(super) async fn exchange(
     Outcome::Idle(connection)
 }
 
-fn fail(jobs: &mut VecDeque<Job>, error: &NoResponse) -> Outcome {
-    jobs.iter_mut().for_each(|job| job.fail(error.clone()));
+fn fail(jobs: &mut VecDeque<Job>, failure: &Failure) -> Outcome {
+    jobs.iter_mut().for_each(|job| job.fail(failure.clone()));
     Outcome::Failed
 }
 

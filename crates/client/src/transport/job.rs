@@ -31,7 +31,15 @@ pub(crate) struct Timing {
     pub wait: Duration,
 }
 
-type Reply = Result<Response<Bytes>, NoResponse>;
+/// Why a request has no response.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub cause: NoResponse,
+    /// Whether the daemon can't have handled the request.
+    pub is_unsent: bool,
+}
+
+type Reply = Result<Response<Bytes>, Failure>;
 
 /// A request that has no response yet.
 #[derive(Debug)]
@@ -88,9 +96,9 @@ impl Job {
         }
     }
 
-    pub fn fail(&mut self, error: NoResponse) {
+    pub fn fail(&mut self, failure: Failure) {
         if let Some(reply) = self.reply.take() {
-            drop(reply.send(Err(error)));
+            drop(reply.send(Err(failure)));
         }
     }
 }
@@ -98,7 +106,9 @@ impl Job {
 impl Call {
     /// Waits for the response. This is safe to cancel, but must not be called again after it has completed.
     pub async fn response(&mut self) -> Reply {
-        (&mut self.reply).await.unwrap_or_else(|_| Err(NoResponse::Exchange("the runtime has shut down".to_owned())))
+        (&mut self.reply).await.unwrap_or_else(|_| {
+            Err(Failure { cause: NoResponse::Exchange("the runtime has shut down".to_owned()), is_unsent: false })
+        })
     }
 
     /// Cancels the request. Returns its response if there is one that [`Self::response`] has not returned.

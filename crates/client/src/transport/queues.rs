@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::health::Health;
-use super::job::{Job, Lane};
+use super::job::{Failure, Job, Lane};
 use crate::error::NoResponse;
 
 /// The most requests in one write. It bounds how many wait behind a slow one, and how many a broken connection fails.
@@ -78,7 +78,8 @@ impl Queues {
     pub fn start(&mut self, health: &Health) -> Option<(Batch, VecDeque<Job>)> {
         self.0.retain_mut(|Queue { timeout, jobs, batches, .. }| {
             if health.hangs(*timeout) {
-                jobs.drain(..).for_each(|mut job| job.fail(NoResponse::Timeout(*timeout)));
+                let failure = Failure { cause: NoResponse::Timeout(*timeout), is_unsent: true };
+                jobs.drain(..).for_each(|mut job| job.fail(failure.clone()));
             }
             while jobs.pop_front_if(|job| job.is_cancelled()).is_some() {}
             !jobs.is_empty() || !batches.is_empty()

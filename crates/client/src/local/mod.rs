@@ -1,0 +1,282 @@
+//! Counts in the process while no node responds. Nothing of that is sent afterwards.
+
+mod policy;
+mod recent;
+
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::Response;
+use serde::Deserialize;
+
+use self::policy::{Policy, UNLIMITED};
+use self::recent::Recent;
+use crate::prefix::Prefix;
+use crate::{Check, Counted, Decision, Limit, Mode};
+
+/// How many denials of one key are remembered, for different costs, plans and priorities.
+const DENIALS_MAX: usize = 4;
+
+/// What a client and its clones remember.
+#[derive(Default)]
+pub(crate) struct Memory(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    hasher: RandomState,
+    limits: Recent<KnownLimit>,
+    denials: Recent<Vec<Denial>>,
+    counts: Recent<Count>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct KnownLimit {
+    largest: Option<Policy>,
+    is_dry_run: bool,
+}
+
+struct Denial {
+    /// See [`Local::terms`].
+    terms: u64,
+    /// The lowest cost that is denied.
+    cost: u64,
+    at: Instant,
+    retry_after_ms: Option<u64>,
+    is_ban: bool,
+    capacity: u64,
+    used: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Count {
+    used: f64,
+    /// When a bucket was last refilled, or when a window has begun.
+    since: Instant,
+}
+
+/// A node's decision, or a batch of them.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Seen {
+    allowed: bool,
+    reason: Option<String>,
+    capacity: u64,
+    used: Option<u64>,
+    retry_after_ms: Option<u64>,
+    window_ms: Option<u64>,
+    dry_run: bool,
+    results: Vec<Self>,
+}
+
+/// The locked memory, for the keys with one prefix.
+pub(crate) struct Local<'a> {
+    state: MutexGuard<'a, State>,
+    prefix: &'a Prefix,
+}
+
+impl fmt::Debug for Memory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Memory")
+    }
+}
+
+impl Memory {
+    pub fn lock<'a>(&'a self, prefix: &'a Prefix) -> Local<'a> {
+        Local { state: self.0.lock().unwrap_or_else(PoisonError::into_inner), prefix }
+    }
+
+    /// Learns from a node's response to `checks`.
+    pub fn observe(&self, prefix: &Prefix, checks: &[Check], response: &Response<Bytes>) {
+        let Ok(seen) = serde_json::from_slice::<Seen>(response.body()) else { return };
+        let policies = response.headers().get("ratelimit-policy").and_then(|value| value.to_str().ok());
+
+        let mut local = self.lock(prefix);
+        for (i, check) in checks.iter().enumerate() {
+            local.learn(check, seen.results.get(i).unwrap_or(&seen), policies.unwrap_or_default());
+        }
+    }
+}
+
+impl Local<'_> {
+    /// Decides a check. With `counts_denial`, its cost is taken in any case.
+    pub fn decide(&mut self, check: &Check, counts_denial: bool) -> Counted {
+        let known = self.known(check);
+        if let Some(denial) = self.denial(check).filter(|denial| denial.is_ban || !known.is_dry_run) {
+            return denial.repeat(check, counts_denial);
+        }
+
+        let defined = check.limit.rule().and_then(Policy::defined);
+        let Some(policy) = defined.or(known.largest).filter(|policy| policy.capacity < UNLIMITED && !known.is_dry_run)
+        else {
+            return Counted { decision: check.unanswered(true), used: check.cost };
+        };
+
+        let id = self.key_id(check);
+        let mut count = self.state.counts.get(id).map_or_else(Count::new, |count| count.refilled(policy));
+        let allowed = count.used + check.cost as f64 <= policy.capacity;
+        if check.cost > 0 && (allowed || counts_denial) {
+            count.used += check.cost as f64;
+            self.state.counts.insert(id, count);
+        }
+        count.describe(policy, check, allowed)
+    }
+
+    pub fn decide_all(&mut self, checks: &[Check], mode: Mode) -> Vec<Decision> {
+        let mut decisions: Vec<_> = checks.iter().map(|check| self.decide(check, false).decision).collect();
+        if matches!(mode, Mode::All) && decisions.iter().any(|decision| !decision.allowed) {
+            for (check, grant) in checks.iter().zip(&mut decisions).filter(|(_, decision)| decision.allowed) {
+                self.lower(check);
+                grant.allowed = false;
+            }
+        }
+        decisions
+    }
+
+    /// Gives the cost back, and forgets the key's denials.
+    pub fn refund(&mut self, check: &Check) {
+        let id = self.key_id(check);
+        self.state.denials.remove(id);
+        self.lower(check);
+    }
+
+    fn lower(&mut self, check: &Check) {
+        let id = self.key_id(check);
+        if let Some(count) = self.state.counts.get(id) {
+            count.used = (count.used - check.cost as f64).max(0.0);
+        }
+    }
+
+    fn learn(&mut self, check: &Check, seen: &Seen, policies: &str) {
+        let Seen { allowed, capacity, retry_after_ms, .. } = *seen;
+        // a daemon of version 0.6.0 shows a dry run only by what it would have denied
+        let is_dry_run = seen.dry_run || allowed && seen.reason.is_some();
+        let largest = self.known(check).largest.into_iter().chain(seen.policy(check, policies)).reduce(Policy::widened);
+        let limit = self.limit_id(check);
+        self.state.limits.insert(limit, KnownLimit { largest, is_dry_run });
+
+        let id = self.key_id(check);
+        let is_empty_peek = allowed && !is_dry_run && retry_after_ms != Some(0);
+        if is_empty_peek || !allowed && matches!(seen.reason.as_deref(), Some("over_limit" | "banned")) {
+            let terms = self.terms(check);
+            let cost = if allowed { 1 } else { check.cost };
+            let is_ban = seen.reason.as_deref() == Some("banned");
+            let used = seen.used.unwrap_or(capacity);
+            let new = Denial { terms, cost, at: Instant::now(), retry_after_ms, is_ban, capacity, used };
+
+            let others = self
+                .state
+                .denials
+                .remove(id)
+                .into_iter()
+                .flatten()
+                .filter(|old| (old.terms, old.cost) != (terms, cost));
+            self.state.denials.insert(id, [new].into_iter().chain(others).take(DENIALS_MAX).collect());
+        } else if allowed && self.denial(check).is_some() {
+            self.state.denials.remove(id);
+        }
+    }
+
+    fn known(&mut self, check: &Check) -> KnownLimit {
+        let id = self.limit_id(check);
+        self.state.limits.get(id).copied().unwrap_or_default()
+    }
+
+    /// A peek finds the denial of one token too, so that it shows the key as used up.
+    fn denial(&mut self, check: &Check) -> Option<&mut Denial> {
+        let id = self.key_id(check);
+        let terms = self.terms(check);
+        let mut denials = self.state.denials.get(id)?.iter_mut();
+        denials.find(|denial| denial.terms == terms && denial.cost <= check.cost.max(1) && denial.wait_ms() != Some(0))
+    }
+
+    /// A rule that a request defines is separate from a configured limit of the same name.
+    fn limit_id(&self, check: &Check) -> u64 {
+        self.state.hasher.hash_one((check.limit.name(), matches!(check.limit, Limit::Own(_))))
+    }
+
+    fn key_id(&self, check: &Check) -> u64 {
+        self.state.hasher.hash_one((self.limit_id(check), self.prefix, &check.key))
+    }
+
+    /// What two checks of a key must have in common, so that the denial of one holds for the other.
+    fn terms(&self, check: &Check) -> u64 {
+        let rate = check.limit.rule().map(|rule| (&rule.rate, rule.burst));
+        self.state.hasher.hash_one((rate, &check.plan, check.priority.as_deref().unwrap_or("normal")))
+    }
+}
+
+impl Seen {
+    /// The key's policy, unless it is unlimited or blocked. `policies` is the header `RateLimit-Policy`.
+    fn policy(&self, check: &Check, policies: &str) -> Option<Policy> {
+        let of_header = || {
+            let (_, rest) = policies.split_once(&format!("\"{}\";q={};w=", check.limit.name(), self.capacity))?;
+            rest.split([',', ';']).next()?.parse::<u64>().ok()?.checked_mul(1000)
+        };
+        let window = self.window_ms.or_else(of_header)? as f64;
+        let capacity = self.capacity as f64;
+        (window > 0.0 && (1.0..UNLIMITED).contains(&capacity)).then_some(Policy { capacity, window, is_bucket: true })
+    }
+}
+
+impl Denial {
+    /// How long it still holds. `None` means for ever.
+    fn wait_ms(&self) -> Option<u64> {
+        self.retry_after_ms.map(|wait| wait.saturating_sub(millis_since(self.at) as u64))
+    }
+
+    fn repeat(&mut self, check: &Check, counts_denial: bool) -> Counted {
+        if counts_denial && !self.is_ban {
+            self.used = self.used.saturating_add(check.cost);
+        }
+
+        let mut decision = check.unanswered(check.cost < self.cost);
+        decision.capacity = self.capacity;
+        decision.retry_after_ms = self.wait_ms();
+        decision.reset_after_ms = decision.retry_after_ms.unwrap_or(0);
+        if !decision.allowed {
+            decision.reason = Some(if self.is_ban { "banned" } else { "over_limit" }.to_owned());
+        }
+        Counted { decision, used: self.used }
+    }
+}
+
+impl Count {
+    fn new() -> Self {
+        Self { used: 0.0, since: Instant::now() }
+    }
+
+    /// The count without the tokens that have come back.
+    fn refilled(self, policy: Policy) -> Self {
+        let now = Instant::now();
+        let windows = (now - self.since).as_secs_f64() * 1000.0 / policy.window;
+        if policy.is_bucket {
+            return Self { used: (self.used - windows * policy.capacity).max(0.0), since: now };
+        }
+        if self.used > 0.0 && windows < 1.0 { self } else { Self::new() }
+    }
+
+    fn describe(self, Policy { capacity, window, is_bucket }: Policy, check: &Check, allowed: bool) -> Counted {
+        let time_for = |tokens: f64| {
+            let time = if is_bucket { tokens * window / capacity } else { window - millis_since(self.since) };
+            if tokens > 0.0 && capacity > 0.0 { time.ceil() as u64 } else { 0 }
+        };
+        let cost = check.cost as f64;
+        let missing = if allowed { 0.0 } else { self.used + cost - capacity };
+
+        let decision = Decision {
+            capacity: capacity as u64,
+            remaining: (capacity - self.used).max(0.0) as i64,
+            retry_after_ms: (cost <= capacity).then(|| time_for(missing)),
+            reset_after_ms: time_for(self.used),
+            ..check.unanswered(allowed)
+        };
+        Counted { decision, used: self.used.ceil() as u64 }
+    }
+}
+
+fn millis_since(then: Instant) -> f64 {
+    then.elapsed().as_secs_f64() * 1000.0
+}

@@ -1,0 +1,167 @@
+//! Chooses among the addresses of a client, and passes a request on if a node has not taken it.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, Response, StatusCode};
+use serde_json::Value;
+
+use crate::error::NoResponse;
+use crate::outage::WARNING_INTERVAL;
+use crate::transport::{self, Endpoint, Lane, Pool, Timing};
+
+/// The time between two probes of a node that has failed, and the timeout of each.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The nodes of a client, in order of preference. There is at least one.
+#[derive(Clone, Debug)]
+pub(crate) struct Nodes {
+    all: Arc<[Node]>,
+    /// The node to ask first, unless it is down.
+    pub preferred: usize,
+}
+
+#[derive(Debug)]
+struct Node {
+    url: String,
+    pool: Pool,
+    /// Set from a failure until the node is ready again.
+    is_down: AtomicBool,
+    probed: Mutex<Option<Instant>>,
+    warned: Mutex<Option<Instant>>,
+}
+
+/// A request that any node can get.
+pub(crate) struct Request {
+    pub method: Method,
+    /// A valid request target.
+    pub path: String,
+    pub headers: HeaderMap,
+    pub json: Bytes,
+    pub timing: Timing,
+}
+
+/// A request that is under way. Dropping it cancels the request.
+pub(crate) struct Call {
+    nodes: Nodes,
+    request: Request,
+    /// The node that has the request now.
+    pub node: usize,
+    current: transport::Call,
+    tried: Vec<usize>,
+}
+
+impl Nodes {
+    pub fn new(endpoints: Vec<(String, Endpoint)>) -> Self {
+        let node = |(url, endpoint)| Node {
+            url,
+            pool: Pool::new(endpoint),
+            is_down: AtomicBool::new(false),
+            probed: Mutex::default(),
+            warned: Mutex::default(),
+        };
+        Self { all: endpoints.into_iter().map(node).collect(), preferred: 0 }
+    }
+
+    /// Queues a request.
+    pub fn send(&self, request: Request) -> Call {
+        let node = self.choose(&[]).unwrap_or_default();
+        Call { nodes: self.clone(), current: self.all[node].send(&request), request, node, tried: Vec::new() }
+    }
+
+    /// The first node that is not down, or else the first of all. Leaves out those that were `tried`.
+    fn choose(&self, tried: &[usize]) -> Option<usize> {
+        let mut untried = [self.preferred].into_iter().chain(0..self.all.len()).filter(|node| !tried.contains(node));
+        for node in untried.clone() {
+            if !self.all[node].is_down.load(Relaxed) {
+                return Some(node);
+            }
+            self.probe_if_due(node);
+        }
+        untried.next()
+    }
+
+    /// Requests start the probes, so a client that is no longer used leaves no task behind.
+    fn probe_if_due(&self, node: usize) {
+        if !is_due(&self.all[node].probed, PROBE_INTERVAL) {
+            return;
+        }
+
+        let all = self.all.clone();
+        tokio::spawn(async move {
+            let timing = Timing { lane: Lane::Alone, timeout: PROBE_INTERVAL, wait: Duration::ZERO };
+            let response =
+                all[node].pool.send(&Method::GET, "/readyz", &HeaderMap::new(), &[], timing).response().await;
+            // a proxy that hides the route can't tell, so that counts as ready
+            if response.is_ok_and(|response| !response.status().is_server_error()) {
+                all[node].is_down.store(false, Relaxed);
+            }
+        });
+    }
+
+    fn note_failure(&self, node: usize, cause: &str) {
+        let Node { url, is_down, warned, .. } = &self.all[node];
+        if self.all.len() > 1 && !is_down.swap(true, Relaxed) && is_due(warned, WARNING_INTERVAL) {
+            tracing::warn!(
+                url,
+                cause,
+                "a node of spillgate has failed, so the other addresses are asked until it is ready"
+            );
+        }
+    }
+}
+
+impl Node {
+    fn send(&self, Request { method, path, headers, json, timing }: &Request) -> transport::Call {
+        self.pool.send(method, path, headers, json, *timing)
+    }
+}
+
+impl Call {
+    /// Waits for the response. This is safe to cancel, but must not be called again after it has completed.
+    pub async fn response(&mut self) -> Result<Response<Bytes>, NoResponse> {
+        loop {
+            let reply = match self.current.response().await {
+                Ok(response) if !response.status().is_server_error() => return Ok(response),
+                failed => failed,
+            };
+            let (cause, is_safe) = match &reply {
+                Ok(response) => (response.status().to_string(), is_untaken(response)),
+                Err(failure) => (failure.cause.to_string(), failure.is_unsent),
+            };
+            self.nodes.note_failure(self.node, &cause);
+            self.tried.push(self.node);
+
+            let Some(next) = self.nodes.choose(&self.tried).filter(|_| is_safe) else {
+                return reply.map_err(|failure| failure.cause);
+            };
+            self.node = next;
+            self.current = self.nodes.all[next].send(&self.request);
+        }
+    }
+
+    /// Cancels the request. Returns its response if there is one that [`Self::response`] has not returned.
+    pub async fn abandon(self) -> Option<Response<Bytes>> {
+        self.current.abandon().await
+    }
+}
+
+/// Whether a response says that its request has changed nothing.
+fn is_untaken(response: &Response<Bytes>) -> bool {
+    let problem: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    // a daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining
+    let is_marked = problem["taken"] == false || problem["type"] == "urn:spillgate:problem:draining";
+    response.status() == StatusCode::SERVICE_UNAVAILABLE && is_marked
+}
+
+/// Whether `interval` has passed since the `last` time that this has returned true.
+fn is_due(last: &Mutex<Option<Instant>>, interval: Duration) -> bool {
+    let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+    if is_due {
+        *last = Some(Instant::now());
+    }
+    is_due
+}

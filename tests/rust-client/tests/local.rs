@@ -1,0 +1,70 @@
+//! Tests a client that counts by itself while no node responds.
+
+use spillgate_client::{Check, Client, Leased, Mode, Rule, Unavailable};
+use spillgate_client_tests::{Daemon, until};
+
+/// A client whose node has decided these checks, and has then died.
+async fn after(checks: &[Check]) -> Client {
+    let mut daemon = Daemon::with_limits();
+    let client = daemon.client().unavailable(Unavailable::Local);
+    for check in checks {
+        client.check(check).await.unwrap();
+    }
+
+    daemon.kill();
+    client
+}
+
+async fn passed(client: &Client, check: Check) -> usize {
+    let mut passed = 0;
+    for _ in 0..20 {
+        passed += usize::from(client.check(&check).await.unwrap().allowed);
+    }
+    passed
+}
+
+fn tokens(key: &str, cost: u64) -> Check {
+    Check::new("tokens", key).cost(cost)
+}
+
+fn rule(rate: &str) -> Rule {
+    Rule { name: "own".into(), rate: rate.into(), ..Rule::default() }
+}
+
+#[tokio::test]
+async fn a_key_counts_under_the_definition_or_the_largest_policy() {
+    let client = after(&[tokens("a", 1).plan("gold"), tokens("b", 1), Check::new("trial", "a")]).await;
+
+    assert_eq!(passed(&client, tokens("ann", 1000)).await, 5);
+    assert_eq!(passed(&client.clone().prefix("shop:"), tokens("ann", 1000)).await, 5);
+    assert_eq!(passed(&client, Check::new(rule("7/h"), "ann")).await, 7);
+    assert_eq!(client.count(rule("7/h"), "ann", 2).await.unwrap().used, 9);
+    for unenforced in ["trial", "quota"] {
+        assert_eq!(passed(&client, Check::new(unenforced, "ann").cost(100)).await, 20);
+    }
+    assert!(matches!(client.lease(tokens("ann", 1000)).await, Ok(Leased::Granted(_))));
+}
+
+#[tokio::test]
+async fn a_denial_stays_for_the_same_terms_until_a_refund() {
+    let client = after(&[tokens("ann", 900), tokens("ann", 200)]).await;
+    let allows = async |check| client.check(&check).await.unwrap().allowed;
+
+    assert_eq!(passed(&client, tokens("ann", 200)).await + passed(&client, tokens("ann", 300)).await, 0);
+    assert!(allows(tokens("ann", 100)).await && allows(tokens("ann", 200).plan("gold")).await);
+
+    assert!(client.refund("tokens", "ann", 100).await.is_err());
+    assert_eq!(passed(&client, tokens("ann", 200)).await, 4);
+}
+
+#[tokio::test]
+async fn a_denied_batch_takes_nothing_and_tokens_come_back() {
+    let client = after(&[tokens("a", 1)]).await;
+    assert!(!client.checks(&[tokens("ann", 600), tokens("ann", 600)], Mode::All).await.unwrap().allowed);
+    assert_eq!(passed(&client, tokens("ann", 500)).await, 2);
+
+    let check = Check::new(rule("1/200ms"), "ann");
+    for allowed in [false, true] {
+        until("the decision changes", async || client.check(&check).await.unwrap().allowed == allowed).await;
+    }
+}
