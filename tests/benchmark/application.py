@@ -62,9 +62,9 @@ class Client:
 class Library:
     """spillgate's client for Python, with its default options."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str | list[str], token: str | None) -> None:
         sys.path.insert(0, str(Path(__file__).parents[2] / "clients/python/src"))
-        self.client = importlib.import_module("spillgate").AsyncClient(url)
+        self.client = importlib.import_module("spillgate").AsyncClient(url, token=token)
 
     async def check(self, words: list[str]) -> tuple[str, float]:
         begun = time.monotonic()
@@ -76,7 +76,7 @@ async def main() -> None:
     job = json.load(sys.stdin)
     client: Client | Library
     if "url" in job:
-        client = Library(job["url"])
+        client = Library(job["url"], job.get("token"))
     else:
         client = Client(job["host"], job["port"], job.get("timeout", TIMEOUT))
         client.idle = await asyncio.gather(*(client.connect() for _ in range(job.get("connections", CONNECTIONS))))

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import plot
-from application import FAILED, GRANTED
+from application import DENIED, FAILED, GRANTED
 from checks import LUA_BUCKET
 from fleet import limit
 from host import MeasurementError, Server, Setup, run
@@ -27,6 +27,9 @@ MACHINES, ROUND_TRIPS_MS, RATE = 5, (0.5, 2, 30), 100
 # how many users of each kind there are, and how many requests each of them sends in a second
 USERS = {"below the limit": (10, 20), "at the limit": (2, RATE), "far beyond it": (1, 5 * RATE)}
 OURS, REDIS = "spillgate", "central Redis"
+# with `on_partition = "continue"`, and a client that has the addresses of all nodes
+FAILOVER = "with failover"
+TOKEN = "token-of-the-benchmark"
 # the namespaces are new, so all their ports are free
 PORT = 6379
 # in units of `Setup.seconds`: when measuring begins, when a server is killed, when it is started again, and the end
@@ -77,11 +80,16 @@ def succeeds(command: list[str]) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack) -> Server:
+def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack, has_failover: bool = False) -> Server:
     """Starts a node on each machine of the applications, and returns the first."""
     program, directory = str(setup.programs["spillgate"]), Path(stack.enter_context(tempfile.TemporaryDirectory()))
     (directory / "secret").touch(0o600)
     (directory / "secret").write_text(run([program, "secret"]))
+    (directory / "token").touch(0o600)
+    (directory / "token").write_text(TOKEN)
+    token = ["--token-file", str(directory / "token")] if has_failover else []
+    flags = [*token, "--http", "0.0.0.0:8470", "--on-partition", "continue"] if has_failover else []
+
     seeds, nodes = [f"{address(machine)}:8471" for machine in range(MACHINES)], []
     for machine, seed in enumerate(seeds):
         file = directory / f"{machine}.toml"
@@ -89,10 +97,10 @@ def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack) 
             f'[node]\nid = "n{machine}"\n[resp]\nlisten = "127.0.0.1:{PORT}"\n{limit("api", f"{RATE}/s")}'
             f'[cluster]\nlisten = "{seed}"\nseeds = {json.dumps(seeds)}\nsecret_file = "secret"\n'
         )
-        nodes.append(stack.enter_context(Server([*on[machine], program, "serve", "--config", file], None)))
+        nodes.append(stack.enter_context(Server([*on[machine], program, "serve", "--config", file, *flags], None)))
     for node, words in zip(nodes, on, strict=False):
         # mypy can't infer the type of a lambda with a default argument
-        node.wait_until(lambda words=words: succeeds([*words, program, "check", "api", "ready"]))  # type: ignore[misc]
+        node.wait_until(lambda words=words: succeeds([*words, program, "check", "api", "ready", *token]))  # type: ignore[misc]
     return nodes[0]
 
 
@@ -102,21 +110,33 @@ def start_redis(on: list[list[str]], stack: contextlib.ExitStack) -> Server:
     return redis
 
 
+def client_of(limiter: str, machine: int) -> dict[str, object]:
+    """How the application on a machine asks the limiter."""
+    if limiter == REDIS:
+        return {
+            "host": address(MACHINES),
+            "port": PORT,
+            "command": ["EVAL", LUA_BUCKET, "1", None, str(RATE), str(RATE)],
+        }
+    if limiter == OURS:
+        return {"host": "127.0.0.1", "port": PORT, "command": ["SPILLGATE.CHECK", "api", None]}
+
+    hosts = ["127.0.0.1", *(address((machine + step) % MACHINES) for step in range(1, MACHINES))]
+    return {"url": [f"http://{host}:8470" for host in hosts], "token": TOKEN, "command": ["api", None]}
+
+
 def send(setup: Setup, limiter: str, round_trip_ms: float) -> list[Check]:
     """Runs the applications against a limiter, and kills one of its servers meanwhile."""
     checks = draw_checks(END * setup.seconds)
-    host, command = "127.0.0.1", ["SPILLGATE.CHECK", "api", None]
-    if limiter == REDIS:
-        host, command = address(MACHINES), ["EVAL", LUA_BUCKET, "1", None, str(RATE), str(RATE)]
     with machines(round_trip_ms) as on, contextlib.ExitStack() as stack, ThreadPoolExecutor(MACHINES) as pool:
-        victim = start_redis(on, stack) if limiter == REDIS else start_nodes(setup, on, stack)
+        victim = start_redis(on, stack) if limiter == REDIS else start_nodes(setup, on, stack, limiter == FAILOVER)
         start = time.monotonic() + 2
 
         def application(machine: int) -> None:
             own = [check for check in checks if check.machine == machine]
-            job = {"host": host, "port": PORT, "command": command, "start": start}
+            job = {**client_of(limiter, machine), "start": start}
             job["checks"] = [(check.at, check.key) for check in own]
-            words = [*on[machine], sys.executable, str(HERE / "application.py")]
+            words = [*on[machine], sys.executable, "-B", str(HERE / "application.py")]
             results = json.loads(subprocess.check_output(words, input=json.dumps(job), text=True))
             for check, (outcome, seconds) in zip(own, results, strict=True):
                 check.outcome, check.seconds = outcome, seconds
@@ -141,11 +161,22 @@ def granted(checks: list[Check]) -> str:
     return f"{100 * sum(check.outcome == GRANTED for check in checks) / sum(check.is_due for check in checks):.1f}"
 
 
+def fault_cells(checks: list[Check]) -> list[str]:
+    """The checks without a decision and the wrong denials, in percent of all checks, and the grants."""
+    decided = [check for check in checks if check.outcome != FAILED]
+    # a limiter may deny other requests than the exact bucket, so only the surplus is wrong
+    wrong = sum(check.outcome == DENIED for check in decided) - sum(not check.is_due for check in decided)
+    return [
+        *(f"{100 * part / len(checks):.1f}" for part in (len(checks) - len(decided), max(wrong, 0))),
+        granted(checks),
+    ]
+
+
 def measure(setup: Setup) -> str:
     calm_rows, fault_rows = [], []
     medians: dict[str, dict[str, float]] = {}
     for round_trip_ms in ROUND_TRIPS_MS:
-        runs = {limiter: send(setup, limiter, round_trip_ms) for limiter in (OURS, REDIS)}
+        runs = {limiter: send(setup, limiter, round_trip_ms) for limiter in (OURS, FAILOVER, REDIS)}
         for kind in USERS:
             name = f"{round_trip_ms} ms, {kind}"
             calm_rows.append([name])
@@ -155,18 +186,21 @@ def measure(setup: Setup) -> str:
                 fault = [c for c in checks if c.kind == kind and c.at / setup.seconds >= KILL]
                 if any(check.outcome == FAILED for check in calm):
                     raise MeasurementError(f"checks of {limiter} failed without a fault")
+                fault_rows[-1] += fault_cells(fault)
+                if limiter == FAILOVER:
+                    continue
+
                 median, slow = milliseconds(calm)
                 calm_rows[-1] += [number(median), number(slow), granted(calm)]
-                failed = 100 * sum(check.outcome == FAILED for check in fault) / len(fault)
-                fault_rows[-1] += [f"{failed:.1f}", granted(fault)]
                 if kind == next(iter(USERS)):
                     bars = medians.setdefault(f"{round_trip_ms} ms between machines", {})
                     bars |= {f"{limiter}, median": median, f"{limiter}, 99th percentile": slow}
     (setup.images / "network.svg").write_text(plot.bars(TITLE, medians))
 
-    def heads(first: str, *measures: str) -> list[str]:
-        return [first, *(f"{limiter}: {measure}" for limiter in (OURS, "Redis") for measure in measures)]
+    def heads(first: str, limiters: list[str], *measures: str) -> list[str]:
+        return [first, *(f"{limiter}: {measure}" for limiter in limiters for measure in measures)]
 
-    calm_table = table(heads("round trip, user", "median, ms", "99 %, ms", "granted, %"), calm_rows)
-    fault_table = table(heads("a server is killed", "failed, %", "granted, %"), fault_rows)
+    calm_table = table(heads("round trip, user", [OURS, "Redis"], "median, ms", "99 %, ms", "granted, %"), calm_rows)
+    fault_heads = heads("a server is killed", [OURS, FAILOVER, "Redis"], "failed, %", "wrongly denied, %", "granted, %")
+    fault_table = table(fault_heads, fault_rows)
     return f"![{TITLE}](images/network.svg)\n\n{calm_table}\n\n{fault_table}"
