@@ -27,6 +27,8 @@ ENVIRONMENTS = {
     "token": {"SPILLGATE_TOKEN": TOKEN_FILE},
     "deny": {"SPILLGATE_UNAVAILABLE": "deny"},
     "tls": {"SPILLGATE_URL": "https://127.0.0.1:8470", "NODE_EXTRA_CA_CERTS": "ca.pem"},
+    "second": {"SPILLGATE_URLS": "http://127.0.0.1:8470,http://127.0.0.1:8480"},
+    "local": {"SPILLGATE_UNAVAILABLE": "local"},
     "proxy": {},
     "own limit": {},
     "protected": {},
@@ -75,7 +77,7 @@ class Application:
 
     def __init__(self, integration, stack, *variations, edits=None):
         self.integration, self.variations = integration, variations
-        self.ports = {port: free_port() for port in ("3000", "8080", "8469", "8470", "8472")}
+        self.ports = {port: free_port() for port in ("3000", "8080", "8469", "8470", "8472", "8480")}
         self.daemon_ports = {"http": self.ports["8470"], "resp": self.ports["8472"]}
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         # gateways give up the rights of root

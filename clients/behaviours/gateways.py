@@ -19,6 +19,12 @@ def for_proxy(text):
     return on_page("proxies", text).replace("10.0.0.1", PROXY)
 
 
+def for_second(page, text):
+    """A text from a gateway's page, for a second node on this machine."""
+    text = on_page(page, text).replace("10.0.0.2:8470", "127.0.0.1:8480")
+    return text.replace("10.0.0.2, port_value: 8470", "127.0.0.1, port_value: 8480")
+
+
 RULES_TRUST = before("limits = [", for_proxy('trusted_proxies = ["10.0.0.1"]') + "\n")
 NGINX_USERS = {"users": "staff:{PLAIN}right\n"}
 NGINX_PASSWORD = "auth_basic staff; auth_basic_user_file /etc/nginx/users;"
@@ -34,6 +40,13 @@ NGINX_EDITS = {
 # the distribution's NGINX would write to the system's folders
 NGINX_FOLDERS = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
 NGINX_LUA = read("config/gateways/nginx-lua.conf")["nginx-lua.conf"]
+NGINX_BALANCER = for_second(
+    "nginx", "upstream spillgate { server 127.0.0.1:8470; server 10.0.0.2:8470 backup; }"
+) + on_page(
+    "nginx",
+    "server { listen 127.0.0.1:8469; set $spillgate_rule off; proxy_connect_timeout 50ms; "
+    "location /v1/allow/ { proxy_pass http://spillgate; } }",
+)
 NGINX = gateway(
     "NGINX",
     ["/usr/sbin/nginx", "-c", "nginx.conf", "-g", "daemon off; pid nginx.pid;", "-p", ".", "-e", "stderr"],
@@ -44,6 +57,7 @@ NGINX = gateway(
         "short timeout": {"_MS = 1000": "_MS = 100"},
         "token": before("local lines", on_page("nginx", 'headers["authorization"] = "Bearer TOKEN"') + "\n"),
         "deny": {"return -- the request passes": on_page("nginx", "return ngx.exit(503)") + " --"},
+        "second": {"PORT = 8470": "PORT = 8469"} | before("server {", NGINX_BALANCER),
     },
     NGINX_USERS | {"nginx.conf": NGINX_LUA.replace("http {", "http { access_log off;" + NGINX_FOLDERS)},
 )
@@ -57,6 +71,7 @@ AUTH_REQUEST = gateway(
         "short timeout": {" 1s": " 100ms"},
         "token": before("proxy_cache off;", on_page("nginx", 'proxy_set_header Authorization "Bearer TOKEN";')),
         "deny": {on_page("nginx", "error_page 502 504"): "#"},
+        "second": before("keepalive", for_second("nginx", "server 10.0.0.2:8470 backup;")),
     }
     | NGINX_EDITS,
     NGINX_USERS,
@@ -74,6 +89,12 @@ CADDY = gateway(
         "short timeout": {"timeout 1s": "timeout 100ms"},
         "token": before("lb_policy", on_page("caddy", 'header_up Authorization "Bearer TOKEN"') + "\n"),
         "deny": {" 127.0.0.1:8469": "", "fail_duration 100ms": ""},
+        "second": {
+            "127.0.0.1:8470 127.0.0.1:8469": for_second("caddy", "127.0.0.1:8470 10.0.0.2:8470 127.0.0.1:8469"),
+            "lb_retries 1": "\n".join(
+                on_page("caddy", line) for line in ("lb_retries 2", "health_uri /readyz", "health_interval 1s")
+            ),
+        },
         "protected": before("reverse_proxy", f"basic_auth /private* {{\nstaff {PASSWORD_HASH}\n}}\n"),
         "proxy": before("&(spillgate)", f"{{\nservers {{\n{CADDY_TRUSTS}\n}}\n}}\n") | RULES_TRUST,
     },
@@ -98,6 +119,10 @@ TRAEFIK = gateway(
         | before("priority:", "middlewares: [token]\n      "),
         "protected": {"  routers:\n": f"    {TRAEFIK_PASSWORD}\n  routers:\n    {TRAEFIK_PRIVATE}\n"},
         "deny": {"service: spillgate-or-yes": on_page("traefik", "service: spillgate")},
+        "second": {"8470 }]": f"8470 }}, {for_second('traefik', '{ url: http://10.0.0.2:8470 }')}]"}
+        | before(
+            "serversTransport: quick", on_page("traefik", "healthCheck: { path: /readyz, interval: 1s }") + "\n        "
+        ),
         "proxy": before("address: 127.0.0.1:8080", for_proxy("forwardedHeaders: { trustedIPs: [10.0.0.1] }") + "\n    ")
         | before("address: http://", for_proxy("trustForwardHeader: true") + "\n        ")
         | before("  routers:\n", f"    unforged: {{ headers: {{ {TRAEFIK_REMOVES} }} }}\n")
@@ -117,6 +142,17 @@ HAPROXY = gateway(
         "token": before('["x-forwarded-host"]', on_page("haproxy", '["authorization"] = { "Bearer TOKEN" }') + ","),
         "deny": before(
             HAPROXY_ASKS, on_page("haproxy", "http-request deny deny_status 503 if { nbsrv(spillgate) eq 0 }") + "\n"
+        ),
+        "second": {
+            "backend spillgate": on_page("haproxy", "listen spillgate")
+            + "\n"
+            + on_page("haproxy", "bind 127.0.0.1:8469"),
+            "/healthz": on_page("haproxy", "/readyz"),
+            "http://127.0.0.1:8470": on_page("haproxy", "http://127.0.0.1:8469"),
+        }
+        | before(
+            "server spillgate",
+            for_second("haproxy", "server second 10.0.0.2:8470 check inter 500ms fall 1 rise 1 backup") + "\n",
         ),
         "protected": before("frontend web", "userlist staff\nuser staff insecure-password right\n")
         | before("default_backend", "http-request auth if { path_beg /private } !{ http_auth(staff) }\n"),
@@ -156,6 +192,17 @@ ENVOY_PRIVATE = """- name: envoy.filters.http.jwt_authn
                   """
 
 
+def second_node_of_envoy():
+    address = "{ endpoint: { address: { socket_address: { address: 10.0.0.2, port_value: 8470 } } } }"
+    endpoints = for_second("envoy", f"{{ priority: 1, lb_endpoints: [{address}] }}")
+    times = "timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1"
+    checks = on_page(
+        "envoy", f"health_checks: [{{ http_health_check: {{ path: /readyz, host: localhost }}, {times} }}]"
+    )
+    first = "port_value: 8470 } } } }] }"
+    return {f"{first}]": f"{first}, {endpoints}]\n      {checks}"}
+
+
 def envoy(name, file, edits):
     command = [PROGRAMS / "envoy/_bin/envoy", "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "-c", file]
     transport = (ROOT / "docs/operating/security.md").read_text().split("```yaml\n")[1].split("```")[0]
@@ -165,7 +212,8 @@ def envoy(name, file, edits):
         tls |= {"[h2]": on_page("envoy", "[http/1.1]")}
     timeouts = {"long timeout": {"timeout: 1s": "timeout: 20s"}, "short timeout": {"timeout: 1s": "timeout: 0.1s"}}
     protected = before("- name: envoy.filters.http.router", ENVOY_PRIVATE)
-    return gateway(name, command, [file], timeouts | {"tls": tls, "protected": protected} | edits)
+    common = {"tls": tls, "protected": protected, "second": second_node_of_envoy()}
+    return gateway(name, command, [file], timeouts | common | edits)
 
 
 ENVOY_TOKEN = on_page("envoy", 'initial_metadata: [{ key: authorization, value: "Bearer TOKEN" }]')

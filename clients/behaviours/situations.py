@@ -19,6 +19,8 @@ USUAL = ("keyed", "long timeout", "token", "own limit", "protected")
 SHIPPED = ("keyed",)
 SHORT_TIMEOUT = ("keyed", "short timeout")
 DENYING = ("keyed", "long timeout", "deny", "proxy")
+WITH_SECOND = ("keyed", "long timeout", "second")
+COUNTING = ("keyed", "long timeout", "local")
 SECURE = ("keyed", "long timeout", "token", "tls")
 
 # Each key has two requests, except `blocked`. Envoy puts the descriptor's name in front of a key.
@@ -231,6 +233,23 @@ def down_and_denying(app):
     # HAProxy's health check needs a moment
     until("a request is denied", lambda: app.get(next(keys)).status != 200)
     return outcome(app.get("fresh"))
+
+
+@situation("The node is down, and you have named a second one.", WITH_SECOND)
+def down_with_second(app):
+    with node(app):
+        pass
+    with node(app, {"http": app.ports["8480"], "resp": free_port()}):
+        result = is_limited(app)
+    until("a request passes without both", lambda: app.get("spent").status == 200)
+    return result
+
+
+@situation("The node is down, and you have chosen `local`.", COUNTING)
+def down_and_counting(app):
+    with node(app):
+        pass
+    return is_limited(app) if is_denied(app.get("spent")) else "a key over its limit passes"
 
 
 @situation("The node hangs.", SHIPPED)

@@ -6,7 +6,7 @@ import { mock } from 'node:test';
 const [name, port] = process.argv.slice(2);
 const { SPILLGATE_URL: url, SPILLGATE_TOKEN: token, SPILLGATE_TIMEOUT: timeout, SPILLGATE_UNAVAILABLE: unavailable } = process.env;
 const tls = url.startsWith('https') ? { ca: readFileSync('ca.pem') } : undefined;
-const options = { url, token, tls, unavailable, timeout: timeout && Number(timeout) };
+const options = { url: process.env.SPILLGATE_URLS?.split(',') ?? url, token, tls, unavailable, timeout: timeout && Number(timeout) };
 const keyOf = ({ url }) => new URL(url, 'http://app').searchParams.get('key');
 const statusOf = ({ url }) => url.startsWith('/login') ? 401 : 200;
 const DAY = 86_400_000;

@@ -6,7 +6,7 @@ import sys
 from urllib.parse import parse_qs
 from wsgiref.simple_server import make_server
 
-URL = os.environ["SPILLGATE_URL"]
+URL = os.environ.get("SPILLGATE_URLS") or os.environ["SPILLGATE_URL"]
 OPTIONS = {
     "token": os.environ.get("SPILLGATE_TOKEN"),
     "timeout": int(os.environ.get("SPILLGATE_TIMEOUT", "100")) / 1000,
@@ -41,7 +41,8 @@ def with_flask_limiter():
     app.add_url_rule("/", "root", lambda: "")
     app.add_url_rule("/fork", "root")
     app.add_url_rule("/login", "login", lambda: ("", 401))
-    storage = {"storage_uri": f"spillgate://{URL.partition('://')[2]}", "storage_options": OPTIONS}
+    hosts = ",".join(url.partition("://")[2] for url in URL.split(","))
+    storage = {"storage_uri": f"spillgate://{hosts}", "storage_options": OPTIONS}
     Limiter(lambda: key_of(request.environ), app=app, default_limits=["2/day"], **storage)
     return app
 

@@ -1,5 +1,5 @@
 # Limits and rules, as in spillgate.toml. Changes to them apply without a restart.
-# Give a limit that protects a service `on_partition = "continue"`, so that users keep it whole when a pod dies.
+# Set `on_partition = "continue"` in [cluster], so that users keep their whole limits when a pod dies.
 config: |
   [[limit]]
   name = "api"
