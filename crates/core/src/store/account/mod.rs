@@ -78,11 +78,14 @@ impl Account {
         let owed = i64::try_from(unreported.tokens).unwrap_or(i64::MAX).min(newer);
         let reset = if episode.may_lack_reset(unreported.mark, now) { unreported.mark } else { 0 };
         let level = last.and_then(|account| account.level.clone());
+        let new = Self::new(episode.number, episode.server, now);
         Self {
+            // two episodes can begin at the same instant
+            id: last.map_or(new.id, |account| new.id.max(account.id + 1)),
             counted: granted.wrapping_sub(owed),
             pending: Pending { reset, ..Pending::default() },
             level,
-            ..Self::new(episode.number, episode.server, now)
+            ..new
         }
     }
 
