@@ -156,7 +156,7 @@ fn regression_scenarios_stay_fixed() {
     ];
     for name in reduced {
         let scenario = load(&format!("../crates/sim/tests/found/{name}"));
-        let seeds: Vec<u64> = (0..scenario.seeds).map(|n| scenario.seed + n).collect();
+        let seeds = spillgate_seeds::sample(scenario.seed..scenario.seed + scenario.seeds);
         let results = run_all(&scenario, &scenario.strategies, &seeds, 2, &|_| {});
         let failed = results.iter().flat_map(|r| failures(&scenario, r)).map(|f| f.to_string());
         assert_eq!(failed.collect::<Vec<_>>(), Vec::<String>::new(), "{name}");

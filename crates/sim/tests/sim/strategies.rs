@@ -303,7 +303,7 @@ fn nasty(seed: u64) -> String {
 
 #[test]
 fn no_fault_takes_a_strategy_down() {
-    for seed in 1..=6 {
+    for seed in spillgate_seeds::sample(1..=6) {
         let scenario = scenario(&nasty(seed));
         for one in strategy::ALL {
             let result = run(&scenario, one, seed);
