@@ -42,7 +42,7 @@ export class Outages {
   /** Notes that a node has decided a request, which ends an outage. */
   decided(): void {
     const missed = this.count - this.#reported;
-    if (missed > 0 && this.#warn('end', `spillgate answers again; ${String(missed)} calls ${this.#consequence[1]}`)) this.#reported = this.count;
+    if (missed > 0 && this.#warn('end', `spillgate answers again; calls that ${this.#consequence[1]}: ${String(missed)}`)) this.#reported = this.count;
   }
 
   /** Notes that one of several nodes has failed. */

@@ -31,7 +31,7 @@ test('goes on under load while the daemon hangs, dies and restarts, and makes th
   assert.ok(errors.every((error) => error instanceof SpillgateError && error.unavailable));
   assert.equal(warned.length, 2);
   assert.match(warned[0], /no answer from spillgate at http.*silent for 2000 ms. Requests pass uncounted/);
-  assert.match(warned[1], /answers again; \d+ calls passed uncounted/);
+  assert.match(warned[1], /answers again; calls that passed uncounted: \d+/);
 });
 
 test('every store counts and reports calls without a response, and a callback may fail', async (t) => {

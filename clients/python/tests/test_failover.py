@@ -81,5 +81,5 @@ def test_the_end_of_an_outage_is_logged_with_its_number(configured, checker, cap
     for _ in range(2):
         asker.check("tokens", "ann")
     assert [text for text in caplog.messages if "again" in text] == [
-        "spillgate answers again; 3 calls passed uncounted"
+        "spillgate answers again; calls that passed uncounted: 3"
     ]

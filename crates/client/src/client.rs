@@ -204,7 +204,7 @@ impl Client {
         let (happens, has_happened) = self.unavailable.consequence();
         let Err(cause @ Error::Unavailable(_)) = &response else {
             if let Some(missed) = self.outages.responded(Instant::now) {
-                tracing::warn!("spillgate answers again; {missed} calls {has_happened}");
+                tracing::warn!("spillgate answers again; calls that {has_happened}: {missed}");
             }
             return response;
         };

@@ -191,11 +191,16 @@ fn flags_win_over_the_file() {
         advertise: Some("127.0.0.1:13".parse().unwrap()),
         seeds: vec!["flag:14".to_owned()],
         secret_file: Some("secret".into()),
-        limits: parse_limits("api=100/s:200,new=5/m").unwrap().limits,
+        on_partition: Some(OnPartition::Deny),
+        limits: parse_limits("api=100/s:200,on_partition=share,new=5/m").unwrap().limits,
         limit_warnings: Vec::new(),
     };
 
     let config = read_with(text, &overrides).unwrap();
+    let choices =
+        ["api", "new"].map(|name| config.limits.find(name).unwrap().rule().on_partition(config.on_partition()));
+    assert_eq!(choices, [OnPartition::Share, OnPartition::Deny]);
+
     let cluster = config.cluster.unwrap();
     assert_eq!((config.node.id, config.node.data_dir), ("flag".to_owned(), Some("/data".into())));
     assert_eq!(config.http.admin_token_file, overrides.admin_token_file);

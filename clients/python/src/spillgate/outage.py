@@ -56,7 +56,7 @@ class Outage:
         """Take note that a node has decided a request, which ends an outage."""
         if (missed := self.count - self._reported) and self._is_due("end"):
             self._reported += missed
-            log.warning("spillgate answers again; %d calls %s", missed, self._has_happened)
+            log.warning("spillgate answers again; calls that %s: %d", self._has_happened, missed)
 
     def note_failed_node(self, name: str, cause: str) -> None:
         """Take note that one of several nodes has failed."""
