@@ -70,9 +70,9 @@ local function restore(s, a)
   algorithm.know(newer, a)
   if n.told_at == 0 then
     -- the count's other tokens came from a snapshot, a cluster or a receipt, so this total may include them
-    local fresh = math.min(n.fresh, s.used)
+    local added = math.min(n.earlier + n.fresh, s.used)
     algorithm.know(s, a)
-    algorithm.owe(s, a, math.max(0, newer.used + fresh - s.used))
+    algorithm.owe(s, a, math.max(0, newer.used + added - s.used))
   elseif not told_now(s, a) then
     algorithm.owe(s, a, a.used - math.min(n.told, s.used))
     algorithm.know(s, a)
@@ -211,7 +211,7 @@ local function catch_up(s, a, is_found)
   local function still_used(tokens) return has_periods(a) and tokens or math.min(tokens, math.ceil(a.used)) end
   -- in a cluster, a reset cancels all grants that were made before their node had heard of it
   local outage = a.has_peers == 1 and 0 or a.outage
-  if n.resumed < outage then n.resumed, n.fresh = now, n.begun > outage and n.fresh or 0 end
+  if n.resumed < outage then n.resumed, n.earlier, n.fresh = now, n.earlier + n.fresh, 0 end
   -- if another node has reset the key since the outage began, the refunded tokens are back already
   local is_reset_since = outage > 0 and n.mark * 1000 > outage and n.mark > math.max(a.mark, a.reset)
   if is_reset_since and a.is_catching_up == 1 then a.owed = math.max(0, a.owed) end

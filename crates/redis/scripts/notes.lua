@@ -11,9 +11,11 @@
 --   changed  when the count last changed
 --   agreed   the id of the cluster that has all tokens of the count, or 0
 --   resumed  when a node without peers first asked for the count after an outage of Redis
---   fresh    the tokens that have been added since then, or since `begun` if that is after the outage
+--   fresh    the tokens that have been added since
 --   begun    when the count was made, or 0 if it is older than the hash
--- Version 0.3.0 drops the last five, so a count that it has written is not lowered. Version 0.4.0 drops the last.
+--   earlier  the tokens that were added between `begun` and `resumed`
+-- Version 0.3.0 drops the last six, so a count that it has written is not lowered. Version 0.4.0 drops the last two,
+-- and the versions up to 0.6.0 the last.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
 -- or expires as a count does. Version 0.3.0 drops it too.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
@@ -25,6 +27,7 @@ local NOTES_LIFE_LEAST = 60000000
 local CREDIT_LIFE = 5000000
 local NOTES = {
   'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'resumed', 'fresh', 'begun',
+  'earlier',
 }
 
 function notes.read(key)

@@ -243,7 +243,7 @@ pub struct StoreQuery {
     /// last refund or reset.
     pub age: Option<Nanos>,
     /// If [`Self::known`] comes from the store itself, the [`StoreReply::wall`] of that response. Otherwise 0.
-    /// It is also 0 if the node has only read a count without tokens.
+    /// It is also 0 if the store had nothing of the key.
     pub answered: u64,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,

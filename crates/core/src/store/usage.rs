@@ -31,11 +31,6 @@ pub enum StoreUsage {
 }
 
 impl StoreUsage {
-    /// Whether no tokens are used.
-    pub(crate) fn is_unused(self) -> bool {
-        self == self.less(1)
-    }
-
     /// The usage in a meter of the whole limit.
     pub(crate) fn of(meter: &Meter, rule: &Rule, now: Now) -> Self {
         let missing = (rule.whole() - meter.level(rule, rule.whole(), now)).max(Amount::ZERO);

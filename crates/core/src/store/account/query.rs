@@ -88,7 +88,7 @@ impl Account {
         if matches!(query.compare, Compare::Restore | Compare::IfMissing) {
             self.add_unadopted(query, rule, now);
         }
-        if query.known.is_unused() && !self.has_changed_count() {
+        if self.response.is_some_and(|response| !response.had_key) {
             // The store may have responded after it had lost the key. Such a total must not replace another node's.
             query.answered = 0;
         }

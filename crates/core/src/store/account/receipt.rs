@@ -58,11 +58,6 @@ impl Account {
     pub(super) const fn has_valid_receipt(&self, episode: &Episode) -> bool {
         self.answered_by >= episode.first_server
     }
-
-    /// Whether this node has taken tokens or given some back, and has not only read the store's count.
-    pub(super) const fn has_changed_count(&self) -> bool {
-        self.has_lowered || self.receipt.sum != 0
-    }
 }
 
 /// The period that a receipt belongs to while the window is in that `part`. 0 for a rule without periods.

@@ -17,6 +17,8 @@ pub(super) struct Response {
     pub mark: u64,
     /// Whether the response showed any used tokens.
     pub was_used: bool,
+    /// Whether the store had used tokens of the key, or at least its notes.
+    pub had_key: bool,
     /// Whether the node has adopted the usage in the response as the key's level.
     pub is_adopted: bool,
 }
@@ -94,9 +96,10 @@ impl Account {
     }
 
     fn note_newest(&mut self, query: &StoreQuery, reply: &StoreReply, now: Instant) {
-        let was_used = !reply.used.is_unused();
+        let was_used = reply.used != reply.used.less(1);
+        let had_key = was_used || reply.receipt_life > Nanos::ZERO;
         self.response =
-            Some(Response { arrived: now, wall: reply.wall, mark: reply.mark, was_used, is_adopted: false });
+            Some(Response { arrived: now, wall: reply.wall, mark: reply.mark, was_used, had_key, is_adopted: false });
         self.unadopted = query.episode.replaces.then(|| Box::new(reply.used));
         self.answered_by = query.episode.server;
         if query.inherited.is_none()

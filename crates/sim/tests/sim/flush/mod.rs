@@ -123,7 +123,8 @@ fn send_traffic(nodes: &mut Nodes, random: &mut Random) -> u64 {
 fn random_requests_around_a_flush_leave_the_tokens_of_one_central_limiter() {
     spillgate_seeds::run(0..600, |seed| {
         let random = &mut Random::new(seed, Purpose::Clients);
-        let nodes = &mut Nodes::start(Algorithm::ALL[seed as usize % Algorithm::ALL.len()]);
+        let algorithm = Algorithm::ALL[seed as usize % Algorithm::ALL.len()];
+        let nodes = &mut Nodes::start(algorithm);
         let before = send_traffic(nodes, random);
         if random.happens(0.7) {
             (0..NODES).for_each(|node| _ = nodes.deliver_all(node));
@@ -135,7 +136,9 @@ fn random_requests_around_a_flush_leave_the_tokens_of_one_central_limiter() {
         let after = send_traffic(nodes, random);
 
         let used = nodes.recover();
-        let expected = least + after..=most + after;
+        // a total lacks the refill while its reply is in flight, and that fraction of a token is rounded up
+        let rounding = u64::from(!algorithm.windowed());
+        let expected = least + after..=most + after + rounding;
         assert!(expected.contains(&used), "{used} tokens are used, not {expected:?}");
     });
 }
