@@ -64,7 +64,7 @@ async fn a_limit_that_is_set_goes_on_inheriting_until_it_chooses() {
     ] {
         let printed = daemons[0].command(&format!("limit set api 5/s --json{options}")).await.good();
         let response: Value = serde_json::from_str(&printed).unwrap();
-        assert_eq!(response["limit"]["on_partition"], expected, "{options}");
+        assert_eq!(response["on_partition"], expected, "{options}");
     }
 }
 

@@ -77,6 +77,8 @@ async fn a_lease_is_taken_listed_renewed_and_released() {
     daemon.post("/v1/drain", json!({})).await.unwrap();
     daemon.post_raw("/v1/leases", body.to_string()).await.assert_problem(503, "draining", &[]);
     assert_eq!(renew(&daemon, &first).await.json()["expires_in_ms"], 600_000);
+    assert_eq!(daemon.client().delete(&path(&first, "")).await.unwrap()["state"], "released");
+    daemon.client().delete("/v1/drain").await.unwrap();
 
     // the router responds to the second request, which closes its connection
     let mut connection = daemon.connect().await;
