@@ -229,6 +229,6 @@ fn differing_limits(facts: &Facts, limits: &[String], nodes: &[String]) -> Findi
     };
     Finding::new(
         format!("{subject} other settings for {limits}: the cluster may grant up to the larger limit"),
-        "Compare `spillgate limit list` at these nodes, and give them the same limits and the same `on_partition`.",
+        "Compare `spillgate limit list --json` at these nodes, and give them the same limits and the same `--on-partition`.",
     )
 }
