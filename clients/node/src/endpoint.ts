@@ -21,7 +21,7 @@ export class Endpoint {
   constructor({ url, token, tls: security }: Pick<ClientOptions, 'token' | 'tls'> & { url: string }, defaultToken?: string) {
     const shown = url.replace(/^([\w+]+:\/\/)?.*@/s, '$1');
     const isUnix = url.startsWith('unix:');
-    if (!/^(https?:\/\/|unix:\/)./.test(url) || !isUnix && (!URL.canParse(url) || /[,;]/.test(new URL(url).host))) {
+    if (!/^(https?:\/\/|unix:\/)./.test(url) || !isUnix && (!URL.canParse(url) || /[,; ]/.test(shown))) {
       throw new TypeError(`the url is ${shown}, it must be like http://host:port, https://host or unix:/path/to/socket`);
     }
     const parsed = new URL(isUnix ? 'http://localhost' : url);
@@ -33,7 +33,7 @@ export class Endpoint {
     this.name = isUnix ? url : parsed.origin + this.#prefix;
     this.#address = isUnix ? { path: url.slice('unix:'.length) } : { host, port: Number(port ?? (isSecure ? 443 : 80)) };
     this.#tls = isSecure ? { servername: net.isIP(host) ? undefined : host, ...security as tls.ConnectionOptions } : undefined;
-    const credentials = authorization(token ?? (auth ? /^:(.+)/.exec(auth)?.[1] : defaultToken), auth);
+    const credentials = authorization(token ?? (auth ? undefined : defaultToken), auth);
     this.#headers = ` HTTP/1.1\r\nhost: ${parsed.host}\r\n${credentials}content-type: application/json\r\ncontent-length: `;
   }
 

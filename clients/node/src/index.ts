@@ -71,15 +71,17 @@ export class Client {
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
   async charge(limit: Limit, key: Key, cost: number, { plan, idempotency_key }: ChangeOptions = {}): Promise<Decision> {
     const check = { limit, key, cost, plan };
-    return this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
-      if (isUnavailable(error)) this.#transport.local?.decide(check, true);
+    const decision = await this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
+      if (isUnavailable(error)) this.#transport.local?.charge(check, idempotency_key, true);
       throw error;
     });
+    this.#transport.local?.charge(check, idempotency_key, false);
+    return decision;
   }
 
   /** Gives tokens back. */
   async refund(limit: Limit, key: Key, cost = 1, { plan, idempotency_key }: ChangeOptions = {}): Promise<Refund> {
-    this.#transport.local?.refund({ limit, key, cost });
+    this.#transport.local?.refund({ limit, key, cost }, idempotency_key);
     return this.#change('/v1/refund', body({ limit, key, cost, plan }), idempotency_key);
   }
 

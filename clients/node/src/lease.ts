@@ -182,13 +182,17 @@ export class Lease implements AsyncDisposable {
     }
   }
 
-  /** Returns whether the daemon still had the lease. */
+  /** Returns whether the daemon still had the lease, or may have booked its end. */
   async #report(cost: number, isOpen: boolean): Promise<boolean> {
     if (this.id === undefined || !isOpen) return false;
     try {
-      const wasHeld = await this.#close(cost, 0);
+      const wasHeld = await this.#close(cost, 0).catch((error: unknown) => {
+        if (!this.#mayBeBooked) throw error;
+        // the next node gets it at once, because the process may be about to exit
+        return this.#close(cost, 0);
+      });
       if (!wasHeld) this.#tell('has ended', undefined);
-      return wasHeld;
+      return wasHeld || this.#mayBeBooked;
     } catch (error) {
       if (isUnavailable(error)) this.#retry(cost).catch(() => undefined);
       throw error;

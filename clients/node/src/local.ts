@@ -29,11 +29,16 @@ export class Local {
   readonly #limits = new Recent<{ policy: Policy | undefined; isDryRun: boolean }>();
   readonly #denials = new Recent<Denial[]>();
   readonly #counts = new Recent<Count>();
+  readonly #idempotencyKeys = new Recent<true>();
+  /** Whether the process has decided the last check. */
+  #isDeciding = false;
 
   /** Learns from a node's decision. `head` has the headers of its response. */
   observe(check: Check, decision: Decision & Verdict, head: string): void {
     const { allowed, reason, capacity, retry_after_ms: wait } = decision;
     const name = nameOf(check.limit);
+    this.#isDeciding = false;
+
     // a daemon of version 0.6.0 shows a dry run only by what it would have denied
     const isDryRun = decision.dry_run ?? (allowed && reason !== null);
     this.#limits.set(name, { policy: widened(this.#limits.get(name)?.policy, decision, head), isDryRun });
@@ -49,6 +54,8 @@ export class Local {
 
   /** Decides a check. With `countsDenial`, its cost is taken in any case. */
   decide(check: Check, countsDenial = false): Verdict {
+    this.#isDeciding = true;
+
     const { cost = 1 } = check;
     const isDryRun = this.#limits.get(nameOf(check.limit))?.isDryRun;
     const denial = this.#denial(check);
@@ -77,8 +84,14 @@ export class Local {
     });
   }
 
+  /** Takes the cost of a charge during an outage. A drained node takes charges, although it decides no checks. */
+  charge(check: Check, idempotencyKey: string | undefined, hasFailed: boolean): void {
+    if ((hasFailed || this.#isDeciding) && this.#isNew(idempotencyKey)) this.decide(check, true);
+  }
+
   /** Gives the cost back. An infinite cost resets the key. */
-  refund(check: Check): void {
+  refund(check: Check, idempotencyKey?: string): void {
+    if (!this.#isNew(idempotencyKey)) return;
     this.forget(check);
     this.#lower(check);
   }
@@ -91,6 +104,13 @@ export class Local {
   /** Forgets the denials of a key. */
   forget(check: Check): void {
     this.#denials.delete(idOf(check));
+  }
+
+  #isNew(idempotencyKey: string | undefined): boolean {
+    if (idempotencyKey === undefined) return true;
+    const isKnown = this.#idempotencyKeys.get(idempotencyKey);
+    this.#idempotencyKeys.set(idempotencyKey, true);
+    return !isKnown;
   }
 
   #lower(check: Check): void {

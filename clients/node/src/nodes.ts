@@ -4,7 +4,7 @@ import type { Endpoint } from './endpoint.js';
 import { Pool } from './pool.js';
 import type { Response } from './wire.js';
 
-/** The time between two probes of a node that has failed, in milliseconds. */
+/** The time between two probes of a node, in milliseconds. */
 const PROBE_PAUSE = 1000;
 /** A daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining. */
 const UNTAKEN = /"taken":false|"urn:spillgate:problem:draining"/;
@@ -18,6 +18,8 @@ export class Node {
   readonly pool: Pool;
   /** Set from a failure until the node is ready again. */
   isDown = false;
+  /** Whether it responds to nothing. A node that is only drained still serves its leases. */
+  isSilent = false;
   #probeAt = 0;
 
   constructor(readonly endpoint: Endpoint, timeout: number) {
@@ -26,11 +28,12 @@ export class Node {
 
   /** Requests start the probes, so a client that is no longer used leaves no timer behind. */
   probeIfDue(): void {
-    if (!this.isDown || performance.now() < this.#probeAt) return;
+    if (performance.now() < this.#probeAt) return;
 
     this.#probeAt = Infinity;
     void this.pool.isReady().then((isReady) => {
       this.isDown = !isReady;
+      this.isSilent &&= !isReady;
       this.#probeAt = performance.now() + PROBE_PAUSE;
     });
   }
@@ -41,7 +44,7 @@ export interface Call {
   send(node: Node, receive: Request['receive'], fail: Request['fail']): void;
   receive(node: Node, response: Response): void;
   fail(node: Node, cause: unknown, isUnsent: boolean): void;
-  /** The node to ask first, unless it is down. */
+  /** The node to ask first, unless it is silent. */
   preferred?: Node;
   /** A failure after this has aborted is not the node's. */
   signal?: AbortSignal;
@@ -64,10 +67,11 @@ export class Nodes {
   send(call: Call, untried = this.#all): void {
     const node = choose(untried, call.preferred);
     let hasFailed = false;
-    const passOn = (cause: unknown, isSafe: boolean) => {
+    const passOn = (cause: unknown, isSafe: boolean, isSilent: boolean) => {
       if (hasFailed || !this.areSeveral || call.signal?.aborted) return false;
       if (!node.isDown) this.#onDown(node.endpoint.name, cause);
       node.isDown = true;
+      node.isSilent = isSilent;
 
       if (!isSafe || untried.length === 1) return false;
       this.send(call, untried.filter((other) => other !== node));
@@ -75,9 +79,13 @@ export class Nodes {
     };
 
     call.send(node, (response) => {
-      if (response.status < 500 || !passOn(`status ${String(response.status)}`, isUntaken(response))) call.receive(node, response);
+      // a node that is about to stop still decides, but closes its connections
+      if (response.isLast && this.areSeveral) node.probeIfDue();
+
+      const isSafe = isUntaken(response);
+      if (response.status < 500 || !passOn(`status ${String(response.status)}`, isSafe, !isSafe)) call.receive(node, response);
     }, (cause, isUnsent = false) => {
-      if (!passOn(cause, isUnsent)) call.fail(node, cause, isUnsent);
+      if (!passOn(cause, isUnsent, true)) call.fail(node, cause, isUnsent);
       hasFailed = true;
     });
   }
@@ -89,7 +97,7 @@ export class Nodes {
 }
 
 function choose(nodes: Node[], preferred: Node | undefined): Node {
-  if (preferred && !preferred.isDown && nodes.includes(preferred)) return preferred;
+  if (preferred && !preferred.isSilent && nodes.includes(preferred)) return preferred;
 
   for (const node of nodes) {
     if (!node.isDown) return node;

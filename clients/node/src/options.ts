@@ -1,8 +1,11 @@
 // Reads the options of a client or a store, and completes them from the environment.
+import { unescape } from 'node:querystring';
 import { Endpoint } from './endpoint.js';
 import type { Address, ClientOptions } from './types.js';
 
 const DEFAULT_URL = 'http://127.0.0.1:8470';
+/** Matches the token in `http://:TOKEN@host`. It may have slashes. */
+const TOKEN = /(?<=^https?:\/\/):(.+)@/;
 const NAMES = ['url', 'prefix', 'token', 'tls', 'timeout', 'unavailable', 'onUnavailable'];
 
 /** Accepts an address in place of the options. */
@@ -25,7 +28,13 @@ export function endpoints({ url, token, tls }: ClientOptions): Endpoint[] {
   const urls = [url ?? lists[0]].flat().map(String).flatMap(split);
   if (urls.length === 0) throw new TypeError('the url is an empty list, it must have an address like http://host:port');
 
-  return urls.map((one) => new Endpoint({ url: one, token, tls }, trusted.includes(one) ? variable('SPILLGATE_TOKEN') : undefined));
+  const shared = token ?? urls.map(tokenIn).find((found) => found !== undefined);
+  return urls.map((one) => new Endpoint({ url: one.replace(TOKEN, ''), token: shared, tls }, trusted.includes(one) ? variable('SPILLGATE_TOKEN') : undefined));
+}
+
+function tokenIn(url: string): string | undefined {
+  const escaped = TOKEN.exec(url)?.[1];
+  return escaped && unescape(escaped);
 }
 
 function variable(name: string): string | undefined {

@@ -3,13 +3,15 @@ import type { ClientOptions, Unavailable } from './types.js';
 
 /** The least time between two warnings of one kind, in milliseconds. */
 const WARNING_PAUSE = 60_000;
+/** Failures that are closer than this belong to one outage, even if other calls succeed between them. */
+const RECOVERY_TIME = 1000;
 
 /** What happens to requests during an outage, and what has happened to them afterwards. */
 const CONSEQUENCES: Record<Unavailable, [string, string]> = {
   allow: ['pass uncounted', 'passed uncounted'],
   deny: ['are denied', 'were denied'],
   error: ['fail', 'failed'],
-  local: ['are counted only in this process', 'were counted only in this process'],
+  local: ['are counted only in this process, or pass if it does not know their limit,', 'were decided in this process'],
 };
 
 /** Makes the calls without a response visible: by a counter, a callback and a warning. */
@@ -20,6 +22,9 @@ export class Outages {
   readonly #consequence: [string, string];
   /** The count when the end of an outage was last reported. */
   #reported = 0;
+  #failedAt = -Infinity;
+  /** Whether a node has decided a request since then. */
+  #hasDecided = false;
 
   constructor(unavailable: Unavailable, callback: ClientOptions['onUnavailable']) {
     if (callback !== undefined && typeof callback !== 'function') throw new TypeError('onUnavailable must be a function');
@@ -28,7 +33,11 @@ export class Outages {
   }
 
   record(error: SpillgateError): void {
+    if (this.#hasRecovered) this.#warnedAt.outage = -Infinity;
+    this.#failedAt = performance.now();
+    this.#hasDecided = false;
     this.count++;
+
     const text = `${error.message}. Requests ${this.#consequence[0]} until it answers, as the option \`unavailable\` decides`;
     if (this.#warn('outage', `${text}; calls so far: ${String(this.count)}`)) this.#warnedAt.end = -Infinity;
 
@@ -41,14 +50,22 @@ export class Outages {
 
   /** Notes that a node has decided a request, which ends an outage. */
   decided(): void {
+    this.#hasDecided = true;
     const missed = this.count - this.#reported;
-    if (missed > 0 && this.#warn('end', `spillgate answers again; calls that ${this.#consequence[1]}: ${String(missed)}`)) this.#reported = this.count;
+    if (missed === 0) return;
+
+    if (this.#hasRecovered) this.#warnedAt.end = -Infinity;
+    if (this.#warn('end', `spillgate answers again; calls that ${this.#consequence[1]}: ${String(missed)}`)) this.#reported = this.count;
   }
 
   /** Notes that one of several nodes has failed. */
   readonly nodeFailed = (name: string, cause: unknown): void => {
     this.#warn('node', `spillgate at ${name} has failed, so the other addresses are asked until it is ready: ${String(cause)}`);
   };
+
+  get #hasRecovered(): boolean {
+    return this.#hasDecided && performance.now() - this.#failedAt >= RECOVERY_TIME;
+  }
 
   /** Returns whether the warning was due. */
   #warn(kind: 'outage' | 'callback' | 'end' | 'node', text: string): boolean {

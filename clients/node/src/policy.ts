@@ -19,10 +19,14 @@ const UNITS: [RegExp, number][] = [
 ];
 const FACTORS: Record<string, number> = { k: 1e3, K: 1e3, M: 1e6, G: 1e9 };
 
-/** Reads a time like `15m` or `hour`. Returns NaN for any other form. */
+/** Reads a time like `15m`, `1h30m` or `hour`. Returns NaN for any other form. */
 export function milliseconds(text: string): number {
-  const [, number = '1', unit = ''] = /^([\d.]+)? *([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
-  return Number(number) * (UNITS.find(([name]) => name.test(unit))?.[1] ?? NaN);
+  let sum = 0;
+  for (const part of text.trim().toLowerCase().split(/(?<=[a-z]) *(?=\d)/)) {
+    const [, number = '1', unit = ''] = /^([\d.]+)? *([a-z]+)$/.exec(part) ?? [];
+    sum += Number(number) * (UNITS.find(([name]) => name.test(unit))?.[1] ?? NaN);
+  }
+  return sum;
 }
 
 /** Reads a rule with a rate like `100/s`, `5 per 15 minutes` or `1.5k rpm`. Returns undefined for any other form. */

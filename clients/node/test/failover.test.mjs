@@ -65,6 +65,30 @@ test('returns to a node that is ready, and leaves a lease with the node that has
   assert.deepEqual(await second.leases(), []);
 });
 
+test('leaves a node that is about to stop, which still gets the end of its lease', async (t) => {
+  const first = await daemonWith(t, QUOTA, '--stop-delay', '10m');
+  const second = await daemon(t, '--limit', 'api=5/d');
+  const client = new Client({ url: [first.url, second.url], timeout, unavailable: 'error' });
+  const lease = await client.lease('jobs', 'ann');
+
+  void first.die('SIGTERM');
+  await until('the second node decides', async () => (await client.check('api', 'ann')).capacity === 5);
+  await lease.release();
+  assert.deepEqual(await first.leases(), []);
+});
+
+test('`endLeases` turns to the next node if the first hangs', async (t) => {
+  warnings(t);
+  const nodes = await clusterWith(t, 2, QUOTA);
+  const client = new Client({ url: nodes.map(({ url }) => url), timeout });
+  await client.lease('jobs', 'ann');
+  await until('the peer has the lease', async () => (await nodes[1].leases()).length === 1);
+
+  await nodes[0].hang();
+  await client.endLeases();
+  assert.deepEqual(await nodes[1].leases(), []);
+});
+
 test('a request that a node may have taken goes to no other', async (t) => {
   warnings(t);
   const { url } = await daemonWith(t, QUOTA);
@@ -85,7 +109,8 @@ test('reads the environment, and sends its token only to its addresses', async (
   assert.equal(await asked(undefined, { SPILLGATE_URLS: '' }), 'a Bearer secret');
   assert.equal(await asked(undefined, { SPILLGATE_URLS: `unix:/nowhere,${b},` }), 'b Bearer secret');
   assert.equal(await asked(b), 'b undefined');
-  assert.equal(await asked(b.replace('//', '//:own@')), 'b Bearer own');
+  assert.equal(await asked([b, a.replace('//', '//:o/wn%3D@')]), 'b Bearer o/wn=');
+  assert.throws(() => new Client(`${a}/,other:8470`), /must be like/);
   assert.throws(() => new Client('spillgate://:secret@host'), ({ message }) => !message.includes('secret'));
 });
 

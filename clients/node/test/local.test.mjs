@@ -46,7 +46,7 @@ test('a key counts under the definition in the request', async (t) => {
     const decision = await client.check({ name: 'own', rate }, rate, { cost: capacity });
     assert.deepEqual([decision.allowed, decision.capacity, decision.reset_after_ms], [true, capacity, window], rate);
   }
-  for (const [rate, count] of [['0/s', 0], ['3/h', 3], ['unlimited', 20]]) assert.equal(await passed(client, { name: 'own', rate }, rate), count);
+  for (const [rate, count] of [['0/s', 0], ['3/1h 30m', 3], ['unlimited', 20]]) assert.equal(await passed(client, { name: 'own', rate }, rate), count);
 
   for (const algorithm of ['token-bucket', 'expiring-counter']) {
     for (const allowed of [false, true]) {
@@ -68,6 +68,20 @@ test('a denial stays for the same terms, until a refund or a reset', async (t) =
   await assert.rejects(client.refund('api', 'ann', 2));
   await assert.rejects(client.reset('api', 'bob'));
   assert.deepEqual([await passed(client, 'api', 'ann', { cost: 2 }), await passed(client, 'api', 'bob', { cost: 7 })], [3, 1]);
+});
+
+test('a charge counts once, also at a drained node', async (t) => {
+  warnings(t);
+  const node = await daemon(t);
+  const client = new Client({ ...options, url: node.url });
+  const rule = { name: 'own', rate: '9/d' };
+  await node.drain();
+  await client.check(rule, 'ann', { cost: 0 });
+  await client.charge(rule, 'ann', 2);
+
+  await node.die();
+  for (let i = 0; i < 3; i++) await assert.rejects(client.charge(rule, 'ann', 3, { idempotency_key: 'job' }));
+  assert.equal(await passed(client, rule, 'ann'), 4);
 });
 
 test('a denied batch takes nothing, and a flood of keys displaces the oldest', async (t) => {

@@ -44,6 +44,18 @@ def test_the_client_returns_to_a_ready_node_and_a_lease_stays_with_its_own(daemo
     assert second.used("tokens", "ann") == 30
 
 
+@pytest.mark.parametrize("how", ["drained", "stopped"])
+def test_a_node_that_sends_its_callers_away_still_gets_its_settlements(daemon, configured, how):
+    first, second = configured(CONFIG, "--stop-delay", "10m"), daemon("--limit", "tokens=5/d")
+    client = Client([first.url, second.url], timeout=20, unavailable="error")
+
+    with client.lease("tokens", "ann", cost=100) as lease:
+        (first.drain if how == "drained" else first.process.terminate)()
+        until("the second node decides", lambda: client.check("tokens", "bob")["capacity"] == 5)
+        lease.settle(30)
+    assert first.used("tokens", "ann") == 30
+
+
 def test_the_token_of_the_environment_goes_only_to_its_addresses(guarded, monkeypatch):
     one, other = guarded(), guarded()
     monkeypatch.setenv("SPILLGATE_URL", one.url)
@@ -57,9 +69,10 @@ def test_the_token_of_the_environment_goes_only_to_its_addresses(guarded, monkey
     assert Client(timeout=20).check("tokens", "ann")["remaining"] == 999
 
 
-def test_the_token_in_a_uri_is_sent_and_never_logged(guarded, caplog):
+@pytest.mark.parametrize("second", ["", " http://", f"spillgate://:{TOKEN}@", "/nowhere.sock,"])
+def test_the_token_in_a_uri_is_sent_and_never_logged(guarded, caplog, second):
     nodes = [guarded(), guarded()]
-    storage = storage_from_string(f"spillgate://:{TOKEN}@{nodes[0].address},{nodes[1].address}", timeout=20)
+    storage = storage_from_string(f"spillgate://:{TOKEN}@{nodes[0].address},{second}{nodes[1].address}", timeout=20)
     for node in nodes:
         assert storage.check()
         node.die()
@@ -71,15 +84,18 @@ def test_the_token_in_a_uri_is_sent_and_never_logged(guarded, caplog):
     assert "s3cret" not in caplog.text + str(rejection.value)
 
 
-def test_the_end_of_an_outage_is_logged_with_its_number(configured, checker, caplog):
+def test_each_outage_is_logged_and_so_is_its_end(configured, checker, caplog, monkeypatch):
+    monkeypatch.setattr("spillgate.outage.RECOVERY_TIME", 0)
     node = configured(CONFIG)
     asker = checker(node.url, timeout=20)
-    node.die()
-    asker.many([("tokens", "ann")] * 3)
+    for missed in (3, 2):
+        caplog.clear()
+        node.die()
+        for _ in range(missed):
+            asker.check("tokens", "ann")
 
-    configured(CONFIG, http=node.address)
-    for _ in range(2):
-        asker.check("tokens", "ann")
-    assert [text for text in caplog.messages if "again" in text] == [
-        "spillgate answers again; calls that passed uncounted: 3"
-    ]
+        node = configured(CONFIG, http=node.address)
+        for _ in range(2):
+            asker.check("tokens", "ann")
+        assert "requests pass uncounted" in caplog.messages[0]
+        assert caplog.messages[1:] == [f"spillgate answers again; calls that passed uncounted: {missed}"]

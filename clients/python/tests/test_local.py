@@ -46,7 +46,11 @@ def test_a_key_counts_under_the_definition_in_the_request(node):
             capacity,
             1000 * seconds,
         )
-    assert [passed(client, {"name": "own", "rate": rate}, rate) for rate in ("0/s", "3/h", "unlimited")] == [0, 3, 20]
+    assert [passed(client, {"name": "own", "rate": rate}, rate) for rate in ("0/s", "3/1h30m", "unlimited")] == [
+        0,
+        3,
+        20,
+    ]
 
     short = {"name": "short", "rate": "1/200ms", "algorithm": "expiring-counter"}
     until("the key is used up", lambda: not client.check(short, "k")["allowed"])
@@ -68,6 +72,23 @@ def test_a_denial_stays_for_the_same_terms_until_a_refund(node):
     with pytest.raises(SpillgateError):
         client.refund("api", "ann", 2)
     assert passed(client, "api", "ann", cost=2) == 3
+
+
+def test_a_charge_counts_once_also_at_a_drained_node_and_a_lifted_ban_is_forgotten(node):
+    client = Client(node.url, **OPTIONS)
+    client.ban("api", "ann", "1h")
+    assert [client.check("api", key)["allowed"] for key in ("ann", "bob")] == [False, True]
+    client.unban("api", "ann")
+
+    node.drain()
+    client.check("api", "ann", cost=0)
+    client.charge("api", "ann", 2)
+
+    node.die()
+    for _ in range(3):
+        with pytest.raises(SpillgateError):
+            client.charge("api", "ann", 3, idempotency_key="job")
+    assert passed(client, "api", "ann") == 2
 
 
 def test_a_denied_batch_takes_nothing_and_a_flood_of_keys_displaces_the_oldest(node):

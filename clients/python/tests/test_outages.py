@@ -18,7 +18,8 @@ def probes():
     return {thread for thread in threading.enumerate() if thread.name == "spillgate probe"}
 
 
-def test_a_daemon_is_stopped_killed_and_restarted_under_load(daemon, checker, caplog):
+def test_a_daemon_is_stopped_killed_and_restarted_under_load(daemon, checker, caplog, monkeypatch):
+    monkeypatch.setattr("spillgate.outage.RECOVERY_TIME", 3600)  # so that all faults are one outage
     spillgate, errors, done = daemon(), [], threading.Event()
     asker = checker(spillgate.url, timeout=0.5, unavailable="deny", on_unavailable=errors.append)
     reasons = [Counter() for _ in range(12)]

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
-use crate::client::{parse, unavailable};
+use crate::client::{IDEMPOTENCY_KEY, parse, unavailable};
 use crate::local::Local;
 use crate::nodes::Request;
 use crate::transport::{Lane, Timing};
@@ -50,8 +50,8 @@ impl Client {
     pub async fn charge(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Decision, Error> {
         let check = Check::new(limit, key).cost(cost);
         let response = self.update("/v1/charge", &check).await;
-        if matches!(response, Err(Error::Unavailable(_))) {
-            self.locally(|local| local.decide(&check, true));
+        if matches!(response, Ok(_) | Err(Error::Unavailable(_))) {
+            self.locally(|local| local.charge(&check, self.headers.get(IDEMPOTENCY_KEY), response.is_err()));
         }
         response
     }
@@ -71,7 +71,7 @@ impl Client {
     /// Gives tokens back.
     pub async fn refund(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Refund, Error> {
         let check = Check::new(limit, key).cost(cost);
-        self.locally(|local| local.refund(&check));
+        self.locally(|local| local.refund(&check, self.headers.get(IDEMPOTENCY_KEY)));
         self.update("/v1/refund", &check).await
     }
 
@@ -100,12 +100,12 @@ impl Client {
     /// Gives a key its whole capacity back.
     pub async fn reset(&self, limit: impl Into<Limit>, key: &str) -> Result<Refund, Error> {
         let all = Check::new(limit, key).cost(u64::MAX);
-        self.locally(|local| local.refund(&all));
+        self.locally(|local| local.refund(&all, None));
         self.update("/v1/reset", &json!({ "limit": all.limit, "key": all.key })).await
     }
 
     /// Calls `act` if the client counts by itself during an outage.
-    fn locally<T>(&self, act: impl FnOnce(&mut Local<'_>) -> T) -> Option<T> {
+    pub(crate) fn locally<T>(&self, act: impl FnOnce(&mut Local<'_>) -> T) -> Option<T> {
         self.memory().map(|memory| act(&mut memory.lock(&self.prefix)))
     }
 

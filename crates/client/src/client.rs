@@ -18,6 +18,8 @@ use crate::places::Places;
 use crate::prefix::Prefix;
 use crate::transport::{Endpoint, Lane, Timing};
 
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unavailable {
@@ -40,7 +42,10 @@ impl Unavailable {
             Self::Allow => ("pass uncounted", "passed uncounted"),
             Self::Deny => ("are denied", "were denied"),
             Self::Error => ("fail", "failed"),
-            Self::Local => ("are counted only in this process", "were counted only in this process"),
+            Self::Local => (
+                "are counted only in this process, or pass if it does not know their limit",
+                "were decided in this process",
+            ),
         }
     }
 }
@@ -182,7 +187,7 @@ impl Client {
         })?;
 
         let mut client = self.clone();
-        client.headers.insert("idempotency-key", value);
+        client.headers.insert(IDEMPOTENCY_KEY, value);
         Ok(client)
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::message::fitting;
 use crate::transport::Lane;
-use crate::{Client, Error};
+use crate::{Check, Client, Error};
 
 /// How much longer than a check these requests may take. They can be large, and the daemon writes them to its disk.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
@@ -131,6 +131,7 @@ impl Client {
 
     /// Lifts the ban of a key, on all nodes.
     pub async fn unban(&self, limit: &str, key: &str) -> Result<(), Error> {
+        self.locally(|local| local.forget(&Check::new(limit, key)));
         self.manage(Method::DELETE, &ban_path(limit, &self.prefix.before(key)), None).await
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::header::CONNECTION;
 use http::{HeaderMap, Method, Response, StatusCode};
 use serde_json::Value;
 
@@ -12,15 +13,15 @@ use crate::error::NoResponse;
 use crate::outage::WARNING_INTERVAL;
 use crate::transport::{self, Endpoint, Lane, Pool, Timing};
 
-/// The time between two probes of a node that has failed, and the timeout of each.
+/// The time between two probes of a node, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The nodes of a client, in order of preference. There is at least one.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     all: Arc<[Node]>,
-    /// The node to ask first, unless it is down.
-    pub preferred: usize,
+    /// The node to ask first, unless it is silent.
+    pub preferred: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -29,6 +30,8 @@ struct Node {
     pool: Pool,
     /// Set from a failure until the node is ready again.
     is_down: AtomicBool,
+    /// Whether it responds to nothing. A node that is only drained still serves its leases.
+    is_silent: AtomicBool,
     probed: Mutex<Option<Instant>>,
     warned: Mutex<Option<Instant>>,
 }
@@ -59,10 +62,11 @@ impl Nodes {
             url,
             pool: Pool::new(endpoint),
             is_down: AtomicBool::new(false),
+            is_silent: AtomicBool::new(false),
             probed: Mutex::default(),
             warned: Mutex::default(),
         };
-        Self { all: endpoints.into_iter().map(node).collect(), preferred: 0 }
+        Self { all: endpoints.into_iter().map(node).collect(), preferred: None }
     }
 
     /// Queues a request.
@@ -73,7 +77,11 @@ impl Nodes {
 
     /// The first node that is not down, or else the first of all. Leaves out those that were `tried`.
     fn choose(&self, tried: &[usize]) -> Option<usize> {
-        let mut untried = [self.preferred].into_iter().chain(0..self.all.len()).filter(|node| !tried.contains(node));
+        if self.preferred.is_some_and(|node| tried.is_empty() && !self.all[node].is_silent.load(Relaxed)) {
+            return self.preferred;
+        }
+
+        let mut untried = (0..self.all.len()).filter(|node| !tried.contains(node));
         for node in untried.clone() {
             if !self.all[node].is_down.load(Relaxed) {
                 return Some(node);
@@ -95,13 +103,22 @@ impl Nodes {
             let response =
                 all[node].pool.send(&Method::GET, "/readyz", &HeaderMap::new(), &[], timing).response().await;
             // a proxy that hides the route can't tell, so that counts as ready
-            if response.is_ok_and(|response| !response.status().is_server_error()) {
-                all[node].is_down.store(false, Relaxed);
-            }
+            let is_ready = response.is_ok_and(|response| !response.status().is_server_error());
+            all[node].is_down.store(!is_ready, Relaxed);
+            all[node].is_silent.fetch_and(!is_ready, Relaxed);
         });
     }
 
-    fn note_failure(&self, node: usize, cause: &str) {
+    /// A node that is about to stop still decides, but closes its connections.
+    fn note_response(&self, node: usize, response: &Response<Bytes>) {
+        if self.all.len() > 1 && response.headers().get(CONNECTION).is_some_and(|value| value == "close") {
+            self.probe_if_due(node);
+        }
+    }
+
+    fn note_failure(&self, node: usize, cause: &str, is_silent: bool) {
+        self.all[node].is_silent.store(is_silent, Relaxed);
+
         let Node { url, is_down, warned, .. } = &self.all[node];
         if self.all.len() > 1 && !is_down.swap(true, Relaxed) && is_due(warned, WARNING_INTERVAL) {
             tracing::warn!(
@@ -124,14 +141,17 @@ impl Call {
     pub async fn response(&mut self) -> Result<Response<Bytes>, NoResponse> {
         loop {
             let reply = match self.current.response().await {
-                Ok(response) if !response.status().is_server_error() => return Ok(response),
+                Ok(response) if !response.status().is_server_error() => {
+                    self.nodes.note_response(self.node, &response);
+                    return Ok(response);
+                }
                 failed => failed,
             };
             let (cause, is_safe) = match &reply {
                 Ok(response) => (response.status().to_string(), is_untaken(response)),
                 Err(failure) => (failure.cause.to_string(), failure.is_unsent),
             };
-            self.nodes.note_failure(self.node, &cause);
+            self.nodes.note_failure(self.node, &cause, reply.is_err() || !is_safe);
             self.tried.push(self.node);
 
             let Some(next) = self.nodes.choose(&self.tried).filter(|_| is_safe) else {

@@ -65,6 +65,20 @@ async fn the_client_returns_to_a_ready_node_and_a_lease_stays_with_its_own() {
 }
 
 #[tokio::test]
+async fn a_node_that_closes_its_connections_is_left_but_still_gets_its_settlements() {
+    let first = Daemon::with_limits();
+    let second = Daemon::start("tokens=1/d:5");
+    let client = client_of(&[&first.url, &second.url]).unavailable(Unavailable::Error);
+    let Ok(Leased::Granted(lease)) = client.lease(Check::new("tokens", "k").cost(100)).await else {
+        panic!("no lease")
+    };
+
+    first.drain();
+    until("charges move on", async || client.charge("tokens", "other", 1).await.unwrap().capacity == 5).await;
+    lease.settle(30).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_charge_whose_response_is_lost_goes_to_no_other_address() {
     let daemon = Daemon::with_limits();
     let relay = Relay::to(&daemon, Duration::ZERO).await;

@@ -68,3 +68,18 @@ async fn a_denied_batch_takes_nothing_and_tokens_come_back() {
         until("the decision changes", async || client.check(&check).await.unwrap().allowed == allowed).await;
     }
 }
+
+#[tokio::test]
+async fn a_charge_counts_once_also_at_a_drained_node() {
+    let mut daemon = Daemon::with_limits();
+    let client = daemon.client().unavailable(Unavailable::Local);
+    daemon.drain();
+    client.check(&Check::new(rule("9/d"), "ann").cost(0)).await.unwrap();
+    client.charge(rule("9/d"), "ann", 2).await.unwrap();
+
+    daemon.kill();
+    for _ in 0..3 {
+        assert!(client.charge_once(rule("9/d"), "ann", 3, "job").await.is_err());
+    }
+    assert_eq!(passed(&client, Check::new(rule("9/d"), "ann")).await, 4);
+}

@@ -5,7 +5,7 @@ import re
 import ssl
 from collections.abc import Sequence
 
-from .endpoint import Endpoint
+from .endpoint import Endpoint, split_token
 
 DEFAULT_URL = "http://127.0.0.1:8470"
 
@@ -18,6 +18,8 @@ def endpoints(url: str | Sequence[str] | None, token: str | None, tls: ssl.SSLCo
     if not urls:
         raise ValueError("the url is an empty list, it must have an address like http://host:port")
 
+    if token is None:
+        token = next((found for _, found in map(split_token, urls) if found), None)
     return [Endpoint(one, token, tls, _variable("SPILLGATE_TOKEN") if one in trusted else None) for one in urls]
 
 

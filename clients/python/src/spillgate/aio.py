@@ -182,6 +182,8 @@ class AsyncClient(Base):
 
     async def unban(self, limit: str | Rule, key: Key) -> None:
         """Lift the ban of a key, and keep its count."""
+        if self._local:
+            self._local.forget({"limit": limit, "key": key})
         await self._content(calls.unban(limit, key))
 
     def list_bans(self, limit: str = "") -> AsyncIterator[Ban]:
@@ -241,6 +243,8 @@ class AsyncClient(Base):
                 if not self._passes_on(node, error, others):
                     raise self._no_response(node, error) from error.__cause__ or error
             else:
+                if response.closes and others:  # A node that is about to stop still decides.
+                    node.probe_if_due()
                 if response.status < 500 or not self._passes_on(node, response, others):
                     return response._replace(node=node.index) if node.index else response
 

@@ -117,6 +117,7 @@ class Base:
             self._outage.note_failed_node(node.endpoint.name, cause)
 
         is_untaken = failure.is_untaken if isinstance(failure, Response) else isinstance(failure, UnsentError)
+        node.is_silent = not (is_untaken and isinstance(failure, Response))
         return is_untaken and bool(others)
 
     def _no_response(self, node: Node, cause: OSError) -> SpillgateError:

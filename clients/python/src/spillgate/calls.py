@@ -33,8 +33,8 @@ class Call(NamedTuple):
     idempotency_key: str | None = None
     key: str | None = None
     """What stands for `{key}` in the path."""
-    node: int = 0
-    """The index of the address to ask first, unless that node is down."""
+    node: int | None = None
+    """The index of the address to ask first, unless that node is silent."""
 
     @property
     def is_check(self) -> bool:

@@ -178,6 +178,8 @@ class Client(Base):
 
     def unban(self, limit: str | Rule, key: Key) -> None:
         """Lift the ban of a key, and keep its count."""
+        if self._local:
+            self._local.forget({"limit": limit, "key": key})
         self._content(calls.unban(limit, key))
 
     def list_bans(self, limit: str = "") -> Iterator[Ban]:
@@ -233,6 +235,8 @@ class Client(Base):
                 if not self._passes_on(node, error, others):
                     raise self._no_response(node, error) from error.__cause__ or error
             else:
+                if response.closes and others:  # A node that is about to stop still decides.
+                    node.probe_if_due()
                 if response.status < 500 or not self._passes_on(node, response, others):
                     return response._replace(node=node.index) if node.index else response
 

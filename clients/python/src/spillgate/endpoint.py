@@ -25,6 +25,7 @@ class Endpoint:
         """Send the `token`, or else the one in the URL, or else the `default_token`."""
         url, own_token = split_token(url)
         token = (own_token or default_token) if token is None else token
+        url = url.partition("?")[0]
         self.name = url
         """The URL for messages. It has no token."""
 
@@ -37,7 +38,9 @@ class Endpoint:
             self.port = parts.port or (443 if parts.scheme == "https" else 80)
         except ValueError as error:
             raise ValueError(message) from error
-        if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("(?!.*[,;])[!-~]+", self.host))):
+        if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("[!-~]+", self.host))):
+            raise ValueError(message)
+        if not self.path and re.search("[,; ]", url):  # The rest of a list lacks its scheme.
             raise ValueError(message)
         if tls and parts.scheme != "https":
             raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")

@@ -43,7 +43,7 @@ class Holding:
         self._ttl = self._asked = self._expires = 0.0
         self._process: int | None = None
         self._has_ended = self._is_settled = False
-        self._node = 0
+        self._node: int | None = None
         """The node that has granted the lease. Without a cluster, no other knows it."""
         self._may_be_booked = False
         """Whether one of several nodes may have booked an attempt to end the lease, without a response."""

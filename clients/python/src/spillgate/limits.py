@@ -6,6 +6,8 @@ scheme, turns TLS on. `spillgate://:TOKEN@a:8470,b:8470` has a token and two nod
 environment names them.
 """
 
+import re
+import ssl
 from typing import Any, TypeVar, cast
 
 from limits import storage
@@ -157,10 +159,15 @@ class AsyncSpillgateStorage(
 def connect(
     kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
 ) -> tuple[C, Strategies]:
-    uri, token = split_token(uri)
-    if options.get("token") is None:
-        options["token"] = token
-    options.setdefault("url", _urls(uri, has_tls=bool(options.get("tls"))))
+    if uri.partition(":")[0].lower().endswith("+https") and not options.get("tls"):
+        options["tls"] = ssl.create_default_context()
+
+    urls = []
+    for part in re.split(r",\s*(?=[\w+]+://)", uri):
+        address, token = split_token(part)
+        options["token"] = options.get("token") or token
+        urls += _urls(address, "https" if options.get("tls") else "http")
+    options.setdefault("url", urls or None)
 
     client = kind(unavailable=unavailable, **options)
     if unavailable != "local":
@@ -168,13 +175,11 @@ def connect(
     return client, Strategies(key_prefix, unavailable)
 
 
-def _urls(uri: str, *, has_tls: bool) -> list[str] | None:
-    """Return the addresses in a storage's URI, or None if it has none."""
+def _urls(uri: str, scheme: str) -> list[str]:
+    """Return the URLs of the hosts and sockets in a storage's URI."""
     own_scheme, _, rest = uri.partition(":")
-    rest = rest.removeprefix("//")
-    if rest.startswith("/"):
-        return [f"unix:{rest}"]
+    if "spillgate" not in own_scheme.lower():
+        return [uri]
 
-    scheme = "https" if own_scheme.lower().endswith("+https") or has_tls else "http"
-    hosts = [host.strip().removeprefix(f"{own_scheme}://") for host in rest.split(",")]
-    return [f"{scheme}://{host}" for host in hosts if host] or None
+    places = [place.strip() for place in rest.removeprefix("//").split(",")]
+    return [f"unix:{place}" if place.startswith("/") else f"{scheme}://{place}" for place in places if place]

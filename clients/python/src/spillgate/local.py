@@ -65,28 +65,50 @@ class Local:
         """The largest policy of each limit, and whether the limit is a dry run."""
         self._denials = Recent[list[Denial]]()
         self._counts = Recent[Count]()
+        self._idempotency_keys = Recent[bool]()
+        self._is_deciding = False
+        """Whether the process has decided the last check."""
 
     def observe(self, call: Call, content: Any, head: bytes) -> None:
         """Learn from a node's response."""
+        if not call.is_check:
+            # A drained node takes charges, although it decides no checks.
+            if self._is_deciding or call.path != "/v1/charge":
+                self.carry_out(call)
+            return
+
         asked = call.content or {}
         with self.lock:
-            if not call.is_check:
-                self._give_back(call)
-                return
+            self._is_deciding = False
             for check, decision in zip(asked.get("checks", [asked]), content.get("results", [content]), strict=False):
                 self._learn(check, decision, head)
 
     def carry_out(self, call: Call) -> None:
-        """Apply a charge, a refund or a reset that got no response."""
+        """Apply a charge, a refund or a reset, unless it is a retry."""
+        if not call.content or call.path not in ("/v1/charge", "/v1/refund", "/v1/reset"):
+            return
+
         with self.lock:
-            if call.content and call.path == "/v1/charge":
+            if self._idempotency_keys.get(call.idempotency_key, False):
+                return
+            self._idempotency_keys.set(call.idempotency_key, call.idempotency_key is not None)
+
+            if call.path == "/v1/charge":
                 self.decide(call.content, counts_denial=True)
-            self._give_back(call)
+            else:
+                self.forget(call.content)
+                self._lower(call.content, call.content.get("cost", math.inf))
+
+    def forget(self, check: Asked) -> None:
+        """Forget the denials of a key."""
+        with self.lock:
+            self._denials.entries.pop(_id(check), None)
 
     def decide(self, check: Asked, *, counts_denial: bool = False) -> Verdict:
         """Decide a check. With `counts_denial`, its cost is taken in any case."""
         cost = check.get("cost", 1)
         with self.lock:
+            self._is_deciding = True
             seen, is_dry_run = self._limits.get(_name(check), (None, False))
             denial = self._denial(check)
             if denial and (not is_dry_run or denial.reason == "banned"):
@@ -132,12 +154,7 @@ class Local:
             others = [old for old in self._denials.get(_id(check), []) if (old.terms, old.cost) != (new.terms, cost)]
             self._denials.set(_id(check), [new, *others][:DENIALS_MAX])
         elif allowed and self._denial(check):
-            del self._denials.entries[_id(check)]
-
-    def _give_back(self, call: Call) -> None:
-        if call.content and call.path in ("/v1/refund", "/v1/reset"):
-            self._denials.entries.pop(_id(call.content), None)
-            self._lower(call.content, call.content.get("cost", math.inf))
+            self.forget(check)
 
     def _lower(self, check: Asked, cost: float) -> None:
         if count := self._counts.entries.get(_id(check)):

@@ -9,7 +9,7 @@ from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker, ask
 from .endpoint import Endpoint
 
 PROBE_PAUSE = 1
-"""The seconds between two probes of a node that has failed."""
+"""The seconds between two probes of a node."""
 
 
 class Node:
@@ -19,12 +19,14 @@ class Node:
         self.breaker = CircuitBreaker(endpoint, timeout)
         self.is_down = False
         """Set from a failure until the node is ready again."""
+        self.is_silent = False
+        """Whether it responds to nothing. A node that is only drained still serves its leases."""
         self._probe_timeout = max(timeout, PROBE_TIMEOUT)
         self._probe_at = 0.0
 
     def probe_if_due(self) -> None:
         """Begin to find out whether the node is ready. Requests call this, so an unused client keeps no thread."""
-        if not self.is_down or time.monotonic() < self._probe_at:
+        if time.monotonic() < self._probe_at:
             return
 
         self._probe_at = math.inf
@@ -37,14 +39,16 @@ class Node:
         with suppress(OSError):
             # A proxy that hides the route can't tell, so that counts as ready.
             self.is_down = ask(self.endpoint, self._probe_timeout, "/readyz") >= 500
+            self.is_silent &= self.is_down
         self._probe_at = time.monotonic() + PROBE_PAUSE
 
 
-def in_order(nodes: list[Node], preferred: int) -> list[Node]:
+def in_order(nodes: list[Node], preferred: int | None) -> list[Node]:
     """Return the nodes in the order in which a request tries them. Those that are down come last."""
-    if preferred == 0 and not nodes[0].is_down:
+    if not preferred and not nodes[0].is_down:
         return nodes
 
     for node in nodes:
-        node.probe_if_due()
-    return sorted(nodes, key=lambda node: (node.is_down, node.index != preferred))
+        if node.is_down:
+            node.probe_if_due()
+    return sorted(nodes, key=lambda node: (node.index != preferred or node.is_silent, node.is_down))

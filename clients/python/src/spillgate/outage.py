@@ -10,12 +10,17 @@ from .types import SpillgateError, Unavailable
 
 WARNING_PAUSE = 60
 """The least seconds between two warnings. A daemon that comes and goes must not flood the log either."""
+RECOVERY_TIME = 1
+"""Failures that are fewer seconds apart belong to one outage, even if other calls succeed between them."""
 
 CONSEQUENCES = {
     "allow": ("pass uncounted", "passed uncounted"),
     "deny": ("are denied", "were denied"),
     "error": ("fail", "failed"),
-    "local": ("are counted only in this process", "were counted only in this process"),
+    "local": (
+        "are counted only in this process, or pass if it does not know their limit,",
+        "were decided in this process",
+    ),
 }
 """What happens to requests during an outage, and what has happened to them afterwards."""
 
@@ -32,6 +37,9 @@ class Outage:
         self.count = 0
         self._reported = 0
         """The count when the end of an outage was last logged."""
+        self._failed_at = -math.inf
+        self._has_decided = False
+        """Whether a node has decided a request since then."""
         self._happens, self._has_happened = CONSEQUENCES[unavailable]
         self._logged = dict.fromkeys(["outage", "callback", "end", "node"], -math.inf)
 
@@ -39,7 +47,13 @@ class Outage:
         """Take note of a call that has failed, unless the daemon has rejected it."""
         if not error.unavailable:
             return
+
+        if self._has_recovered():
+            self._logged["outage"] = -math.inf
+        self._failed_at = time.monotonic()
+        self._has_decided = False
         self.count += 1
+
         if self._is_due("outage"):
             # The log gets only the text, because a handler that keeps the error would keep the client too.
             text = "%s; requests %s until it answers, as the option `unavailable` decides (calls so far: %d)"
@@ -54,7 +68,8 @@ class Outage:
 
     def note_decision(self) -> None:
         """Take note that a node has decided a request, which ends an outage."""
-        if (missed := self.count - self._reported) and self._is_due("end"):
+        self._has_decided = True
+        if (missed := self.count - self._reported) and (self._is_due("end") or self._has_recovered()):
             self._reported += missed
             log.warning("spillgate answers again; calls that %s: %d", self._has_happened, missed)
 
@@ -64,6 +79,9 @@ class Outage:
             log.warning(
                 "spillgate at %s has failed, so the other addresses are asked until it is ready: %s", name, cause
             )
+
+    def _has_recovered(self) -> bool:
+        return self._has_decided and time.monotonic() - self._failed_at >= RECOVERY_TIME
 
     def _is_due(self, kind: str) -> bool:
         now = time.monotonic()

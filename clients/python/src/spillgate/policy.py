@@ -11,7 +11,7 @@ DAY = 86_400
 UNITS = {"ms|milli": 0.001, "s": 1, "m$|min": 60, "h": 3600, "d": DAY, "w": 7 * DAY}
 CALENDAR_UNITS = {"mo": 30 * DAY, "q": 91 * DAY, "y": 365 * DAY}
 FACTORS = {"k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9}
-RATE = re.compile(r"(\d[\d,]*(?:\.\d+)?) *([kMG]?)[a-z ]*?(?:/|per|[rq]p) *(\d+(?:\.\d+)?)? *([a-z]+)", re.IGNORECASE)
+RATE = re.compile(r"(\d[\d,]*(?:\.\d+)?) *([kMG]?)[a-z ]*?(?:/|per|[rq]p)([\d. a-z]+)", re.IGNORECASE)
 
 
 class Policy(NamedTuple):
@@ -34,12 +34,20 @@ def _defined(rate: str, burst: int | None, algorithm: str | None) -> Policy | No
     if not (parts := RATE.fullmatch(rate.strip().replace("_", ""))):
         return None
 
-    digits, factor, periods, word = parts.groups()
-    unit = next((unit for name, unit in (UNITS | CALENDAR_UNITS).items() if re.match(name, word.lower())), 0)
+    digits, factor, period = parts.groups()
     tokens = round(float(digits.replace(",", "")) * FACTORS.get(factor, 1))
     capacity = int(burst or tokens)
-    window = float(periods or 1) * unit * (capacity / tokens if tokens else 1)
+    window = _seconds(period) * (capacity / tokens if tokens else 1)
     return Policy(capacity, window, (algorithm or "bucket").endswith("bucket")) if window > 0 else None
+
+
+def _seconds(period: str) -> float:
+    """Read a time like `15m`, `1h30m` or `hour`."""
+    seconds = 0.0
+    for number, word in re.findall(r"(\d+(?:\.\d+)?)? *([a-z]+)", period.lower()):
+        unit = next((unit for name, unit in (UNITS | CALENDAR_UNITS).items() if re.match(name, word)), 0)
+        seconds += float(number or 1) * unit
+    return seconds
 
 
 def widened(known: Policy | None, decision: Decision, head: bytes) -> Policy | None:

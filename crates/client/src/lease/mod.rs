@@ -185,7 +185,7 @@ impl Client {
         let Some(id) = lease else { return Leased::Denied(decision) };
         // without a cluster, no other node knows the lease
         let mut client = self.clone();
-        client.nodes.preferred = node;
+        client.nodes.preferred = Some(node);
 
         let held = Arc::new(Held::new(client, id, Duration::from_millis(expires_in_ms)));
         let (end, ended) = oneshot::channel();

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::Response;
+use http::{HeaderValue, Response};
 use serde::Deserialize;
 
 use self::policy::{Policy, UNLIMITED};
@@ -30,6 +30,9 @@ struct State {
     limits: Recent<KnownLimit>,
     denials: Recent<Vec<Denial>>,
     counts: Recent<Count>,
+    idempotency_keys: Recent<()>,
+    /// Whether the process has decided the last check.
+    is_deciding: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -94,6 +97,7 @@ impl Memory {
         let policies = response.headers().get("ratelimit-policy").and_then(|value| value.to_str().ok());
 
         let mut local = self.lock(prefix);
+        local.state.is_deciding = false;
         for (i, check) in checks.iter().enumerate() {
             local.learn(check, seen.results.get(i).unwrap_or(&seen), policies.unwrap_or_default());
         }
@@ -103,6 +107,8 @@ impl Memory {
 impl Local<'_> {
     /// Decides a check. With `counts_denial`, its cost is taken in any case.
     pub fn decide(&mut self, check: &Check, counts_denial: bool) -> Counted {
+        self.state.is_deciding = true;
+
         let known = self.known(check);
         if let Some(denial) = self.denial(check).filter(|denial| denial.is_ban || !known.is_dry_run) {
             return denial.repeat(check, counts_denial);
@@ -135,11 +141,32 @@ impl Local<'_> {
         decisions
     }
 
+    /// Takes the cost of a charge during an outage. A drained node takes charges, although it decides no checks.
+    pub fn charge(&mut self, check: &Check, idempotency_key: Option<&HeaderValue>, has_failed: bool) {
+        if (has_failed || self.state.is_deciding) && self.is_new(idempotency_key) {
+            self.decide(check, true);
+        }
+    }
+
     /// Gives the cost back, and forgets the key's denials.
-    pub fn refund(&mut self, check: &Check) {
+    pub fn refund(&mut self, check: &Check, idempotency_key: Option<&HeaderValue>) {
+        if self.is_new(idempotency_key) {
+            self.forget(check);
+            self.lower(check);
+        }
+    }
+
+    /// Forgets the denials of a key.
+    pub fn forget(&mut self, check: &Check) {
         let id = self.key_id(check);
         self.state.denials.remove(id);
-        self.lower(check);
+    }
+
+    fn is_new(&mut self, idempotency_key: Option<&HeaderValue>) -> bool {
+        let Some(id) = idempotency_key.map(|key| self.state.hasher.hash_one(key)) else { return true };
+        let is_known = self.state.idempotency_keys.get(id).is_some();
+        self.state.idempotency_keys.insert(id, ());
+        !is_known
     }
 
     fn lower(&mut self, check: &Check) {

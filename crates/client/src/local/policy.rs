@@ -71,10 +71,19 @@ fn tokens(amount: &str) -> Option<f64> {
     Some((number * factor).round())
 }
 
-fn milliseconds(period: &str) -> Option<f64> {
-    let (number, word) = number_and_words(period).filter(|(_, word)| word.chars().all(char::is_alphabetic))?;
-    let word = if word == "m" { "min" } else { word };
-    UNITS.iter().find(|(name, _)| word.starts_with(name)).map(|(_, unit)| number * unit)
+/// Reads a time like `15m`, `1h30m` or `hour`.
+fn milliseconds(mut period: &str) -> Option<f64> {
+    let mut sum = 0.0;
+    while !period.is_empty() {
+        let (number, words) = number_and_words(period)?;
+        let (word, rest) = words.split_at(words.find(|c: char| !c.is_alphabetic()).unwrap_or(words.len()));
+        let word = if word == "m" { "min" } else { word };
+        let (_, unit) = UNITS.iter().find(|(name, _)| word.starts_with(name))?;
+
+        sum += number * unit;
+        period = rest;
+    }
+    Some(sum)
 }
 
 #[cfg(test)]
@@ -90,7 +99,7 @@ mod tests {
             ("10,000 requests/day", Some((10_000.0, DAY))),
             ("1M/month", Some((1e6, 30.0 * DAY))),
             ("0/250ms", Some((0.0, 250.0))),
-            ("5/1h30m", None),
+            ("5/1h30m", Some((5.0, 5_400_000.0))),
             ("5/0s", None),
             ("many", None),
         ] {

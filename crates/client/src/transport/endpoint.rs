@@ -55,9 +55,10 @@ impl Endpoint {
     }
 
     fn parse(url: &str, scheme: &Scheme, default_port: u16, socket: impl FnOnce(Uri) -> Socket) -> Option<Self> {
-        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(scheme))?;
+        // a separator is left if the rest of a list lacks its scheme
+        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(scheme) && !url.contains([',', ';']))?;
         let port = uri.port_u16().filter(|port| *port != default_port).map(|port| format!(":{port}"));
-        let host = format!("{}{}", uri.host().filter(|host| !host.contains([',', ';']))?, port.unwrap_or_default());
+        let host = format!("{}{}", uri.host()?, port.unwrap_or_default());
         Some(Self { host, base: uri.path().trim_end_matches('/').to_owned(), socket: socket(uri) })
     }
 
