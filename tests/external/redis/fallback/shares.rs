@@ -54,7 +54,9 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
     asks_beside_others(&daemons[2]).await;
     for limit in SLOW_LIMITS {
         let counted = daemons[2].post("/v1/count", json!({"limit": limit, "key": "k", "cost": 40})).await.unwrap();
-        assert_eq!((&counted["allowed"], &counted["used"]), (&json!(false), &json!(40)), "{limit}");
+        assert_eq!((&counted["allowed"], &counted["used"]), (&json!(false), &json!(0)), "{limit}");
+        let charged = daemons[2].post("/v1/charge", json!({"limit": limit, "key": "k", "cost": 40})).await.unwrap();
+        assert_eq!(charged["remaining"], 20, "{limit}");
         assert_eq!(check(&daemons[2], limit, "idle", 40).await["allowed"], false);
     }
     relay.split(&["a"], &["b"]);

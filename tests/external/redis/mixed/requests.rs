@@ -76,9 +76,12 @@ impl Trial {
                 compare(&post(daemon, "charge", body).await?, &json!({"remaining": account.left()}))
             }
             Kind::Count => {
-                let (allowed, response) = (cost <= account.left(), post(daemon, "count", body).await?);
-                account.used += cost;
-                let allowed = if is_apart && allowed { response["allowed"].clone() } else { json!(allowed) };
+                let fits = cost <= account.left();
+                let response = post(daemon, "count", body).await?;
+                let allowed = fits && (!is_apart || response["allowed"] == true);
+                if allowed || !fits {
+                    account.used += cost;
+                }
                 compare(&response, &json!({"allowed": allowed, "used": account.used}))
             }
             Kind::Refund => {
