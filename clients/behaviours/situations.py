@@ -240,6 +240,8 @@ def down_with_second(app):
     with node(app):
         pass
     with node(app, {"http": app.ports["8480"], "resp": free_port()}):
+        # a gateway's health check needs a moment
+        until("all requests go to the second node", lambda: all(is_denied(app.get("spent")) for _ in range(30)))
         result = is_limited(app)
     until("a request passes without both", lambda: app.get("spent").status == 200)
     return result

@@ -61,7 +61,7 @@ local socket = ngx.socket.tcp()
 local head, cause = exchange(socket, request_for(rule))
 local response = {}
 for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
-    response[name] = value
+    response[name:lower()] = value
 end
 local has_body = response["content-length"] ~= "0"
 -- an error has a body, and lacks the mark of a denial
