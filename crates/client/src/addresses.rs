@@ -35,8 +35,9 @@ pub(crate) fn split(list: &str) -> Vec<&str> {
 /// Splits `scheme://:TOKEN@host` into the URL without the token, and the token. That may have slashes.
 pub(crate) fn split_token(url: &str) -> (String, Option<String>) {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
-    let Some((credentials, host)) = rest.rsplit_once('@').filter(|_| !url.starts_with("unix:")) else {
-        return (url.to_owned(), None);
+    let (credentials, host) = match rest.rsplit_once('@') {
+        Some(parts) if !url.starts_with("unix:") => parts,
+        _ => return (url.to_owned(), None),
     };
 
     let token =

@@ -144,7 +144,9 @@ impl Client {
             response = send(waited, Timing { lane: Lane::Alone, ..timing }).response().await.map_err(unavailable)?;
         }
 
-        if let Some(memory) = self.memory().filter(|_| response.status() == StatusCode::OK) {
+        if let Some(memory) = self.memory()
+            && response.status() == StatusCode::OK
+        {
             memory.observe(&self.prefix, checks, &response);
         }
         parse(Ok(response), &self.prefix)

@@ -154,7 +154,8 @@ impl Call {
             self.nodes.note_failure(self.node, &cause, reply.is_err() || !is_safe);
             self.tried.push(self.node);
 
-            let Some(next) = self.nodes.choose(&self.tried).filter(|_| is_safe) else {
+            let next = if is_safe { self.nodes.choose(&self.tried) } else { None };
+            let Some(next) = next else {
                 return reply.map_err(|failure| failure.cause);
             };
             self.node = next;
