@@ -15,3 +15,4 @@ mod shutdown;
 pub mod storage;
 pub mod telemetry;
 mod text;
+mod timeout;

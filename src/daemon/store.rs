@@ -90,6 +90,7 @@ impl Store {
                     switched_over: view.switches.0,
                     switched_back: view.switches.1,
                     last_error: view.last_error,
+                    request_error: view.request_error,
                 };
                 DeciderView { mode: view.mode.as_str(), store: Some(store), memcached: Vec::new() }
             }

@@ -56,14 +56,20 @@ fn readiness(cluster: &Cluster) -> Check {
 
 fn redis(redis: &Redis) -> Check {
     let address = printable(&redis.address);
-    let finding = (redis.state == "down").then(|| {
+    let outage = (redis.state == "down").then(|| {
         let reason = redis.last_error.as_ref().map(|error| format!(": {}", one_line(error))).unwrap_or_default();
         Finding::new(
             format!("Redis at {address} does not respond{reason}"),
             "Repair Redis or its [redis] section. Until then the nodes decide by themselves.",
         )
     });
-    Check::new("redis", format!("{address} responds"), finding)
+    let rejection = redis.request_error.as_ref().map(|error| {
+        Finding::new(
+            format!("Redis at {address} rejects requests: {}", one_line(error)),
+            "Remove the cause of that error. Until then, each node decides those requests by itself.",
+        )
+    });
+    Check::new("redis", format!("{address} responds"), rejection.or(outage))
 }
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {

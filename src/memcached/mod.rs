@@ -14,7 +14,6 @@ mod job;
 mod probe;
 mod round;
 mod server;
-mod timeout;
 mod tls;
 
 use std::sync::Arc;

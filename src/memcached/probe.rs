@@ -12,9 +12,9 @@ use spillgate_core::view::PeerState;
 use spillgate_core::wire::Revision;
 
 use super::connection::{Connection, Write, Written};
-use super::timeout::within;
 use crate::driver::Driver;
 use crate::text::printable;
+use crate::timeout::within;
 
 const VALUE: &[u8] = b"probe";
 const EXPIRY_SECONDS: u64 = 60;

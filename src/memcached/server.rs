@@ -16,10 +16,10 @@ use super::health::Health;
 use super::job::{Job, Reply};
 use super::probe::{Flaw, Probe, warning_of_name};
 use super::round::{Decided, Step, Waiting};
-use super::timeout::within;
 use crate::config::MemcachedSection;
 use crate::driver::Driver;
 use crate::responses::MemcachedServer;
+use crate::timeout::within;
 
 /// The most counts in a round, so that a busy server still responds in time.
 const ROUND_COUNTS_MAX: usize = 128;

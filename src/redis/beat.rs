@@ -1,5 +1,6 @@
 //! Runs beside the checks: sends heartbeats, and lets the node switch between Redis and its peers.
 
+use futures_util::FutureExt as _;
 use spillgate_core::node::Heartbeats;
 use spillgate_core::store::{Decider, Presences, TICK_EVERY};
 use spillgate_redis::presences;
@@ -7,9 +8,12 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::connection::Connection;
 use super::{RedisError, Session};
+use crate::timeout::within;
 
 /// After this many failed heartbeats in a row, the node connects anew, because the client library may be stuck.
 const BEATS_LOST_MAX: u32 = 20;
+/// While all is well, one of this many heartbeats has a trial check. Some hosts bill each command.
+const BEATS_PER_TRIAL: u32 = 20;
 
 impl Session {
     pub(super) async fn beat(&self) {
@@ -30,13 +34,18 @@ impl Session {
     async fn beat_on(&self, connection: &Connection) {
         let store = self.store();
         let mut heartbeats = Heartbeats::default();
+        let mut beats_since_trial = 0;
         loop {
             heartbeats.begin(store);
             if !store.status().is_up {
                 self.redis.scripts.forget_stored();
+                beats_since_trial = 0;
             }
 
-            match self.beat_once(connection).await {
+            let reply = self.beat_once(connection, beats_since_trial == 0).await;
+            beats_since_trial = if reply.is_ok() { (beats_since_trial + 1) % BEATS_PER_TRIAL } else { 0 };
+
+            match reply {
                 // the node is connecting to another server
                 Ok(_) if self.connection().is_none() => {}
                 Ok(presences) => {
@@ -46,7 +55,12 @@ impl Session {
                     }
                 }
                 Err(error) => {
-                    let lost = heartbeats.note_lost(store, matches!(error, RedisError::Timeout(_)), self.now());
+                    let is_late = matches!(error, RedisError::Timeout(_));
+                    if !is_late {
+                        self.redis.failures.lock().note_outage();
+                    }
+
+                    let lost = heartbeats.note_lost(store, is_late, self.now());
                     self.note_failure(&error);
                     // the address may stand for another server by now. A Redis Cluster redirects by itself
                     if lost >= BEATS_LOST_MAX || error == RedisError::ReadOnly && !connection.is_cluster() {
@@ -59,17 +73,17 @@ impl Session {
         }
     }
 
-    async fn beat_once(&self, connection: &Connection) -> Result<Presences, RedisError> {
+    async fn beat_once(&self, connection: &Connection, has_trial: bool) -> Result<Presences, RedisError> {
         let scripts = &self.redis.scripts;
         let caller = &self.redis.caller;
         let timeout = self.redis.target.timeout;
-        let run = async |call| match tokio::time::timeout(timeout, connection.run(scripts.of(&call), &call)).await {
+        let run = async |call| match within(timeout, connection.run(scripts.of(&call), &call).map(Ok)).await {
             Ok(reply) => reply,
             Err(_) => Err(RedisError::Timeout(timeout)),
         };
 
         // Redis may accept heartbeats and still reject checks; the others must not believe then that Redis decides here
-        let trial = run(caller.trial()).await;
+        let trial = if has_trial { run(caller.trial()).await.map(drop) } else { Ok(()) };
         let mut heartbeat = self.store().heartbeat(self.now());
         if trial.is_err() {
             heartbeat.decider = Decider::Nodes;

@@ -9,7 +9,7 @@ use spillgate_core::node::Backlog;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Session;
-use super::job::{Job, Waiting};
+use super::job::Waiting;
 
 /// How often the node looks whether it has something to report.
 const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -38,13 +38,17 @@ impl Session {
 
     /// Searches the table for keys to report. Returns the CPU time of the search.
     async fn report_backlog(&self, mut backlog: Backlog) -> Duration {
+        // a flood of denied counts causes reports all the time, and these must not delay the checks
+        let beside_checks = (self.redis.target.queries_in_time() / 4).clamp(1, UNDER_WAY_MAX);
+        let at_once = if backlog.restores() { UNDER_WAY_MAX } else { beside_checks };
+
         let mut searched = Duration::ZERO;
         loop {
             let start = Instant::now();
             let keys = self.store().next_to_report(&mut backlog, self.now());
             searched += start.elapsed();
             let Some(keys) = keys else { return searched };
-            for some in keys.chunks(UNDER_WAY_MAX) {
+            for some in keys.chunks(at_once) {
                 self.report(some).await;
             }
             tokio::task::consume_budget().await;
@@ -73,11 +77,11 @@ impl Session {
     /// Sends the report on a key, even if Redis does not count as up yet.
     fn start_report(&self, rule: &Arc<Rule>, key: &str) -> Option<Waiting> {
         let _sending = self.redis.sending.lock();
-        let job = self.job([key], vec![self.store().report_query(rule, key, self.now())?]);
+        let query = self.store().report_query(rule, key, self.now())?;
         let Some(connection) = self.connection() else {
-            job.undo_query();
+            self.store().note_unanswered(&query);
             return None;
         };
-        Job::start_all(vec![job], &connection).pop()
+        Some(self.send(&[key], vec![query], &connection))
     }
 }

@@ -1,5 +1,6 @@
 //! Runs beside the checks: connects to Redis whenever there is no connection, and follows each change of the primary.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -74,6 +75,7 @@ impl Session {
         };
 
         tracing::info!(address, cluster = connection.is_cluster(), "connected to Redis");
+        self.redis.has_slots.store(connection.is_cluster(), Relaxed);
         self.set_connection(Some(connection));
         self.redis.is_connected.notify_one();
         Ok(())

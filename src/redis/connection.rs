@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use redis::aio::{ConnectionManager, ConnectionManagerConfig};
+use redis::aio::{ConnectionManager, ConnectionManagerConfig, MultiplexedConnection};
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ErrorKind, InfoDict, RedisConnectionInfo, RedisResult, ServerErrorKind, Value,
 };
+use spillgate_core::store::queries_in_time;
 use spillgate_redis::Call;
 
 use super::RedisError;
@@ -25,16 +26,19 @@ const REPORT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUTS: u32 = 4;
 /// The most requests that wait for replies at once.
 const UNDER_WAY_MAX: usize = 4096;
-/// The part of the timeout for each query under way. Redis runs one script after another, each in about 100 µs, and
-/// the rest is for the network and for other nodes.
-const TIME_PER_QUERY: Duration = Duration::from_micros(500);
+/// The number of slots at which a node looks for further servers behind one address.
+const SERVER_PROBES: u32 = 24;
 /// The most redirections to follow for one request. A slot may move more than once.
 const REDIRECTIONS_MAX: u32 = 3;
 
 /// A connection. Clones share it.
 #[derive(Clone)]
 pub(super) enum Connection {
-    Single(ConnectionManager),
+    Single {
+        manager: ConnectionManager,
+        /// Whether the address is known to stand for one server, and for no proxy before several.
+        is_one_server: bool,
+    },
     Cluster(ClusterConnection),
 }
 
@@ -84,11 +88,16 @@ impl Connection {
             .set_number_of_retries(1)
             .set_concurrency_limit(UNDER_WAY_MAX)
             .set_pipeline_buffer_size(UNDER_WAY_MAX);
-        Ok(Self::Single(ConnectionManager::new_with_config(client, config).await?))
+        let is_one_server = is_one_server(&mut plain).await?;
+        Ok(Self::Single { manager: ConnectionManager::new_with_config(client, config).await?, is_one_server })
     }
 
     pub(super) const fn is_cluster(&self) -> bool {
         matches!(self, Self::Cluster(_))
+    }
+
+    pub(super) const fn is_one_server(&self) -> bool {
+        matches!(self, Self::Single { is_one_server: true, .. })
     }
 
     /// Runs a script by its hash, or by its text if Redis does not have it.
@@ -112,7 +121,7 @@ impl Connection {
 
     async fn send(&self, command: &Cmd) -> RedisResult<Value> {
         match self {
-            Self::Single(connection) => command.query_async(&mut connection.clone()).await,
+            Self::Single { manager, .. } => command.query_async(&mut manager.clone()).await,
             Self::Cluster(connection) => command.query_async(&mut connection.clone()).await,
         }
     }
@@ -131,7 +140,7 @@ impl Target {
 
     /// How many queries may be under way before pipelines send no more. The others' requests need room too.
     pub(super) fn queries_in_time(&self) -> usize {
-        (self.timeout.div_duration_f64(TIME_PER_QUERY) as usize).min(UNDER_WAY_MAX / 2)
+        queries_in_time(self.timeout.into()).min(UNDER_WAY_MAX / 2)
     }
 
     fn cluster_client(&self) -> RedisResult<ClusterClient> {
@@ -163,6 +172,27 @@ async fn is_sentinel(target: &Target, client: &Client, config: &AsyncConnectionC
         }
     }
     false
+}
+
+/// Whether scripts for keys of many slots all run in one process. Some proxies send a script to the server of its first key,
+/// without an error. Its other keys would get a second count there.
+///
+/// # Errors
+/// The server is still loading its data, and can't tell yet.
+async fn is_one_server(connection: &mut MultiplexedConnection) -> Result<bool, RedisError> {
+    let mut probes = redis::pipe();
+    for number in 0..SERVER_PROBES {
+        let script = "return string.match(redis.call('INFO', 'server'), 'run_id:%x+')";
+        probes.cmd("EVAL").arg(script).arg(2).arg(format!("spillgate:{{{number}}}:probe")).arg("spillgate:probe");
+    }
+
+    match probes.query_async::<Vec<String>>(connection).await {
+        Ok(processes) => Ok(processes.iter().all(|process| *process == processes[0])),
+        Err(error) if error.to_string().contains("is loading") => {
+            Err(RedisError::NotReady("it is loading its data".into()))
+        }
+        Err(_) => Ok(false),
+    }
 }
 
 /// Whether the reply to `INFO` names a cluster. A user without permission for INFO sees no cluster.

@@ -38,6 +38,9 @@ pub enum RedisError {
     /// Another program uses a key of spillgate.
     #[error("a key that begins with spillgate: holds a value that is not spillgate's: {0}; delete it")]
     Foreign(String),
+    /// Redis is sharded, and the keys of a script are in different slots.
+    #[error("rejects keys of different slots: {0}; its hashing policy must respect hash tags like {{user}}")]
+    CrossSlot(String),
     /// Redis is in a failover or a restart, or is moving slots.
     #[error("is not ready to decide: {0}")]
     NotReady(String),
@@ -68,8 +71,10 @@ impl From<redis::RedisError> for RedisError {
             (ErrorKind::AuthenticationFailed | ErrorKind::Server(ServerErrorKind::NoPerm), _)
             | (_, Some("NOAUTH" | "WRONGPASS")) => Self::NotLetIn(text),
             (_, Some("OOM")) => Self::OutOfMemory(text),
-            (_, Some("WRONGTYPE" | "FOREIGN")) => Self::Foreign(text),
+            (_, Some("WRONGTYPE")) => Self::Foreign(text),
             (ErrorKind::Server(ServerErrorKind::ReadOnly), _) => Self::ReadOnly,
+            // some servers write ERR before the code
+            _ if text.to_ascii_uppercase().contains("CROSSSLOT") => Self::CrossSlot(text),
 
             // the library passes on only the text of an error of TLS
             _ if text.contains("CaUsedAsEndEntity") => Self::SelfSigned,

@@ -1,57 +1,43 @@
-//! Requests to Redis. Each runs in its own task, so that its reply counts even if the caller no longer waits for it.
+//! A request to Redis. Its reply counts even if the caller no longer waits for it.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::collections::BTreeSet;
 
-use futures_util::FutureExt as _;
-use futures_util::future::join_all;
 use spillgate_core::store::{StoreQuery, StoreReply};
-use spillgate_redis::{Call, replies};
+use spillgate_redis::{FOREIGN, replies};
 use tokio::sync::oneshot;
-use tokio::task::unconstrained;
 
-use super::connection::Connection;
 use super::{Outcome, RedisError, Session};
 
-/// Queries that one script carries out.
+/// Queries that Redis carries out together or not at all.
 pub(super) struct Job {
     pub(super) session: Session,
-    pub(super) call: Call,
     pub(super) queries: Vec<StoreQuery>,
+    /// Whether the job's call has keys that may be in different slots.
+    pub(super) has_several_keys: bool,
 }
 
 pub(super) type Reply = Result<Vec<StoreReply>, RedisError>;
+/// Passes a reply to its [`Waiting`].
+pub(super) type ReplySender = oneshot::Sender<(Job, Reply)>;
 
 impl Job {
-    /// Sends the requests. Redis gets them in this order, and before those of a later call.
-    pub(super) fn start_all(jobs: Vec<Self>, connection: &Connection) -> Vec<Waiting> {
-        let (waiting, work): (Vec<_>, Vec<_>) = jobs.into_iter().map(|job| job.prepare(connection.clone())).unzip();
-        let mut work = Box::pin(join_all(work));
-        // the first poll puts the requests into the connection's queue, and tasks may begin in any order
-        if unconstrained(&mut work).now_or_never().is_none() {
-            tokio::spawn(work);
+    /// Passes on the job's `text` from the reply of its script.
+    pub(super) fn finish(self, text: Result<String, RedisError>, sender: ReplySender) {
+        let reply = text.and_then(|text| {
+            if text.ends_with(FOREIGN) {
+                return Err(RedisError::Foreign(format!("it is a count of limit {}", self.limits())));
+            }
+            replies(&self.queries, &[text]).ok_or(RedisError::Reply)
+        });
+
+        // the caller has another response already, or has disconnected
+        if let Err((job, reply)) = sender.send((self, reply)) {
+            job.come_late(reply);
         }
-        waiting
     }
 
-    fn prepare(self, connection: Connection) -> (Waiting, impl Future<Output = ()> + Send + 'static) {
-        let (sender, receiver) = oneshot::channel();
-        let work = async move {
-            self.session.redis.under_way.fetch_add(self.queries.len(), Relaxed);
-            let script = self.session.redis.scripts.of(&self.call);
-            // requests that are sent again with the script's text would lose their order
-            let reply = if script.is_stored.load(Relaxed) {
-                connection.run(script, &self.call).await
-            } else {
-                connection.run_in_full(&self.call).await.inspect(|_| script.is_stored.store(true, Relaxed))
-            };
-            self.session.redis.under_way.fetch_sub(self.queries.len(), Relaxed);
-            let reply = reply.and_then(|words| replies(&self.queries, &words).ok_or(RedisError::Reply));
-            // the caller has another response already, or has disconnected
-            if let Err((job, reply)) = sender.send((self, reply)) {
-                job.come_late(reply);
-            }
-        };
-        (Waiting(receiver), work)
+    fn limits(&self) -> String {
+        Vec::from_iter(BTreeSet::from_iter(self.queries.iter().map(|query| query.rule.limit()))).join(" or ")
     }
 
     /// Notes that Redis may not have received the request.

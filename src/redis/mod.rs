@@ -1,4 +1,4 @@
-//! Lets Redis decide in place of the nodes. Each request that reads or changes a count runs as one script. The node then
+//! Lets Redis decide in place of the nodes. Each request that reads or changes a count runs in a script. The node then
 //! makes the same change to its own counters, so that every token counts once, even when the decider changes. If Redis
 //! is slow, down, full or returns nonsense, the node decides, and reports to Redis afterwards.
 //!
@@ -9,10 +9,12 @@ mod catch_up;
 mod connect;
 mod connection;
 mod error;
+mod failures;
 mod job;
 mod outcomes;
 mod query;
 mod script;
+mod sending;
 mod sentinel;
 mod target;
 
@@ -35,8 +37,10 @@ pub use error::RedisError;
 pub use outcomes::Outcome;
 
 use connection::Connection;
+use failures::Failures;
 use outcomes::Outcomes;
 use script::Scripts;
+use sending::SharedCall;
 use target::Target;
 
 /// Who decides.
@@ -79,6 +83,8 @@ pub struct View {
     pub switches: (u64, u64),
     /// The last error, while Redis is down.
     pub last_error: Option<String>,
+    /// The error that Redis keeps giving to requests, although it replies to heartbeats.
+    pub request_error: Option<String>,
     /// The number of requests for each outcome.
     pub outcomes: [(Outcome, u64); Outcome::ALL.len()],
 }
@@ -96,12 +102,17 @@ struct Shared {
     connection: Mutex<Option<Connection>>,
     /// Signals a new connection.
     is_connected: Notify,
-    /// Held from the making of a query until the connection has it. A query relies on Redis having the earlier ones.
+    /// Held from the making of a query until it is in `unsent`. A query relies on Redis having the earlier ones.
     sending: Mutex<()>,
+    /// The calls that are about to be sent, in order.
+    unsent: Mutex<Vec<SharedCall>>,
     /// The number of queries that have no reply yet.
     under_way: AtomicUsize,
     outcomes: Outcomes,
     last_error: Mutex<Option<String>>,
+    failures: Mutex<Failures>,
+    /// Whether Redis is a Redis Cluster, or has rejected keys of different slots although it says that it is none.
+    has_slots: AtomicBool,
     told_of_split: AtomicBool,
 }
 
@@ -129,9 +140,12 @@ impl Central {
             connection: Mutex::new(None),
             is_connected: Notify::new(),
             sending: Mutex::new(()),
+            unsent: Mutex::default(),
             under_way: AtomicUsize::new(0),
             outcomes: Outcomes::default(),
             last_error: Mutex::new(None),
+            failures: Mutex::default(),
+            has_slots: AtomicBool::new(false),
             told_of_split: AtomicBool::new(false),
         }));
         driver.set_central_store(Arc::new(central.clone()), when);
@@ -167,6 +181,7 @@ impl Central {
             shares: status.shares,
             switches: status.switches,
             last_error: shared.last_error.lock().clone(),
+            request_error: shared.failures.lock().repeated_error().map(ToString::to_string),
             outcomes: shared.outcomes.counts(),
         }
     }
@@ -188,17 +203,6 @@ impl Session {
     fn connection(&self) -> Option<Connection> {
         self.redis.connection.lock().clone()
     }
-
-    /// Notes that a request, a heartbeat or an attempt to connect has failed, and logs what is new about that.
-    fn note_failure(&self, error: &RedisError) {
-        let text = error.to_string();
-        let before = self.redis.last_error.lock().replace(text.clone());
-        if self.store().note_failure() {
-            tracing::warn!(error = text, "Redis fails: not asked until it answers again");
-        } else if !self.store().status().is_up && before.as_ref() != Some(&text) {
-            tracing::warn!(error = text, "Redis is not available");
-        }
-    }
 }
 
 impl CentralStore for Central {
@@ -210,9 +214,12 @@ impl CentralStore for Central {
         all: bool,
     ) -> StoreFuture<'a, StoreDecisions> {
         let session = self.session(driver);
-        Box::pin(
-            async move { if all { session.all(checks, attempts).await } else { session.each(checks, attempts).await } },
-        )
+        // the future for a batch is several times as large
+        if all {
+            Box::pin(async move { session.all(checks, attempts).await })
+        } else {
+            Box::pin(async move { session.each(checks, attempts).await })
+        }
     }
 
     fn carry_out<'a>(

@@ -17,14 +17,16 @@ pub enum Outcome {
     Skipped,
     /// The reply came after the node had decided. The node gave back what Redis had counted too much.
     Late,
-    /// A batch with several keys, which a Redis Cluster can't decide together.
+    /// A batch with several keys, which a sharded Redis can't decide together.
     Split,
+    /// Redis was not asked, because the key was used up and a part of a flood.
+    Spared,
 }
 
 impl Outcome {
     /// Every outcome, in the order of its discriminant.
-    pub const ALL: [Self; 7] =
-        [Self::Allowed, Self::Denied, Self::Timeout, Self::Error, Self::Skipped, Self::Late, Self::Split];
+    pub const ALL: [Self; 8] =
+        [Self::Allowed, Self::Denied, Self::Timeout, Self::Error, Self::Skipped, Self::Late, Self::Split, Self::Spared];
 
     /// The name in metrics.
     #[must_use]
@@ -37,6 +39,7 @@ impl Outcome {
             Self::Skipped => "skipped",
             Self::Late => "late",
             Self::Split => "split",
+            Self::Spared => "spared",
         }
     }
 }

@@ -1,18 +1,22 @@
 //! Asks Redis within the timeout: one request, several checks each by itself, or a batch of all or none.
 
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
+use spillgate_core::store::{Load, REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::job::{Job, Waiting};
-use super::{Outcome, RedisError, Session};
+use super::job::Waiting;
+use super::sending::are_several;
+use super::{Outcome, Session};
 use crate::driver::{BatchError, StoreDecisions};
+use crate::timeout::within;
 
 /// The checks of a batch that Redis decides.
 #[derive(Default)]
@@ -29,7 +33,10 @@ impl Session {
         let (query, waiting) = {
             let _sending = self.redis.sending.lock();
             let Some(query) = self.query(check, op)? else { return Ok(None) };
-            (query.clone(), self.start(self.job([check.key], vec![query])))
+            if matches!(op, StoreOp::ChargeDenied(_)) && self.predict_denial(slice::from_ref(&query), 0).is_some() {
+                return Ok(None);
+            }
+            (query.clone(), self.start(&[check.key], vec![query]))
         };
         let Some(replies) = self.wait(waiting, Instant::now() + self.redis.target.timeout).await else {
             return Ok(None);
@@ -54,23 +61,31 @@ impl Session {
     /// Decides each check by itself. The result is `None` for a check that the node must decide.
     pub(super) async fn each(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
         let deadline = Instant::now() + self.redis.target.timeout;
-        let mut decisions = vec![None; checks.len()];
-        // the node reports the error if a limit has been removed meanwhile, and the other checks keep their decisions
-        let query = |(index, check)| Some((index, self.query(check, StoreOp::Check).ok()??));
-        let (asked, waiting) = {
-            let _sending = self.redis.sending.lock();
-            let asked: Vec<(usize, StoreQuery)> = checks.iter().enumerate().filter_map(query).collect();
-            let jobs = asked.iter().map(|(index, query)| self.job([checks[*index].key], vec![query.clone()]));
-            let waiting = self.start_all(jobs.collect());
-            (asked, waiting)
+        let apply = |index: usize, query: &StoreQuery, reply: &StoreReply| {
+            self.store().apply_check((checks[index].key, query, reply), attempts[index], true, self.now()).ok()
         };
-        let waiting = waiting.into_iter().map(|waiting| self.wait(Some(waiting), deadline));
+
+        let mut decisions = vec![None; checks.len()];
+        let mut asked = Vec::with_capacity(checks.len());
+        let mut waiting = Vec::new();
+        for (index, check) in checks.iter().enumerate() {
+            let _sending = self.redis.sending.lock();
+            // the node reports the error if a limit has been removed meanwhile, and the other checks keep their decisions
+            let Ok(Some(query)) = self.query(check, StoreOp::Check) else { continue };
+            if let Some(replies) = self.predict_denial(slice::from_ref(&query), asked.len()) {
+                decisions[index] = apply(index, &query, &replies[0]);
+            } else {
+                waiting.push(self.start(&[check.key], vec![query.clone()]));
+                asked.push((index, query));
+            }
+        }
+
+        let waiting = waiting.into_iter().map(|waiting| self.wait(waiting, deadline));
         for ((index, query), replies) in asked.iter().zip(join_all(waiting).await) {
-            let Some(replies) = replies.filter(|replies| self.is_final(std::slice::from_ref(query), replies)) else {
+            let Some(replies) = replies.filter(|replies| self.is_final(slice::from_ref(query), replies)) else {
                 continue;
             };
-            let replied = (checks[*index].key, query, &replies[0]);
-            decisions[*index] = self.store().apply_check(replied, attempts[*index], true, self.now()).ok();
+            decisions[*index] = apply(*index, query, &replies[0]);
         }
         Ok(decisions)
     }
@@ -81,19 +96,41 @@ impl Session {
         let (mut batch, is_apart, waiting) = {
             let _sending = self.redis.sending.lock();
             let batch = self.batch_of(checks)?;
-            let is_cluster = self.connection().is_some_and(|connection| connection.is_cluster());
-            let is_apart = is_cluster && batch.keys.iter().any(|key| *key != batch.keys[0]);
+            if let Some(replies) = self.predict_denial(&batch.queries, 0) {
+                return self.decisions(checks, attempts, &batch, &replies);
+            }
+
+            let is_apart = self.is_apart(&batch);
             let is_one_job = !is_apart && !batch.queries.is_empty();
-            let job = is_one_job.then(|| self.job(batch.keys.iter().copied(), batch.queries.clone()));
-            (batch, is_apart, job.and_then(|job| self.start(job)))
+            let waiting = if is_one_job { self.start(&batch.keys, batch.queries.clone()) } else { None };
+            (batch, is_apart, waiting)
         };
 
         let replies =
             if is_apart { self.all_apart(&mut batch, deadline).await } else { self.wait(waiting, deadline).await };
         match replies.filter(|replies| self.is_final(&batch.queries, replies)) {
             Some(replies) => self.decisions(checks, attempts, &batch, &replies),
+            // Redis has rejected the script for its keys, and has run none of it
+            None if !is_apart && self.is_apart(&batch) && Instant::now() < deadline => {
+                Box::pin(self.all(checks, attempts)).await
+            }
             None => Ok(vec![None; checks.len()]),
         }
+    }
+
+    /// Whether the keys of a batch may be in different slots.
+    fn is_apart(&self, batch: &Batch<'_>) -> bool {
+        self.redis.has_slots.load(Relaxed) && are_several(&batch.keys)
+    }
+
+    /// See [`spillgate_core::node::Store::predict_denial`]. The same request has just `sent` so many other queries.
+    fn predict_denial(&self, queries: &[StoreQuery], sent: usize) -> Option<Vec<StoreReply>> {
+        let open = self.redis.under_way.load(Relaxed);
+        let most = self.redis.target.queries_in_time();
+        // one large request does not make the load full, so that it sees a reset at once
+        let replies = self.store().predict_denial(queries, Load::of(open, most + sent), self.now())?;
+        self.redis.outcomes.count(Outcome::Spared);
+        Some(replies)
     }
 
     /// The queries for a batch. Blocked, unlimited and banned keys need none. If one of these denies the batch, the
@@ -171,14 +208,14 @@ impl Session {
         Ok(Decision { allowed: false, ..peek })
     }
 
-    /// Decides checks whose keys are in different slots of a Redis Cluster, which no script can read together. Asks for
+    /// Decides checks whose keys are in different slots, which no script can read together. Asks for
     /// one key after another, and gives back what was granted if a later key is denied. Until then, other nodes see
     /// those tokens as spent.
     async fn all_apart(&self, batch: &mut Batch<'_>, deadline: Instant) -> Option<Vec<StoreReply>> {
         self.redis.outcomes.count(Outcome::Split);
         if !self.redis.told_of_split.swap(true, Relaxed) {
             tracing::warn!(
-                "a Redis Cluster decides checks of different keys one after another: a batch is decided at one moment \
+                "a sharded Redis decides checks of different keys one after another: a batch is decided at one moment \
                  only if all its checks have the same key"
             );
         }
@@ -187,7 +224,7 @@ impl Session {
         while let Some(first) = replies.iter().position(Option::is_none) {
             let group: Vec<usize> = (first..replies.len()).filter(|i| batch.keys[*i] == batch.keys[first]).collect();
             let queries: Vec<StoreQuery> = group.iter().map(|i| batch.queries[*i].clone()).collect();
-            let waiting = self.start(self.job(group.iter().map(|i| batch.keys[*i]), queries.clone()));
+            let waiting = self.start(&vec![batch.keys[first]; group.len()], queries.clone());
             let Some(group_replies) = self.wait(waiting, deadline).await else {
                 // the job itself settles this group
                 for (i, (query, reply)) in batch.queries.iter().zip(&replies).enumerate() {
@@ -236,45 +273,35 @@ impl Session {
         self.store().query(check, op, self.now())
     }
 
-    pub(super) fn job<'a>(&self, keys: impl IntoIterator<Item = &'a str>, queries: Vec<StoreQuery>) -> Job {
-        Job { session: self.clone(), call: self.redis.caller.call(keys, &queries), queries }
-    }
-
-    fn start(&self, job: Job) -> Option<Waiting> {
-        self.start_all(vec![job]).pop()
-    }
-
-    /// Sends requests and returns their future replies. Returns none if Redis counts as down.
-    fn start_all(&self, jobs: Vec<Job>) -> Vec<Waiting> {
+    /// Sends `queries`, which have these `keys`. Returns `None` if Redis counts as down.
+    fn start(&self, keys: &[&str], queries: Vec<StoreQuery>) -> Option<Waiting> {
         if let Some(connection) = self.connection()
             && self.store().status().is_up
         {
-            return Job::start_all(jobs, &connection);
+            return Some(self.send(keys, queries, &connection));
         }
-        for job in jobs {
-            self.redis.outcomes.count(Outcome::Skipped);
-            job.undo_query();
-        }
-        Vec::new()
+
+        self.redis.outcomes.count(Outcome::Skipped);
+        queries.iter().for_each(|query| self.store().note_unanswered(query));
+        None
     }
 
     /// Waits for the reply until `deadline`. Returns `None` if nothing was sent, or if the reply is late or an error.
     async fn wait(&self, waiting: Option<Waiting>, deadline: Instant) -> Option<Vec<StoreReply>> {
         let mut waiting = waiting?;
-        let timeout = self.redis.target.timeout;
-        let Ok(Ok((job, reply))) = timeout_at(deadline, &mut waiting.0).await else {
-            self.redis.outcomes.count(Outcome::Timeout);
-            self.note_failure(&RedisError::Timeout(timeout));
+        let sent = Instant::now();
+        let Ok(Ok((job, reply))) = within(deadline - sent, (&mut waiting.0).map(Ok)).await else {
+            self.note_timeout(sent);
             return None;
         };
+
         match reply {
             Ok(replies) => {
                 self.store().note_response();
                 Some(replies)
             }
             Err(error) => {
-                self.redis.outcomes.count(Outcome::Error);
-                self.note_failure(&error);
+                self.note_error(&error, job.has_several_keys);
                 job.undo_query();
                 None
             }

@@ -60,6 +60,8 @@ pub struct Redis {
     pub switched_back: u64,
     /// The last error, while Redis doesn't respond.
     pub last_error: Option<String>,
+    /// The error that Redis has kept giving to requests within the last minute, although it responds to heartbeats.
+    pub request_error: Option<String>,
 }
 
 /// The state of a Memcached server.

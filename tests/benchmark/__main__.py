@@ -26,6 +26,7 @@ import network
 import nodes
 import page
 import replay
+import scripts
 import settings
 import shared
 import stores
@@ -48,6 +49,7 @@ MODULES = (
     nodes,
     shared,
     stores,
+    scripts,
     replay,
     denials,
 )

@@ -10,7 +10,7 @@ local function calendar_none(a)
   return { number = a.window, begins = a.begins, ends = a.ends, used = 0, before = 0 }
 end
 
-algorithms['calendar-window'] = like(window, {
+algorithms['calendar-window'] = setmetatable({
   none = calendar_none,
   read = function(text, a)
     local begins, ends, used = string.match(text, '^calendar (%S+) (%S+) (%S+)$')
@@ -25,10 +25,7 @@ algorithms['calendar-window'] = like(window, {
     s.used, s.moved = used, s.ends ~= ends
     return s
   end,
-  free = function(s, a)
-    return a.capacity - s.used
-  end,
   write = function(s)
     return 'calendar ' .. exact(s.begins) .. ' ' .. exact(s.ends) .. ' ' .. exact(s.used), s.ends - now
   end,
-})
+}, { __index = window })

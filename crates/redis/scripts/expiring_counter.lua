@@ -1,7 +1,7 @@
 -- Expiring counter: a window that begins with the first token taken, in whole milliseconds. Its end is 0 while none is
 -- running. Nodes and Redis tell each other the time that is left of it, so their clocks may differ.
 -- Stored as "counter END USED".
-local counter = { refund = refund }
+local counter = {}
 local now_ms = math.floor(now / 1000)
 
 function counter.none(a)
@@ -67,7 +67,7 @@ function counter.write(s)
 end
 
 function counter.tell(s)
-  return { exact(math.max(0, s.ends - now_ms)), exact(s.used) }
+  return exact(math.max(0, s.ends - now_ms)) .. ' ' .. exact(s.used)
 end
 
 algorithms['expiring-counter'] = counter

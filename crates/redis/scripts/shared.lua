@@ -1,11 +1,11 @@
--- The start of every script: the clock of Redis in microseconds, and the arithmetic of buckets and windows. A script
--- carries out all its requests together or none, and never trusts a caller's clock.
+-- The start of every script: the clock of Redis in microseconds, and what all algorithms need. Read usual.lua first.
 --
 -- An algorithm has these functions for the state `s` of a key and the arguments `a` of a request:
 --   none, read, write  make the state of an unused key; convert a state from and to its stored text
 --   free, tell         the tokens that are left; the number of the window and what is used
---   add, refund, clear take tokens; give up to `a.cost` back; give all back
+--   add                take tokens
 --   know, owe          raise the count to the node's total; add tokens that the node has counted in its own window
+--   refund, clear      give up to `a.cost` back; give all back. These two have defaults in recovery/refunds.lua
 --   exchange           replace one restored total by another. Only the sliding window has this function
 
 local clock = redis.call('TIME')
@@ -17,130 +17,62 @@ local HAIR = 1e-6
 -- put back
 local TOLERANCE = 10000000
 
--- the longest life of a key, in milliseconds
-local LIFE_MAX = 1e15
+-- the longest life of a key, in microseconds
+local LIFE_MAX = 1e18
+-- every node has reported a change to its peers within this time, in microseconds
+local QUIET = 2000000
 
 local algorithms = {}
 
+-- '%d' takes a third of the time of '%.17g', but has only 32 bits on some machines
+local format = string.format
+local now_text = format('%d', now)
+local has_long_integers = #now_text > 11
+
+-- A number as text, with all its digits.
 local function exact(n)
-  return string.format('%.17g', n)
+  return n == 0 and '0' or n == 1 and '1' or format(has_long_integers and n % 1 == 0 and n < 1e17 and '%d' or '%.17g', n)
 end
 
-local function clear(s)
-  s.used, s.before = 0, 0
+if not has_long_integers then now_text = exact(now) end
+
+-- Returns whether a check or a charge is granted, and the tokens that it takes.
+local function decide(algorithm, s, a)
+  if a.op == 'charge' then return true, a.cost end
+
+  local free = algorithm.free(s, a)
+  -- a peek is denied only for a debt
+  if a.cost == 0 then return free > HAIR - 1, 0 end
+
+  local is_granted = free + HAIR >= a.cost + (a.reserved or 0) and not (algorithm.late and algorithm.late(s, a))
+  -- a dry run of a metered limit counts what it would deny
+  return is_granted, (is_granted or a.counts_all) and a.cost or 0
 end
 
-local function refund(s, a)
-  s.used = math.max(0, s.used - a.cost)
+-- Stores the text of a count that is needed for `life` microseconds. It is kept for a second longer, so that small
+-- differences between clocks lose nothing.
+local function store(key, text, life)
+  redis.call('SET', key, text, 'PX', exact(math.ceil((life < LIFE_MAX and life or LIFE_MAX) / 1000) + 1000))
 end
 
--- Buckets: the number of missing tokens, and when they were counted.
--- Stored as "bucket MISSING MICROSECONDS".
-local bucket = { clear = clear, refund = refund }
-
-function bucket.none()
-  return { used = 0 }
+-- Until when the notes of a count with that `life` are needed: for 60 to 90 s longer. Few writes then change the time.
+local function notes_end(life)
+  local latest = now + (life < LIFE_MAX and life or LIFE_MAX) + 90000000
+  return latest - latest % 30000000
 end
 
-function bucket.read(text, a)
-  local used, at = string.match(text, '^bucket (%S+) (%S+)$')
-  used, at = tonumber(used), tonumber(at)
-  if not used or not at then return nil end
-  return { used = math.max(0, used - math.max(0, now - at) * a.tokens / a.period) }
-end
+local replies, next_request = {}, 1
 
-function bucket.know(s, a)
-  s.used = math.max(s.used, a.used)
-end
+-- Lets `run` carry out the remaining batches, until it returns no reply. Returns whether all are done.
+local function run_batches(run)
+  while true do
+    local reply, requests = run(next_request)
+    if not reply then return false end
+    replies[#replies + 1], next_request = now_text .. reply, next_request + requests
+    if next_request > #ARGV then return true end
 
-function bucket.owe(s, a, tokens)
-  s.used = math.max(0, s.used + tokens)
-end
-
-function bucket.add(s, tokens)
-  s.used = s.used + tokens
-end
-
-function bucket.free(s, a)
-  return a.capacity - s.used
-end
-
-function bucket.write(s, a)
-  return 'bucket ' .. exact(s.used) .. ' ' .. exact(now), s.used * a.period / a.tokens
-end
-
-function bucket.tell(s)
-  return { '0', exact(s.used) }
-end
-
--- Windows, numbered from the epoch: the tokens used in one window and in the one before.
--- Stored as "window PERIOD NUMBER USED BEFORE".
-local window = { clear = clear }
-
-function window.none(a)
-  return { number = math.floor(now / a.period), used = 0, before = 0 }
-end
-
-function window.read(text, a)
-  local period, number, used, before = string.match(text, '^window (%S+) (%S+) (%S+) (%S+)$')
-  period, number, used, before = tonumber(period), tonumber(number), tonumber(used), tonumber(before)
-  if not period or not number or not used or not before then return nil end
-  local s = window.none(a)
-  if period ~= a.period then
-    -- what was used stays used when the key gets another period
-    s.used, s.moved = (number + 1) * period > now and used or 0, true
-    return s
+    -- a node orders the replies for a key by their times
+    now = now + 1
+    now_text = exact(now)
   end
-  if number > s.number then
-    if number - s.number <= math.ceil(TOLERANCE / a.period) then
-      s.number = number
-    else
-      -- the clock was put back, which must not free any tokens
-      before, used = 0, used + before
-    end
-  elseif number == s.number - 1 then
-    before, used = used, 0
-  elseif number < s.number then
-    before, used = 0, 0
-  end
-  s.used, s.before = used, before
-  return s
-end
-
-function window.know(s, a)
-  if a.window >= s.number then
-    s.used = math.max(s.used, a.used)
-  elseif a.window == s.number - 1 then
-    s.before = math.max(s.before, a.used)
-  end
-end
-
-function window.owe(s, a, tokens)
-  if a.window >= s.number then
-    s.used = math.max(0, s.used + tokens)
-  elseif a.window == s.number - 1 then
-    s.before = math.max(0, s.before + tokens)
-  end
-end
-
-function window.refund(s, a)
-  -- a lease gets nothing back from a window that the node has not seen begin yet
-  if a.lease_granted == 0 or a.window >= s.number then refund(s, a) end
-end
-
-function window.add(s, tokens)
-  s.used = s.used + tokens
-end
-
-function window.tell(s)
-  return { exact(s.number), exact(s.used) }
-end
-
-function window.write(s, a, lasts)
-  local text = 'window ' .. exact(a.period) .. ' ' .. exact(s.number) .. ' ' .. exact(s.used) .. ' ' .. exact(s.before)
-  return text, math.max(0, (s.number + lasts) * a.period - now)
-end
-
-local function like(family, own)
-  return setmetatable(own, { __index = family })
 end

@@ -27,11 +27,11 @@ function parts.read(text, a)
   local ago = math.floor(now / tenth({ period = period })) - number
   s.moved = period ~= a.period
   for word in string.gmatch(rest, '%S+') do
-    local tokens = tonumber(word)
+    local tokens = word == '0' and 0 or tonumber(word)
     if not tokens then return nil end
     -- a clock that was put back must not free any tokens
-    local place = math.max(0, ago)
-    if place < PARTS then
+    local place = ago > 0 and ago or 0
+    if tokens ~= 0 and place < PARTS then
       -- what was used stays used when the key gets another period
       place = s.moved and 0 or place
       s.uses[place] = (s.uses[place] or 0) + tokens
@@ -53,6 +53,7 @@ end
 
 -- The tokens that the count lacks go into the tenths in which the node has more, the newest first.
 function parts.know(s, a)
+  if a.used <= s.used then return end
   local lacking, ago = a.used - s.used, s.number - a.window
   for word in string.gmatch(a.parts, '[^,]+') do
     local place = math.max(0, ago)
@@ -87,7 +88,7 @@ function parts.owe(s, a, tokens)
 end
 
 function parts.refund(s, a)
-  local from = a.lease_granted > 0 and math.max(0, s.number - a.lease_part) or 0
+  local from = a.lease_granted and math.max(0, s.number - a.lease_part) or 0
   if from < PARTS then give_back(s, a.cost, from) end
 end
 
@@ -96,15 +97,15 @@ function parts.free(s, a)
 end
 
 function parts.tell(s)
-  local words = {}
-  for place = 0, PARTS - 1 do
-    words[place + 1] = exact(s.uses[place] or 0)
+  local words = { exact(s.number), '0', '0', '0', '0', '0', '0', '0', '0', '0', '0', '0' }
+  for place, tokens in pairs(s.uses) do
+    words[place + 2] = exact(tokens)
   end
-  return { exact(s.number), table.concat(words, ' ') }
+  return table.concat(words, ' ')
 end
 
 function parts.write(s, a)
-  return 'parts ' .. exact(a.period) .. ' ' .. table.concat(parts.tell(s), ' '), PARTS * tenth(a)
+  return 'parts ' .. exact(a.period) .. ' ' .. parts.tell(s), PARTS * tenth(a)
 end
 
 algorithms['sliding-window'] = parts

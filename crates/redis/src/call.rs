@@ -1,14 +1,19 @@
 //! The keys and arguments of the scripts.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use serde_json::json;
 use spillgate_core::limit::{Algorithm, Origin};
 use spillgate_core::store::{Agreement, Compare, Decider, Heartbeat, StoreOp, StoreQuery, StoreUsage};
-
+use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
 
+use crate::fields::Fields;
 use crate::script::Script;
 
-/// The number of arguments for each request.
-const ARGUMENTS: usize = 42;
+/// The most requests in a usual batch. `usual.lua` copies the reply for each.
+const USUAL_BATCH_MAX: usize = 32;
 
 /// What a node tells the others through Redis: it decides by itself, or Redis decides for it.
 const BY_ITSELF: &str = "self";
@@ -19,12 +24,25 @@ pub(crate) const BY_REDIS: &str = "redis";
 pub struct Call {
     /// The script.
     pub script: Script,
-    /// The keys that every command must declare.
+    /// The keys that every command must declare, one for each request.
     pub keys: Vec<String>,
     /// Keys that usually don't exist. While a slot moves, a Redis Cluster rejects a command that declares such a key.
     pub optional_keys: Vec<String>,
     /// The arguments.
     pub arguments: Vec<String>,
+}
+
+impl Call {
+    /// Adds the requests of `other`, as a batch with a text of its own in the reply. Neither call may be a heartbeat, and one
+    /// server must have all their keys.
+    pub fn append(&mut self, other: Self) {
+        if self.script != other.script {
+            self.script = Script::Several;
+        }
+        self.keys.extend(other.keys);
+        self.optional_keys.extend(other.optional_keys);
+        self.arguments.extend(other.arguments);
+    }
 }
 
 /// Who calls the scripts.
@@ -39,31 +57,57 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The call that carries out `queries`. `texts` has the key of each.
+    /// The call that carries out `queries`, all or none. `texts` has the key of each.
     #[must_use]
     pub fn call<'a>(&self, texts: impl IntoIterator<Item = &'a str>, queries: &[StoreQuery]) -> Call {
         let mut call =
             Call { script: Script::of(queries), keys: Vec::new(), optional_keys: Vec::new(), arguments: Vec::new() };
+        let has_repeated_key =
+            queries.len() > 1 && BTreeSet::from_iter(queries.iter().map(|query| query.key)).len() < queries.len();
+
         for (text, query) in texts.into_iter().zip(queries) {
-            let limit = limit_name(query);
-            let tag = query.rule.count_tag();
-            // a plan with another period than its limit has a count of its own
-            let tagged = |key: &str, tag: u64| if tag == 0 { key.to_owned() } else { format!("{key}@{tag:x}") };
-            let [main, notes] = keys(&self.cluster, text, &limit);
-            let notes = tagged(&notes, tag);
-            let others = query.merged.iter().copied().chain((tag != 0).then_some(0));
-            call.keys.push(tagged(&main, tag));
-            call.optional_keys.extend(others.map(|other| tagged(&main, other)).chain([notes.clone()]));
-            // the fields that decide.lua names, in the same order
-            call.arguments.extend(rule_arguments(query));
-            call.arguments.extend(request_arguments(query));
-            call.arguments.extend(account_arguments(self, query));
-            let resting =
-                query.resting.iter().map(|period| format!("@{}-{}", period.starts / 1000, period.ends / 1000));
-            let merged = query.merged.iter().map(|tag| format!("@{tag:x}"));
-            call.arguments.extend([resting.collect(), merged.collect(), main, notes]);
+            let mut fields = Fields::new();
+            add_rule(&mut fields, query);
+            add_request(&mut fields, query);
+            add_total(&mut fields, query);
+            add_report(&mut fields, query);
+            self.add_receipt(&mut fields, query);
+            self.add_keys(&mut call, &mut fields, text, query);
+            fields.flag("is_unusual", has_repeated_key || queries.len() > USUAL_BATCH_MAX || !is_usual(query));
+            fields.flag("has_next", call.keys.len() < queries.len());
+            call.arguments.push(fields.finish());
         }
         call
+    }
+
+    fn add_keys(&self, call: &mut Call, fields: &mut Fields, text: &str, query: &StoreQuery) {
+        // a plan with another period than its limit has a count of its own
+        let tagged = |key: String, tag: u64| if tag == 0 { key } else { format!("{key}@{tag:x}") };
+        let tag = query.rule.count_tag();
+        let [main, notes] = keys(&self.cluster, text, &limit_name(query));
+        let notes = tagged(notes, tag);
+        fields.text("notes", &notes);
+
+        if tag != 0 || !query.merged.is_empty() {
+            fields.text("main", &main);
+            let others = query.merged.iter().copied().chain((tag != 0).then_some(0));
+            call.optional_keys.extend(others.map(|other| tagged(main.clone(), other)));
+        }
+        call.optional_keys.push(notes);
+        call.keys.push(tagged(main, tag));
+    }
+
+    fn add_receipt(&self, fields: &mut Fields, query: &StoreQuery) {
+        fields.flag("is_fallback", self.is_fallback);
+        let Some(receipt) = query.receipt else { return };
+
+        let owner = query.inherited.as_ref().map_or_else(|| self.replica.to_string(), |debt| debt.owner.clone());
+        fields.text("node", &owner);
+        fields.text("account", &format!("a{}", receipt.id));
+        fields.integer("server", receipt.server);
+        if let Some(sum) = receipt.sum {
+            fields.integer("sum", sum);
+        }
     }
 
     /// The call that tells the other nodes how this node decides, and returns what they said.
@@ -71,7 +115,8 @@ impl Caller {
     pub fn heartbeat(&self, heartbeat: Heartbeat) -> Call {
         let word = if heartbeat.decider == Decider::Store { BY_REDIS } else { BY_ITSELF };
         let last = (heartbeat.last.0 / 1000).to_string();
-        let arguments = vec![self.replica.node.to_string(), word.to_owned(), last, flag(heartbeat.has_evicted)];
+        let has_evicted = u8::from(heartbeat.has_evicted).to_string();
+        let arguments = vec![self.replica.node.to_string(), word.to_owned(), last, has_evicted];
         Call { script: Script::Presence, keys: vec![self.register()], optional_keys: Vec::new(), arguments }
     }
 
@@ -79,11 +124,12 @@ impl Caller {
     /// key is in the slot of the register.
     #[must_use]
     pub fn trial(&self) -> Call {
-        let mut arguments =
-            vec![Algorithm::TokenBucket.as_str().to_owned(), "1".to_owned(), "1000000".to_owned(), "1".to_owned()];
         let [count, notes] = keys(&self.cluster, &self.register(), "trial");
-        arguments.resize(ARGUMENTS - 4, "0".to_owned());
-        arguments.extend([String::new(), String::new(), count.clone(), notes.clone()]);
+        let request = json!({
+            "algorithm": Algorithm::TokenBucket.as_str(), "tokens": 1, "period": 1_000_000, "capacity": 1, "cost": 0,
+            "used": 0, "notes": notes,
+        });
+        let arguments = vec![request.to_string()];
         Call { script: Script::TokenBucket, keys: vec![count], optional_keys: vec![notes], arguments }
     }
 
@@ -97,138 +143,133 @@ impl Caller {
 /// a Redis Cluster.
 fn keys(cluster: &str, key: &str, limit: &str) -> [String; 2] {
     let key = escaped(key);
-    ["", "notes"].map(|kind| format!("spillgate:{cluster}:{kind}{{{key}}}:{limit}"))
+    ["", "notes"].map(|kind| ["spillgate:", cluster, ":", kind, "{", &key, "}:", limit].concat())
 }
 
 /// The name of a query's limit in the keys of Redis.
 fn limit_name(query: &StoreQuery) -> String {
     let own = if query.rule.origin() == Origin::Inline { "~" } else { "" };
-    format!("{own}{}", query.rule.limit())
+    [own, query.rule.limit()].concat()
 }
 
 /// Escapes the characters that would end the hash tag early.
-fn escaped(key: &str) -> String {
-    key.replace('%', "%25").replace('{', "%7B").replace('}', "%7D")
+fn escaped(key: &str) -> Cow<'_, str> {
+    if !key.contains(['%', '{', '}']) {
+        return key.into();
+    }
+    key.replace('%', "%25").replace('{', "%7B").replace('}', "%7D").into()
 }
 
-/// The number of the node's window, and the tokens used.
-fn known(query: &StoreQuery) -> (u64, String) {
-    match query.known {
-        StoreUsage::Bucket(used) => (0, used.to_string()),
-        StoreUsage::Window { number, current } => (number, current.to_string()),
-        StoreUsage::Sliding { number, parts } => (number, parts.iter().sum::<u64>().to_string()),
+/// Whether the query only takes tokens, and has nothing to report. Only then does the script try `usual.lua`.
+fn is_usual(query: &StoreQuery) -> bool {
+    let owes = query.owed != 0 || query.reset > 0 || query.least > 0 || query.inherited.is_some();
+    let has_other_counts = !query.merged.is_empty() || !query.resting.is_empty();
+    let may_lower = query.op.lowers() || matches!(query.compare, Compare::Restore | Compare::Replace);
+    !(owes || has_other_counts || may_lower)
+}
+
+fn add_rule(fields: &mut Fields, query: &StoreQuery) {
+    let rule = &query.rule;
+    fields.text("algorithm", rule.algorithm().as_str());
+    fields.integer("tokens", rule.rate().tokens());
+    fields.number("period", micros(if rule.rate().is_fixed() { rule.window() } else { rule.rate().period() }));
+    fields.integer("capacity", rule.capacity());
+    fields.flag("is_dry_run", !rule.spec().enforce);
+    fields.flag("counts_all", rule.counts_all());
+    if let Some(most) = rule.spec().max_delay {
+        fields.number("delay_max", micros(most));
+    }
+
+    if let StoreUsage::Window { number, .. } = query.known
+        && rule.anchor().is_some()
+    {
+        for (name, part) in ["begins", "ends", "next_ends"].into_iter().zip(number..) {
+            fields.integer(name, rule.part_start(part) / 1000);
+        }
     }
 }
 
-fn flag(on: bool) -> String {
-    u8::from(on).to_string()
-}
-
-fn rule_arguments(query: &StoreQuery) -> [String; 10] {
-    let rule = &query.rule;
-    let boundary = |ahead: u64| match query.known {
-        StoreUsage::Window { number, .. } if rule.anchor().is_some() => rule.part_start(number + ahead) / 1000,
-        _ => 0,
-    };
-    [
-        rule.algorithm().as_str().to_owned(),
-        rule.rate().tokens().to_string(),
-        micros(if rule.rate().is_fixed() { rule.window() } else { rule.rate().period() }.0).to_string(),
-        rule.capacity().to_string(),
-        rule.spec().max_delay.map_or(-1.0, |most| micros(most.0)).to_string(),
-        flag(rule.spec().enforce),
-        flag(rule.counts_all()),
-        boundary(0).to_string(),
-        boundary(1).to_string(),
-        boundary(2).to_string(),
-    ]
-}
-
-fn request_arguments(query: &StoreQuery) -> [String; 6] {
+fn add_request(fields: &mut Fields, query: &StoreQuery) {
     let op = match query.op {
-        StoreOp::Check => "check",
+        StoreOp::Check => "",
         StoreOp::Try => "try",
         StoreOp::Charge | StoreOp::ChargeDenied(_) | StoreOp::ChargeLease | StoreOp::Read => "charge",
         StoreOp::Refund | StoreOp::RefundLease { .. } => "refund",
         StoreOp::Reset => "reset",
     };
-    let (part, granted) = if let StoreOp::RefundLease { part, granted } = query.op { (part, granted) } else { (0, 0) };
-    let [cost, reserved, mark, part, granted] =
-        [query.cost, query.reserved, query.mark, part, granted].map(|number| number.to_string());
-    [op.to_owned(), cost, reserved, mark, part, granted]
+    fields.text("op", op);
+    fields.integer("cost", query.cost);
+    fields.nonzero("reserved", query.reserved);
+    fields.nonzero("mark", query.mark);
+
+    if let StoreOp::RefundLease { part, granted } = query.op {
+        fields.integer("lease_part", part);
+        fields.nonzero("lease_granted", granted);
+    }
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 22] {
+/// Adds the usage that the node knows of, and what Redis does with it.
+fn add_total(fields: &mut Fields, query: &StoreQuery) {
+    match query.known {
+        StoreUsage::Bucket(used) => fields.number("used", used),
+        StoreUsage::Window { number, current } => {
+            fields.integer("window", number);
+            fields.integer("used", current);
+        }
+        StoreUsage::Sliding { number, parts } => {
+            fields.integer("window", number);
+            fields.integer("used", parts.iter().sum::<u64>());
+            fields.text("parts", &parts.map(|used| used.to_string()).join(","));
+        }
+    }
+
     let compare = match query.compare {
         Compare::Never => "never",
-        Compare::IfMissing => "if_missing",
+        Compare::IfMissing => "",
         Compare::Raise => "raise",
         Compare::Restore => "restore",
         Compare::Replace => "replace",
     };
-    let agreement = if query.agreement == Agreement::Now { "now" } else { "later" };
+    fields.text("compare", compare);
+    fields.nonzero("answered", query.answered / 1000);
+    if let Some(age) = query.age {
+        fields.number("age", micros(age));
+    }
 
     // A report keeps the count with its cluster. After a loss of data, the reports may add a grant twice, and a node can't
     // tell a peer that restarts from one that is cut off.
-    let is_apart = query.agreement == Agreement::Never && query.op != StoreOp::Read;
-    // in microseconds, because the script would round a larger number
-    let cluster = if is_apart { 0 } else { query.episode.cluster / 1000 };
-
-    let parts = match query.known {
-        StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
-        _ => String::new(),
-    };
-    let (window, used) = known(query);
-    let receipt = query.receipt;
-    let debt = query.inherited.as_ref();
-    let outage = debt.map_or(query.episode.outage.0, |debt| debt.saved);
-    let owner = if receipt.is_some() {
-        debt.map_or_else(|| caller.replica.to_string(), |debt| debt.owner.clone())
-    } else {
-        String::new()
-    };
-
-    [
-        compare.to_owned(),
-        agreement.to_owned(),
-        cluster.to_string(),
-        (query.episode.evicted.0 / 1000).to_string(),
-        (outage / 1000).to_string(),
-        flag(query.episode.reset_stage.is_some()),
-        query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
-        (query.answered / 1000).to_string(),
-        window.to_string(),
-        used,
-        parts,
-        query.owed.to_string(),
-        debt.map_or_else(|| "none".to_owned(), |debt| debt.owed.to_string()),
-        query.reset.to_string(),
-        query.least.to_string(),
-        query.most_added.map_or_else(|| "any".to_owned(), |most| most.to_string()),
-        flag(caller.is_fallback),
-        flag(query.episode.is_catching_up),
-        owner,
-        // the script would read digits alone as a number, and round it
-        receipt.map_or_else(String::new, |receipt| format!("a{}", receipt.id)),
-        receipt.map_or(0, |receipt| receipt.server).to_string(),
-        receipt.and_then(|receipt| receipt.sum).map_or_else(|| "none".to_owned(), |sum| sum.to_string()),
-    ]
-}
-
-fn micros(nanos: u64) -> f64 {
-    nanos as f64 / 1e3
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_trial_has_an_argument_for_each_field_of_the_script() {
-        let (_, fields) = include_str!("../scripts/decide.lua").split_once("local FIELDS = {").unwrap();
-        let fields = fields.split_once('}').unwrap().0.matches(',').count();
-        let replica = ReplicaId { node: "a".into(), incarnation: 1 };
-        let trial = Caller { cluster: "c".to_owned(), replica, is_fallback: false }.trial();
-        assert_eq!(trial.arguments.len(), fields, "with fewer, the script would carry out nothing");
+    if query.agreement != Agreement::Never || query.op == StoreOp::Read {
+        // in microseconds, because the script would round a larger number
+        fields.nonzero("cluster", query.episode.cluster / 1000);
     }
+    fields.flag("agrees", query.agreement == Agreement::Now);
+    fields.nonzero("evicted", query.episode.evicted.0 / 1000);
+}
+
+/// Adds what the node has done without Redis.
+fn add_report(fields: &mut Fields, query: &StoreQuery) {
+    let debt = query.inherited.as_ref();
+    // in a cluster, a reset cancels all grants that were made before their node had heard of it, whenever the outage was
+    if query.episode.reset_stage.is_none() {
+        fields.nonzero("outage", debt.map_or(query.episode.outage.0, |debt| debt.saved) / 1000);
+    }
+    fields.flag("is_catching_up", query.episode.is_catching_up);
+
+    fields.nonzero("owed", query.owed);
+    fields.nonzero("reset", query.reset);
+    fields.nonzero("least", query.least);
+    if let Some(most) = query.most_added {
+        fields.integer("most_added", most);
+    }
+    if let Some(debt) = debt {
+        fields.integer("debt", debt.owed);
+    }
+
+    let resting = query.resting.iter().map(|period| format!("@{}-{}", period.starts / 1000, period.ends / 1000));
+    fields.text("resting", &String::from_iter(resting));
+    fields.text("merged", &String::from_iter(query.merged.iter().map(|tag| format!("@{tag:x}"))));
+}
+
+fn micros(time: Nanos) -> f64 {
+    time.0 as f64 / 1e3
 }

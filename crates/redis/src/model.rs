@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mlua::{Function, IntoLua as _, Lua, LuaOptions, StdLib, Variadic};
+use mlua::{ExternalResult as _, Function, IntoLua as _, Lua, LuaOptions, StdLib, Variadic};
+use serde_json::value::RawValue;
 use spillgate_core::time::Nanos;
 
 use crate::call::Call;
@@ -18,6 +19,16 @@ pub struct Model {
     lua: Lua,
     /// The scripts that have been compiled, by their index in [`Script::ALL`].
     compiled: [Option<Function>; Script::ALL.len()],
+    paths: Paths,
+}
+
+/// How many calls with requests have taken each path through their script.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Paths {
+    /// The calls that `usual.lua` has carried out.
+    pub usual: u64,
+    /// All others.
+    pub recovery: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -41,6 +52,8 @@ struct Data {
     writes: VecDeque<(u64, String, Option<Stored>)>,
     /// For how long a write can be undone.
     undoable_for: Nanos,
+    /// How many requests the running script has decoded.
+    decoded: usize,
 }
 
 enum Reply {
@@ -57,7 +70,11 @@ impl Model {
     /// If Lua gets no memory.
     #[must_use]
     pub fn new(undoable_for: Nanos) -> Self {
-        Self { lua: Self::start_lua(undoable_for).expect("Lua has memory"), compiled: Default::default() }
+        Self {
+            lua: Self::start_lua(undoable_for).expect("Lua has memory"),
+            compiled: Default::default(),
+            paths: Paths::default(),
+        }
     }
 
     fn start_lua(undoable_for: Nanos) -> mlua::Result<Lua> {
@@ -66,6 +83,7 @@ impl Model {
         let call = lua.create_function(call_command)?;
         // no other program writes to the model, so no command of a script has an error to catch
         lua.globals().set("redis", lua.create_table_from([("call", call.clone()), ("pcall", call)])?)?;
+        lua.globals().set("cjson", lua.create_table_from([("decode", lua.create_function(decode)?)])?)?;
         Ok(lua)
     }
 
@@ -105,6 +123,18 @@ impl Model {
         })
     }
 
+    /// What `key` holds, as text. `None` if it does not exist.
+    #[must_use]
+    pub fn dump(&self, key: &str) -> Option<String> {
+        self.edit(|data| Some(format!("{:?}", data.keys.get(key).filter(|stored| stored.expires > data.now)?.value)))
+    }
+
+    /// The paths that the calls have taken so far.
+    #[must_use]
+    pub const fn paths(&self) -> Paths {
+        self.paths
+    }
+
     fn edit<T>(&self, edit: impl FnOnce(&mut Data) -> T) -> T {
         edit(&mut self.lua.app_data_mut().expect("`new` has set the data"))
     }
@@ -117,7 +147,15 @@ impl Model {
         let keys = call.keys.iter().chain(&call.optional_keys).map(String::as_str);
         self.lua.globals().set("KEYS", self.lua.create_sequence_from(keys)?)?;
         self.lua.globals().set("ARGV", self.lua.create_sequence_from(call.arguments.iter().map(String::as_str))?)?;
-        script.call(())
+        let reply = script.call(())?;
+        if call.script == Script::Presence {
+            return Ok(reply);
+        }
+
+        // the recovery decodes the requests again
+        let is_usual = self.edit(|data| std::mem::take(&mut data.decoded)) == call.arguments.len();
+        *if is_usual { &mut self.paths.usual } else { &mut self.paths.recovery } += 1;
+        Ok(reply)
     }
 }
 
@@ -131,6 +169,24 @@ fn call_command(lua: &Lua, words: Variadic<String>) -> mlua::Result<mlua::Value>
         Reply::Text(text) => text.into_lua(lua),
         Reply::List(list) => list.into_lua(lua),
     }
+}
+
+/// `cjson.decode`, for an object of texts, numbers and `true`.
+#[expect(clippy::needless_pass_by_value, reason = "mlua passes the arguments by value")]
+fn decode(lua: &Lua, json: String) -> mlua::Result<mlua::Table> {
+    lua.app_data_mut::<Data>().expect("`new` has set the data").decoded += 1;
+
+    let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(&json).into_lua_err()?;
+    let table = lua.create_table_with_capacity(0, fields.len())?;
+    for (name, value) in fields {
+        // serde_json may round the last digit of a number
+        match value.get().parse::<f64>() {
+            Ok(number) => table.raw_set(name, number)?,
+            Err(_) if value.get() == "true" => table.raw_set(name, true)?,
+            Err(_) => table.raw_set(name, serde_json::from_str::<String>(value.get()).into_lua_err()?)?,
+        }
+    }
+    Ok(table)
 }
 
 impl Data {
@@ -170,7 +226,9 @@ impl Data {
             ["SET", _, text, "PX", millis] => {
                 Stored { value: Value::Text(text.to_owned()), expires: after(millis, Nanos::from_millis(1))? }
             }
-            ["HSET", _, field, text] => with_fields(&|fields| _ = fields.insert(field.to_owned(), text.to_owned()))?,
+            ["HSET", _, ref pairs @ ..] => with_fields(&|fields| {
+                fields.extend(pairs.chunks_exact(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
+            })?,
             ["HDEL", _, field] => with_fields(&|fields| _ = fields.remove(field))?,
             ["EXPIRE", _, seconds] => match stored {
                 Some(stored) => Stored { value: stored.value.clone(), expires: after(seconds, Nanos::SECOND)? },

@@ -1,23 +1,26 @@
-//! Reads the replies of the scripts. Each is a list of words.
+//! Reads the replies of the scripts. That of a heartbeat is a list of words, and any other has a text for each batch.
 
 use spillgate_core::store::{Decider, PARTS, Presences, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::Nanos;
 
 use crate::call::BY_REDIS;
 
-/// The number of words in the reply to each request.
-const REPLY_WORDS: usize = 7;
+/// How the text for a batch ends if one of its keys holds the value of another program.
+pub const FOREIGN: &str = ",foreign";
 
-/// The replies to `queries`, in the same order. Returns `None` if the reply has an unknown format.
+/// The replies to one batch of `queries`, in the same order. Returns `None` if the reply has an unknown format.
 #[must_use]
 pub fn replies(queries: &[StoreQuery], words: &[String]) -> Option<Vec<StoreReply>> {
-    let (time, rest) = words.split_first().filter(|(_, rest)| rest.len() == queries.len() * REPLY_WORDS)?;
-    let wall = whole(time)?.checked_mul(1000)?;
-    queries.iter().zip(rest.chunks(REPLY_WORDS)).map(|(query, words)| reply(query, words, wall)).collect()
+    let [text] = words else { return None };
+    let mut parts = text.split(',');
+    let wall = whole(parts.next()?)?.checked_mul(1000)?;
+    let replies = queries.iter().map(|query| reply(query, parts.next()?, wall)).collect();
+    if parts.next().is_some() { None } else { replies }
 }
 
-fn reply(query: &StoreQuery, words: &[String], wall: u64) -> Option<StoreReply> {
-    let [granted, taken, mark, receipt, life, window, used] = words else { return None };
+fn reply(query: &StoreQuery, text: &str, wall: u64) -> Option<StoreReply> {
+    let mut words = text.splitn(7, ' ');
+    let [granted, taken, mark, receipt, life, window, used] = [(); 7].map(|()| words.next().unwrap_or_default());
     let used = match query.known {
         StoreUsage::Bucket(_) => StoreUsage::Bucket(number(used)?),
         StoreUsage::Window { .. } => StoreUsage::Window { number: whole(window)?, current: whole(used)? },
@@ -31,7 +34,7 @@ fn reply(query: &StoreQuery, words: &[String], wall: u64) -> Option<StoreReply> 
     let receipt = number(receipt)? as i64;
     let mark = whole(mark)?;
     let receipt_life = Nanos(whole(life)?).times(1000);
-    Some(StoreReply { granted: granted == "1", taken, used, mark, receipt, receipt_life, wall })
+    Some(StoreReply { granted: granted == "1", taken, used, mark, receipt, receipt_life, wall, is_predicted: false })
 }
 
 fn number(text: &str) -> Option<f64> {

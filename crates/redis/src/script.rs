@@ -3,10 +3,10 @@
 use spillgate_core::limit::Algorithm;
 use spillgate_core::store::StoreQuery;
 
-/// A script that runs in Redis. A request under one limit has a script with only that limit's algorithm, which is faster.
+/// A script that runs in Redis. Requests under one algorithm have a script with only that algorithm, which is faster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
-    /// Carries out a request under a token bucket.
+    /// Carries out requests under a token bucket.
     TokenBucket,
     /// The same for a leaky bucket.
     LeakyBucket,
@@ -18,19 +18,26 @@ pub enum Script {
     ExpiringCounter,
     /// The same for a calendar window.
     CalendarWindow,
-    /// Carries out several requests under any algorithms, all or none.
+    /// Carries out requests under any algorithms.
     Several,
     /// Carries out a heartbeat.
     Presence,
 }
 
+/// Joins the files with these names.
+macro_rules! files {
+    ($($name:literal),+) => {
+        concat!($(include_str!(concat!("../scripts/", $name, ".lua"))),+)
+    };
+}
+
+/// Redis makes a script's functions again for each call. A usual call returns before those of the recovery are made.
 macro_rules! deciding {
     ($($algorithm:literal),+) => {
         concat!(
-            include_str!("../scripts/shared.lua"),
-            $(include_str!(concat!("../scripts/", $algorithm, ".lua")),)+
-            include_str!("../scripts/notes.lua"),
-            include_str!("../scripts/decide.lua")
+            files!("shared", $($algorithm),+, "usual"),
+            files!("recovery/notes", "recovery/refunds", "recovery/totals", "recovery/plans"),
+            files!("recovery/losses", "recovery/decide")
         )
     };
 }
@@ -53,11 +60,11 @@ impl Script {
     pub const fn text(self) -> &'static str {
         match self {
             Self::TokenBucket => deciding!("token_bucket"),
-            Self::LeakyBucket => deciding!("leaky_bucket"),
+            Self::LeakyBucket => deciding!("token_bucket", "leaky_bucket"),
             Self::FixedWindow => deciding!("fixed_window"),
             Self::SlidingWindow => deciding!("sliding_window"),
             Self::ExpiringCounter => deciding!("expiring_counter"),
-            Self::CalendarWindow => deciding!("calendar_window"),
+            Self::CalendarWindow => deciding!("fixed_window", "calendar_window"),
             Self::Several => deciding!(
                 "token_bucket",
                 "leaky_bucket",
@@ -72,8 +79,11 @@ impl Script {
 
     /// The script that carries out `queries`.
     pub(crate) fn of(queries: &[StoreQuery]) -> Self {
-        let [query] = queries else { return Self::Several };
-        match query.rule.algorithm() {
+        let mut algorithms = queries.iter().map(|query| query.rule.algorithm());
+        let common = algorithms.next().filter(|first| algorithms.all(|other| other == *first));
+        let Some(algorithm) = common else { return Self::Several };
+
+        match algorithm {
             Algorithm::TokenBucket => Self::TokenBucket,
             Algorithm::LeakyBucket => Self::LeakyBucket,
             Algorithm::FixedWindow => Self::FixedWindow,

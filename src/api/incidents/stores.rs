@@ -23,11 +23,6 @@ const REWARDS: &str = ":rewards";
 /// The points that a blocked key goes on consuming there.
 const EXCESS: &str = ":excess";
 
-/// Whether a store only counts with this rule, because its library does not tell it the limit.
-fn is_plain_counter(rule: &Rule) -> bool {
-    rule.capacity() == 1 && rule.algorithm() == Algorithm::ExpiringCounter && rule.spec().accuracy == Accuracy::Gossip
-}
-
 fn plain_counter(name: &str, period: Nanos) -> Option<Arc<Rule>> {
     let spec = RuleSpec::new(Algorithm::ExpiringCounter, Rate::new(1, period).ok()?);
     Rule::new(name, Origin::Inline, RuleSpec { accuracy: Accuracy::Gossip, ..spec }).ok().map(Arc::new)
@@ -38,7 +33,7 @@ fn used_if_banned(rule: &Rule) -> u64 {
     match rule.limit().split(':').next() {
         // these follow `allowed`, and would answer a high count with a block that outlasts the ban
         Some("nestjs" | "flexible") => 0,
-        _ if is_plain_counter(rule) => CAPACITY_MAX + 1,
+        _ if rule.is_plain_counter() => CAPACITY_MAX + 1,
         _ => rule.capacity() + 1,
     }
 }
@@ -46,7 +41,7 @@ fn used_if_banned(rule: &Rule) -> u64 {
 /// The limit to which a companion belongs. `None` for any other rule.
 fn owner_of(rule: &Rule) -> Option<&str> {
     match rule.limit() {
-        _ if !is_plain_counter(rule) => None,
+        _ if !rule.is_plain_counter() => None,
         name if name.starts_with("flexible") => name.strip_suffix(REWARDS).or_else(|| name.strip_suffix(EXCESS)),
         name => name.strip_prefix(BLOCK),
     }
@@ -84,7 +79,7 @@ impl Api {
     pub(in crate::api) fn countable(&self, check: &Check<'_>, decision: Decision) -> Option<Decision> {
         decision.countable().or_else(|| {
             let LimitRef::Inline(rule) = check.limit else { return None };
-            let may_be_served = is_plain_counter(rule) || self.is_rewarded(rule, check.key, rule.capacity() + 1);
+            let may_be_served = rule.is_plain_counter() || self.is_rewarded(rule, check.key, rule.capacity() + 1);
             may_be_served.then_some(decision)
         })
     }
@@ -97,7 +92,7 @@ impl Api {
         };
 
         let is_over = check.cost > 0 && matches!(decision.reason, Some(Reason::OverLimit | Reason::TooLarge));
-        let may_be_served = is_over && (is_plain_counter(rule) || self.is_rewarded(rule, check.key, decision.used));
+        let may_be_served = is_over && (rule.is_plain_counter() || self.is_rewarded(rule, check.key, decision.used));
         if may_be_served {
             self.driver.node().table().retract_denial(check, &decision, self.driver.now());
         }

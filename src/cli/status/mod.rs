@@ -98,7 +98,12 @@ fn memcached_line(server: &MemcachedServer) -> String {
 /// Returns further lines about the central store, if one is configured.
 fn store_text(cluster: &Cluster) -> String {
     let Some(redis) = &cluster.redis else { return cluster.memcached.iter().map(memcached_line).collect() };
-    let error = redis.last_error.as_ref().map(|e| format!(": {}", escaped(e))).unwrap_or_default();
+    let error = redis
+        .request_error
+        .as_ref()
+        .or(redis.last_error.as_ref())
+        .map(|e| format!(": {}", escaped(e)))
+        .unwrap_or_default();
     let [address, when, state, mode] = [&redis.address, &redis.mode, &redis.state, &cluster.mode].map(|t| printable(t));
     let line = format!("\nredis {address} ({when}) is {state}{error}; mode now {mode}");
     match redis.mode.as_str() {

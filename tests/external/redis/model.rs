@@ -18,7 +18,7 @@ use spillgate_redis::{Call, Caller, Model, Script, replies};
 use crate::seeds;
 
 const CALLS: usize = 400;
-const KEYS: [&str; 2] = ["k", "{k} %"];
+const KEYS: [&str; 2] = ["k", "{k} %\"\\\u{0}é"];
 
 /// A node that makes queries. It has a limit for each algorithm, with a plan that has a count of its own.
 pub(super) fn node(name: &str) -> Node {
@@ -35,7 +35,7 @@ pub(super) fn node(name: &str) -> Node {
 }
 
 /// A query of `node`, with random requests to compare and to catch up.
-fn random_query(node: &Node, key: &str, chance: &mut StdRng, now: Now) -> StoreQuery {
+pub(super) fn random_query(node: &Node, key: &str, chance: &mut StdRng, now: Now) -> StoreQuery {
     let lease = StoreOp::RefundLease { part: 0, granted: now.wall_millis() - chance.random_range(0..100) };
     let ops = [StoreOp::Check, StoreOp::Check, StoreOp::Try, StoreOp::Charge, StoreOp::Refund, lease, StoreOp::Reset];
     let limit = LimitRef::Named(Algorithm::ALL.choose(chance).unwrap().as_str());
@@ -66,7 +66,7 @@ async fn run_in_both(redis: &Redis, model: &mut Model, call: &Call) -> (Vec<Stri
     let real: Vec<String> = redis.try_ask(&command).await.unwrap();
     let micros = match call.script {
         Script::Presence => redis.ask::<String>(&["HGET", &call.keys[0], "(made)"]).await,
-        _ => real[0].clone(),
+        _ => real[0].split(',').next().unwrap().to_owned(),
     };
     let wall = micros.rsplit(' ').next().unwrap().parse::<u64>().unwrap() * 1000;
     let modelled = model.run(call, wall).unwrap();
@@ -113,13 +113,19 @@ fn random_calls_get_the_same_replies_from_the_model_as_from_redis() {
             queries.iter_mut().skip(1).for_each(|query| query.owed = 0);
             let heartbeat =
                 Heartbeat { decider: Decider::Store, last: Nanos::ZERO, has_evicted: chance.random_bool(0.1) };
-            let call = if count == 0 { caller.heartbeat(heartbeat) } else { caller.call(vec![key; count], &queries) };
+            let mut call =
+                if count == 0 { caller.heartbeat(heartbeat) } else { caller.call(vec![key; count], &queries) };
+            if count > 0 && chance.random_bool(0.2) {
+                call.append(call.clone());
+            }
+
             let words;
             (words, wall) = run_in_both(&redis, &mut model, &call).await;
-            for (query, reply) in queries.iter().zip(replies(&queries, &words).unwrap_or_default()) {
+            for (query, reply) in queries.iter().zip(replies(&queries, &words[..1]).unwrap_or_default()) {
                 node.limiter().note_counted(query, &reply, now);
             }
         }
         compare_keys(&redis, &model).await;
+        assert!(model.paths().usual > 0 && model.paths().recovery > 0, "{:?}", model.paths());
     });
 }

@@ -68,11 +68,21 @@ async fn a_node_with_sentinels_keeps_its_connection_to_the_primary_and_sends_no_
     let _daemon = start("a", &format!("[redis]\nurl = \"{url}\"\n{ALWAYS}\n")).await;
     let (connections, scripts) = ("total_connections_received:", "cmdstat_evalsha:calls=");
     let (first, before, mut own) = (figure(&primary, scripts).await, figure(&primary, connections).await, 1);
-    until("the node has sent twelve more heartbeats", async || {
+    until("the node has sent more than twenty heartbeats", async || {
         own += 1;
         figure(&primary, scripts).await >= first + 24
     })
     .await;
     assert_eq!(figure(&primary, connections).await, before + own, "only the connections of the test are new");
     assert_eq!(figure(&primary, "errorstat_NOPERM:count=").await, 0);
+}
+
+/// Each heartbeat calls `HGETALL` once.
+#[tokio::test]
+async fn an_idle_node_sends_little_more_than_its_heartbeats() {
+    let redis = Redis::start().await;
+    let _daemon = start("a", &redis.section(ALWAYS)).await;
+    redis.ask::<()>(&["CONFIG", "RESETSTAT"]).await;
+    until("eight scripts have run", async || figure(&redis, "cmdstat_evalsha:calls=").await >= 8).await;
+    assert!(figure(&redis, "cmdstat_hgetall:calls=").await >= 7);
 }

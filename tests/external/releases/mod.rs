@@ -2,4 +2,5 @@
 
 mod ledger;
 mod load;
+mod redis;
 mod upgrade;

@@ -26,7 +26,7 @@ const USES: [Use; 6] = [
 const FORGOTTEN_MAX: usize = (100 / PAUSE.as_millis()) as usize + 1;
 
 /// The binary of the last release. The first call in a clone builds it.
-fn last_release() -> PathBuf {
+pub(super) fn last_release() -> PathBuf {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/setup/last-release"));
     let output = script.stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "tests/setup/last-release: {}", String::from_utf8_lossy(&output.stderr));

@@ -12,7 +12,7 @@
 //! 2. the cluster
 //! 3. the shards of the table, in the order of their indices
 //! 4. the catalog of limits; the keys that need a search
-//! 5. a bucket of records; the link to a central store
+//! 5. a bucket of records; the link to a central store; its used-up keys
 
 mod audit;
 mod cluster;
@@ -65,6 +65,7 @@ use crate::records::{Exchange, Records};
 pub use crate::requests::Attempt;
 #[doc(hidden)]
 pub use crate::requests::Limiter;
+use crate::requests::UsedUp;
 use crate::store::Link;
 pub use crate::summary::{ClusterSummary, Knowledge};
 #[doc(hidden)]
@@ -185,6 +186,8 @@ pub struct Node {
     cluster: Mutex<Cluster>,
     /// The state of the node's connection to a central store, if it has one.
     link: OnceLock<Mutex<Link>>,
+    /// The keys that the central store has denied.
+    used_up: Mutex<UsedUp>,
 }
 
 impl Node {
@@ -201,6 +204,7 @@ impl Node {
             wall: AtomicI64::new(0),
             cluster: Mutex::new(Cluster::new(&config)),
             link: OnceLock::new(),
+            used_up: Mutex::default(),
             replica: config.replica,
         }
     }

@@ -11,7 +11,7 @@ use crate::decision::{Check, CheckError, Decision};
 use crate::limit::Rule;
 use crate::requests::StoreResponse;
 use crate::store::{
-    Changes, Debt, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
+    Changes, Debt, Decider, Episode, Heartbeat, Link, Load, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
     StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
@@ -37,6 +37,14 @@ pub struct Store<'a> {
 pub struct Backlog {
     cursor: Cursor,
     report: Report,
+}
+
+impl Backlog {
+    /// Whether the store may have lost counts, which are wrong until the scan has ended.
+    #[must_use]
+    pub const fn restores(&self) -> bool {
+        self.report.lost.is_some()
+    }
 }
 
 #[doc(hidden)]
@@ -197,6 +205,28 @@ impl Store<'_> {
         self.node.limiter.store_query(check, op, self.episode(), now)
     }
 
+    /// Returns the store's responses in advance if `queries` belong to a flood of used-up keys. They are one check, a
+    /// batch of all or none, or the charge for a denied check.
+    ///
+    /// The caller must not send the queries then. It [applies](Self::apply_check) the responses to checks as usual. A
+    /// charge is left to the node, which reports it later.
+    #[must_use]
+    pub fn predict_denial(&self, queries: &[StoreQuery], load: Load, now: Now) -> Option<Vec<StoreReply>> {
+        if !self.status().is_up {
+            return None;
+        }
+
+        let replies = self.node.used_up.lock().predict_denial(queries, load, now)?;
+        for query in queries {
+            self.node.limiter.undo_query(query);
+            // a scan may have skipped the key while this query had its tokens
+            if query.owed != 0 {
+                self.fall_behind();
+            }
+        }
+        Some(replies)
+    }
+
     /// See [`super::Limiter::apply_check`].
     ///
     /// # Errors
@@ -208,6 +238,7 @@ impl Store<'_> {
         is_batch_granted: bool,
         now: Now,
     ) -> Result<Decision, CheckError> {
+        self.node.used_up.lock().note_response(query, reply, now.at);
         let response = StoreResponse { key, query, reply, is_alone: self.status().is_alone };
         self.node.limiter.apply_check(response, attempt, is_batch_granted, now)
     }
@@ -221,6 +252,7 @@ impl Store<'_> {
         (key, query, reply): (&str, &StoreQuery, &StoreReply),
         now: Now,
     ) -> Result<StoreResult, CheckError> {
+        self.node.used_up.lock().note_response(query, reply, now.at);
         self.node.limiter.apply_change(StoreResponse { key, query, reply, is_alone: self.status().is_alone }, now)
     }
 
@@ -243,6 +275,7 @@ impl Store<'_> {
             return true;
         }
         for (query, reply) in queries.iter().zip(replies) {
+            self.node.used_up.lock().forget(query.key);
             self.node.limiter.note_counted(query, reply, now);
         }
         self.fall_behind();
@@ -253,6 +286,7 @@ impl Store<'_> {
     ///
     /// The next query for the key makes up for any difference between the two results.
     pub fn note_unapplied(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
+        self.node.used_up.lock().note_response(query, reply, now.at);
         self.node.limiter.note_late(query, reply, now);
         self.fall_behind();
     }

@@ -16,6 +16,7 @@
 //! | `denial.rs` | whether a key's counts justify a denial |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
+//! | `used_up.rs` | which checks of a flood a central store would deny |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
 //! | `refund.rs` | refunds and resets |
 //! | `small.rs` | which limits have fewer tokens than the cluster has nodes |
@@ -38,6 +39,7 @@ mod store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttle;
+mod used_up;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -52,6 +54,7 @@ pub(crate) use self::search::Searcher;
 pub use self::shared::SharedRequest;
 pub(crate) use self::small::SmallLimits;
 pub use self::store::StoreResponse;
+pub(crate) use self::used_up::UsedUp;
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::{Accuracy, Rule};

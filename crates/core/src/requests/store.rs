@@ -313,6 +313,10 @@ impl Limiter {
     ) -> Result<Option<EntryIndex>, CheckError> {
         let StoreResponse { key, query, reply, is_alone } = response;
         let id = query.key;
+        if reply.is_predicted {
+            return Ok(shard.index_of(id));
+        }
+
         let limit = limit_of(&query.rule);
         let is_reset = query.op == StoreOp::Reset;
         if is_reset {

@@ -28,6 +28,7 @@
 
 mod account;
 mod link;
+mod load;
 mod usage;
 mod value;
 
@@ -36,6 +37,7 @@ use std::sync::Arc;
 pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
 pub use self::link::{Changes, Decider, Heartbeat, Presences, Status, When};
 pub(crate) use self::link::{Link, Report, Surroundings};
+pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
 use crate::algorithm::Meter;
@@ -247,6 +249,8 @@ pub struct StoreQuery {
     pub answered: u64,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,
+    /// Like [`Self::owed`], but with the tokens that earlier queries report, and that have no response yet.
+    pub(crate) uncounted: i64,
     /// The mark of a reset that the store may have missed, or 0.
     ///
     /// A *mark* identifies a reset. It is about the wall-clock time of the reset, in milliseconds since the Unix epoch.
@@ -295,6 +299,7 @@ impl StoreQuery {
             age: episode.heard.map(|heard| now.at.since(heard)),
             answered: 0,
             owed: 0,
+            uncounted: 0,
             reset: 0,
             least: 0,
             most_added: None,
@@ -327,6 +332,8 @@ pub struct StoreReply {
     pub receipt_life: Nanos,
     /// The store's wall clock, in nanoseconds since the Unix epoch. The store numbers its windows by this clock.
     pub wall: u64,
+    /// Whether the node has made this response itself, see [`crate::node::Store::predict_denial`].
+    pub is_predicted: bool,
 }
 
 /// The state of a key in the store, after a request other than a check.

@@ -20,6 +20,7 @@ fn refunded(meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
         let query = store.query(&check, StoreOp::Refund, now).unwrap().unwrap();
         let used = StoreUsage::Window { number: 0, current: 0 };
         let reply = StoreReply {
+            is_predicted: false,
             granted: true,
             taken: 0,
             used,

@@ -32,6 +32,7 @@ fn reply(query: &StoreQuery, taken: u32, now: Now) -> StoreReply {
         other => other,
     };
     StoreReply {
+        is_predicted: false,
         granted: taken > 0,
         taken: taken.into(),
         used,

@@ -85,6 +85,13 @@ impl Rule {
         matches!(self.spec.algorithm, Algorithm::Concurrency)
     }
 
+    /// Whether a client's store only counts with this rule, because its library does not tell it the limit.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn is_plain_counter(&self) -> bool {
+        self.capacity == 1 && self.algorithm() == Algorithm::ExpiringCounter && self.spec.accuracy == Accuracy::Gossip
+    }
+
     /// Whether the limit is divided into a slice for each node. It is not under `gossip`, or if the rule
     /// [counts all](Self::counts_all). Every node then counts the whole limit.
     #[must_use]

@@ -63,7 +63,8 @@ impl Account {
 
         query.account = Some(self.id);
         query.owed = self.owed(granted);
-        self.queries.under_way = self.uncounted(granted);
+        query.uncounted = self.uncounted(granted);
+        self.queries.under_way = query.uncounted;
         self.queries.open += 1;
         if episode.server > self.queries.server && self.has_valid_receipt(&episode) {
             self.queries.corrected_by = episode.server;

@@ -84,10 +84,10 @@ impl AtStore<'_> {
 
     /// Begins the key's account in this episode, unless it has one.
     pub fn open_account(&mut self, episode: &Episode, heard: Instant, now: Now) -> &mut Account {
-        let account = self.account_in(episode, heard, now);
-        let own = self.0.cold_mut().account.get_or_insert_default();
-        **own = account;
-        own
+        if self.0.account().is_none_or(|account| account.is_before(episode)) {
+            self.0.cold_mut().account = Some(Box::new(self.account_in(episode, heard, now)));
+        }
+        self.0.cold_mut().account.get_or_insert_default()
     }
 
     /// Adds to `query` what this node knows of the key, and what it owes the store. See [`Account::complete_query`].

@@ -1,6 +1,9 @@
 //! Spillgate without one of its rules. The core can't switch its rules off. So a mutation changes the messages or the
 //! settings that reach the core, to make it act as if the rule were missing.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use spillgate_core::amount::Amount;
 use spillgate_core::counts::Counted;
 use spillgate_core::decision::Decision;
@@ -10,6 +13,7 @@ use spillgate_core::records::{decode, encode};
 use spillgate_core::store::{Agreement, Compare};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Item, KeyItem, Piece};
+use spillgate_redis::Paths;
 
 use self::Mutation::*;
 use crate::observe::{Fault, Request};
@@ -72,6 +76,8 @@ const PULL: u8 = 2;
 pub(super) struct Broken {
     sound: Spillgate,
     how: Mutation,
+    /// As they were at the last sample.
+    pub paths_in_redis: Rc<Cell<Paths>>,
 }
 
 impl Broken {
@@ -93,7 +99,7 @@ impl Broken {
         if how == HandsNothingOver {
             sound.alter_query = |query| query.compare = Compare::Never;
         }
-        Self { sound, how }
+        Self { sound, how, paths_in_redis: Rc::default() }
     }
 }
 
@@ -196,5 +202,6 @@ impl Strategy for Broken {
 
     fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
         self.sound.sample(world);
+        self.paths_in_redis.set(self.sound.paths_in_redis());
     }
 }

@@ -1,6 +1,6 @@
 //! Tests that the checker `bills` finds each way in which Redis drifts from a cluster whose counts it does not take.
 
-use super::{Mutation, violations_of_seed};
+use super::{Broken, Mutation, Options, all, run_prepared, violations_of_seed};
 
 /// Customers with these `actions` use a limit in Redis, while these `events` happen.
 fn scenario(actions: &str, events: &str) -> String {
@@ -34,4 +34,22 @@ fn a_refund_that_is_lost_because_its_node_restarts_during_an_outage_is_found() {
     let outage = "[[event]]\nat = '4s'\nkind = 'redis-restart'\nfor = '3s'\n";
     let restart = "[[event]]\nat = '6s'\nkind = 'restart'\nnode = 'n1'\nfor = '100ms'\n";
     assert_is_found(&scenario("'check', 'refund'", &format!("{outage}{restart}")));
+}
+
+#[test]
+fn a_cluster_takes_the_usual_path_in_redis_until_it_has_something_to_report() {
+    let paths = |events| {
+        let scenario = super::scenario(&scenario("'check'", events));
+        let nodes = Broken::with(Mutation::Sound, "strict", &scenario);
+        let paths = nodes.paths_in_redis.clone();
+        let options = Options { checkers: all(&scenario, "strict"), observers: Vec::new() };
+        assert_eq!(run_prepared(nodes, "strict", &scenario, 1, options).violations, []);
+        paths.get()
+    };
+
+    let healthy = paths("");
+    assert!(healthy.usual > 10 * healthy.recovery, "{healthy:?}");
+
+    let restarted = paths("[[event]]\nat = '2s'\nkind = 'redis-restart'\nfor = '1s'\n");
+    assert!(restarted.usual > 0 && restarted.recovery > healthy.recovery, "{restarted:?}");
 }

@@ -82,6 +82,12 @@ impl Client {
 }
 
 impl Spillgate {
+    /// The paths that the calls have taken through their scripts.
+    #[cfg(test)]
+    pub(crate) fn paths_in_redis(&self) -> spillgate_redis::Paths {
+        self.server.as_ref().map(|server| server.model.paths()).unwrap_or_default()
+    }
+
     /// Gives a starting node its Redis.
     pub(super) fn attach_redis(
         &mut self,

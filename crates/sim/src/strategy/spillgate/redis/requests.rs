@@ -2,7 +2,7 @@
 
 use spillgate_core::decision::{Check, Decision};
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply};
+use spillgate_core::store::{Load, Settlement, StoreOp, StoreQuery, StoreReply, queries_in_time};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::waiting;
 
@@ -68,9 +68,17 @@ impl Spillgate {
         task: Task,
     ) {
         if self.asks_redis(at)
-            && let Some((node, _, now)) = self.client(world, at)
+            && let Some((node, client, now)) = self.client(world, at)
             && let Ok(Some(query)) = store_of(node).query(check, op, now)
         {
+            let load = Load::of(client.exchanges.len(), queries_in_time(client.timeout));
+            if let Task::Check { attempt, .. } = task
+                && let Some(replies) = store_of(node).predict_denial(std::slice::from_ref(&query), load, now)
+            {
+                let decision = store_of(node).apply_check((check.key, &query, &replies[0]), attempt, true, now);
+                return self.finish(world, at, task, decision.ok().map(Ruling::Decided));
+            }
+
             if store_of(node).status().is_up {
                 return self.send_query(world, at, (check.key.to_owned(), query), task);
             }

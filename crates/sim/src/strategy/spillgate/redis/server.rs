@@ -18,7 +18,7 @@ pub(crate) struct Connection {
 /// All its times are wall-clock times.
 #[derive(Debug)]
 pub(in super::super) struct Server {
-    model: Model,
+    pub model: Model,
     /// The faults that have yet to happen, the next one first.
     coming: VecDeque<(u64, RedisFault)>,
     faults: usize,

@@ -1,12 +1,13 @@
 //! Nodes that share only the model of Redis. A test delivers each command and each reply by itself.
+#![allow(clippy::unwrap_used)] // clippy allows this in test functions, but not in their helpers
 
 use std::collections::VecDeque;
 
-use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Node, NodeConfig, Store};
-use spillgate_core::store::{StoreOp, StoreQuery, When};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Store};
+use spillgate_core::store::{Load, StoreOp, StoreQuery, When};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_redis::{Call, Caller, Model, presences, replies};
@@ -23,8 +24,7 @@ struct Connected {
 }
 
 impl Connected {
-    fn new(index: usize, algorithm: Algorithm, now: Now) -> Self {
-        let spec = RuleSpec::new(algorithm, "10000/365d".parse().unwrap());
+    fn new(index: usize, spec: RuleSpec, now: Now) -> Self {
         let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
         let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };
         let replica = ReplicaId { node: format!("n{index}").as_str().into(), incarnation: 1 };
@@ -46,11 +46,13 @@ impl Connected {
     }
 }
 
-/// All requests are for one key, whose tokens don't come back during a test.
+/// All requests are for one key.
 pub struct Nodes {
     pub redis: Model,
     /// The clock of Redis is behind that of the nodes by this much.
     pub redis_lag: Nanos,
+    /// The time that each command takes.
+    pub command_time: Nanos,
     pub now: Now,
     nodes: Vec<Connected>,
 }
@@ -60,10 +62,21 @@ const fn check(cost: u64) -> Check<'static> {
 }
 
 impl Nodes {
+    /// The tokens don't come back during a test.
     pub fn start(algorithm: Algorithm) -> Self {
+        Self::with_rule(&RuleSpec::new(algorithm, "10000/365d".parse().unwrap()))
+    }
+
+    pub fn with_rule(spec: &RuleSpec) -> Self {
         let now = Now { at: Instant::START, wall: Nanos::from_secs(1_700_000_000).0 };
-        let nodes = (0..NODES).map(|index| Connected::new(index, algorithm, now)).collect();
-        let mut started = Self { redis: Model::new(Nanos::from_secs(60)), redis_lag: Nanos::ZERO, now, nodes };
+        let nodes = (0..NODES).map(|index| Connected::new(index, spec.clone(), now)).collect();
+        let mut started = Self {
+            redis: Model::new(Nanos::from_secs(60)),
+            redis_lag: Nanos::ZERO,
+            command_time: Nanos::from_millis(1),
+            now,
+            nodes,
+        };
         while !started.nodes.iter().all(|one| one.store().status().is_up) {
             started.recover();
         }
@@ -77,6 +90,30 @@ impl Nodes {
     pub fn send(&mut self, node: usize, op: StoreOp, cost: u64) {
         let one = &mut self.nodes[node];
         one.send(one.store().query(&check(cost), op, self.now).unwrap().unwrap());
+    }
+
+    /// Sends a check, unless the node denies it by itself under this `load`. Returns that denial.
+    pub fn send_or_deny(&mut self, node: usize, cost: u64, load: Load) -> Option<Decision> {
+        let one = &mut self.nodes[node];
+        let query = one.store().query(&check(cost), StoreOp::Check, self.now).unwrap().unwrap();
+        let Some(replies) = one.store().predict_denial(std::slice::from_ref(&query), load, self.now) else {
+            one.send(query);
+            return None;
+        };
+        Some(one.store().apply_check((KEY, &query, &replies[0]), Attempt::First, true, self.now).unwrap())
+    }
+
+    /// Counts a denied check at the node, which then owes its cost.
+    pub fn count_denial(&self, node: usize, denial: &Decision) {
+        self.nodes[node].node.finish_denied(&check(denial.cost), denial, None, self.now).unwrap();
+    }
+
+    /// Whether Redis would grant a check that the node sends now.
+    pub fn would_grant(&mut self, node: usize, cost: u64) -> bool {
+        self.send(node, StoreOp::Try, cost);
+        self.run_commands(node);
+        let (query, words) = self.nodes[node].replies.back().unwrap();
+        replies(query.as_slice(), words).unwrap()[0].granted
     }
 
     pub fn send_heartbeat(&mut self, node: usize) {
@@ -102,7 +139,7 @@ impl Nodes {
 
     /// Lets Redis run the node's next command.
     pub fn run_command(&mut self, node: usize) {
-        self.pass(Nanos::from_millis(1));
+        self.pass(self.command_time);
         let one = &mut self.nodes[node];
         if let Some((query, call)) = one.commands.pop_front() {
             one.replies.push_back((query, self.redis.run(&call, self.now.wall - self.redis_lag.0).unwrap()));
@@ -119,6 +156,10 @@ impl Nodes {
         };
 
         let reply = replies(std::slice::from_ref(&query), &words).unwrap()[0];
+        if matches!(query.op, StoreOp::Check | StoreOp::Try) {
+            return Some(one.store().apply_check((KEY, &query, &reply), Attempt::First, true, self.now).unwrap().used);
+        }
+
         let result = one.store().apply_change((KEY, &query, &reply), self.now).unwrap();
         if query.op == StoreOp::Refund {
             one.node.finish_refund(Node::refund, &check(query.cost), Some(result), self.now).unwrap();

@@ -21,8 +21,6 @@
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 
--- the shortest life of the hash, in microseconds
-local NOTES_LIFE_LEAST = 60000000
 -- how long a credit waits for its grant, in microseconds
 local CREDIT_LIFE = 5000000
 local NOTES = {
@@ -36,7 +34,7 @@ function notes.read(key)
   local n = { key = key, sum = 0, is_elsewhere = type(text) == 'table' }
   text = n.is_elsewhere and '' or text
   n.told_count = string.match(text, ' | (.+)$')
-  local next_word = string.gmatch(text, '%S+')
+  local next_word = string.gmatch(string.match(text, '^[^|]*'), '%S+')
   for _, name in ipairs(NOTES) do
     n[name] = tonumber(next_word() or 0) or 0
   end
@@ -62,7 +60,7 @@ function notes.read_receipt(n, a)
   local is_new = a.server > n.server
   n.server, n.has_receipt, n.sum_read = math.max(n.server, a.server), true, n.sum
   -- an earlier process can't know whether Redis has lost all its data, after which the totals have its changes
-  if not is_new or a.sum == 'none' or a.debt ~= 'none' and not is_own then return 0, is_new end
+  if not is_new or not a.sum or a.debt and not is_own then return 0, is_new end
   local missed = a.sum - n.sum
   n.sum = a.sum
   -- the difference includes a lost reset, so no other node may repeat that
@@ -72,7 +70,7 @@ end
 
 -- Keeps the hash for at least `life` microseconds.
 function notes.keep(n, life)
-  n.kept, n.dirty = math.max(n.kept, now + life + NOTES_LIFE_LEAST), true
+  n.kept, n.dirty = math.max(n.kept, notes_end(life)), true
 end
 
 function notes.write(n, a)
@@ -83,8 +81,8 @@ function notes.write(n, a)
   end
   words[#words + 1] = n.told_count and '| ' .. n.told_count
   redis.call('HSET', n.key, 'notes', table.concat(words, ' '))
-  if n.has_receipt then
+  if n.has_receipt and a.node then
     redis.call('HSET', n.key, a.node, a.account .. ' ' .. exact(n.server) .. ' ' .. exact(n.sum))
   end
-  redis.call('EXPIRE', n.key, string.format('%.0f', math.min(LIFE_MAX / 1000, math.ceil((n.kept - now) / 1000000))))
+  redis.call('EXPIRE', n.key, exact(math.ceil(math.min(LIFE_MAX, n.kept - now) / 1000000)))
 end

@@ -1,14 +1,11 @@
 //! Redis loses its keys while the connections stay open. Nodes without peers must restore each token once.
-#![allow(clippy::unwrap_used)] // clippy allows this in test functions, but not in their helpers
-
-mod nodes;
 
 use spillgate_core::limit::Algorithm;
 use spillgate_core::store::StoreOp::{Charge, Refund};
 use spillgate_core::time::Nanos;
 use spillgate_sim::random::{Purpose, Random};
 
-use self::nodes::{NODES, Nodes};
+use crate::redis_nodes::{NODES, Nodes};
 
 /// Runs `events` under each algorithm. Redis must have `used` tokens once all nodes have reported.
 #[track_caller]
