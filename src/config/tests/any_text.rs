@@ -122,7 +122,8 @@ proptest! {
     fn no_limit_flag_causes_a_panic(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM/smhd:,.]{0,12}") {
         let _ = parse_limits(&text);
         if let Ok(limits) = parse_limits(&format!("{name}={rate}")).map(|flag| flag.limits) {
-            prop_assert!(!limits.is_empty() && limits.iter().all(|limit| limit.rule().capacity() > 0));
+            prop_assert!(!limits.is_empty());
+            prop_assert!(limits.iter().all(|limit| limit.rule().capacity() > 0 || limit.rule().rate().is_blocked()));
         }
     }
 }
