@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{Load, REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
+use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -125,10 +125,7 @@ impl Session {
 
     /// See [`spillgate_core::node::Store::predict_denial`]. The same request has just `sent` so many other queries.
     fn predict_denial(&self, queries: &[StoreQuery], sent: usize) -> Option<Vec<StoreReply>> {
-        let open = self.redis.under_way.load(Relaxed);
-        let most = self.redis.target.queries_in_time();
-        // one large request does not make the load full, so that it sees a reset at once
-        let replies = self.store().predict_denial(queries, Load::of(open, most + sent), self.now())?;
+        let replies = self.store().predict_denial(queries, self.load(sent), self.now())?;
         self.redis.outcomes.count(Outcome::Spared);
         Some(replies)
     }
@@ -298,6 +295,7 @@ impl Session {
         match reply {
             Ok(replies) => {
                 self.store().note_response();
+                self.redis.failures.lock().note_reply_in_time();
                 Some(replies)
             }
             Err(error) => {

@@ -51,7 +51,10 @@ def row(setup: Setup, algorithm: str, rate: str) -> list[str]:
     """Every check is allowed. The timeout is so long that Redis decides all of them."""
     port = free_port()
     settings = f'{SECTIONS["redis"].format(port)}timeout = "5s"\n' + limit("api", rate, f'algorithm = "{algorithm}"')
-    with Server([*COMMANDS["redis"].format(port).split(), "--save", ""], None) as redis, Fleet(setup, settings) as fleet:
+    with (
+        Server([*COMMANDS["redis"].format(port).split(), "--save", ""], None) as redis,
+        Fleet(setup, settings) as fleet,
+    ):
         redis.wait_for_port(port)
         node = fleet.single()
         ratios = [relative_cost(setup, redis, port, node.http, connections) for connections in CONNECTIONS]

@@ -8,7 +8,7 @@ end
 
 function window.read(text, a)
   local period, number, used, before = string.match(text, '^window (%S+) (%S+) (%S+) (%S+)$')
-  period, number, used, before = tonumber(period), tonumber(number), tonumber(used), tonumber(before)
+  period, number, used, before = parse(period), parse(number), parse(used), parse(before)
   if not period or not number or not used or not before then return nil end
   local s = window.none(a)
   if period ~= a.period then

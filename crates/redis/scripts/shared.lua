@@ -6,6 +6,7 @@
 --   add                take tokens
 --   know, owe          raise the count to the node's total; add tokens that the node has counted in its own window
 --   refund, clear      give up to `a.cost` back; give all back. These two have defaults in recovery/refunds.lua
+--   read_lapse         find out when a debt ends. Only the buckets have this function, and tell that time as their window
 --   exchange           replace one restored total by another. Only the sliding window has this function
 
 local clock = redis.call('TIME')
@@ -29,9 +30,28 @@ local format = string.format
 local now_text = format('%d', now)
 local has_long_integers = #now_text > 11
 
+-- Conversions are slow, and the requests of a call have many numbers in common. So both directions are cached.
+local texts, numbers = { [0] = '0', '1', '2', '3' }, { ['0'] = 0, ['1'] = 1, ['2'] = 2, ['3'] = 3 }
+
 -- A number as text, with all its digits.
 local function exact(n)
-  return n == 0 and '0' or n == 1 and '1' or format(has_long_integers and n % 1 == 0 and n < 1e17 and '%d' or '%.17g', n)
+  local text = texts[n]
+  if text then return text end
+  if not (has_long_integers and n % 1 == 0 and n < 1e17) then return format('%.17g', n) end
+
+  text = format('%d', n)
+  texts[n] = text
+  return text
+end
+
+-- The number in a text, or nil.
+local function parse(text)
+  local n = numbers[text]
+  if n or not text then return n end
+
+  n = tonumber(text)
+  numbers[text] = n
+  return n
 end
 
 if not has_long_integers then now_text = exact(now) end
@@ -61,7 +81,16 @@ local function notes_end(life)
   return latest - latest % 30000000
 end
 
-local replies, next_request = {}, 1
+local replies, next_request, first_common = {}, 1, nil
+
+-- The arguments of the request with the number `i`, and the `common` ones among them. A request leaves those out if they
+-- are the same as in the first.
+local function read_request(i)
+  local a = cjson.decode(ARGV[i])
+  local common = a.common and { __index = a.common } or first_common
+  if i == 1 then first_common = common end
+  return setmetatable(a, common), common.__index
+end
 
 -- Lets `run` carry out the remaining batches, until it returns no reply. Returns whether all are done.
 local function run_batches(run)
@@ -73,6 +102,6 @@ local function run_batches(run)
 
     -- a node orders the replies for a key by their times
     now = now + 1
-    now_text = exact(now)
+    now_text = format(has_long_integers and '%d' or '%.17g', now)
   end
 end

@@ -30,12 +30,31 @@ function bucket.free(s, a)
   return a.capacity - s.used
 end
 
+-- A key expires a second after its bucket is full. If a debt would last longer, the key was written under a higher rate.
+-- Its usage then lapses with the key, so that the lower rate locks nobody out.
+function bucket.read_lapse(s, a, key)
+  local expires_in = redis.pcall('PTTL', key)
+  if type(expires_in) ~= 'number' or expires_in < 0 or expires_in * 1000 >= s.used * a.period / a.tokens then return end
+
+  if expires_in <= 1000 then
+    s.used = 0
+  else
+    s.lapse = { after = (expires_in - 1000) * 1000, used = s.used, time_per_token = a.period / a.tokens }
+  end
+end
+
+-- The time until a bucket with a lapse is full. Later charges take their usual time.
+local function lapses_in(s)
+  local lapse = s.lapse
+  return math.min(s.used * lapse.time_per_token, lapse.after + math.max(0, s.used - lapse.used) * lapse.time_per_token)
+end
+
 function bucket.write(s, a)
-  return 'bucket ' .. exact(s.used) .. ' ' .. now_text, s.used * a.period / a.tokens
+  return 'bucket ' .. exact(s.used) .. ' ' .. now_text, s.lapse and lapses_in(s) or s.used * a.period / a.tokens
 end
 
 function bucket.tell(s)
-  return '0 ' .. exact(s.used)
+  return (s.lapse and exact(lapses_in(s)) or '0') .. ' ' .. exact(s.used)
 end
 
 algorithms['token-bucket'] = bucket

@@ -12,7 +12,7 @@
 local function read_receipt(a, has_notes)
   local own = a.account .. ' ' .. exact(a.server)
   local stored, sum = string.match(has_notes and redis.call('HGET', a.notes, a.node) or '', '^(%S+ %d+) (%-?%d+)$')
-  if stored == own then return sum + 0, own end
+  if stored == own then return parse(sum), own end
 
   local is_new = (a.sum or 0) == 0 and not (stored and string.match(stored, '%S+') == a.account)
   return is_new and 0 or nil, own
@@ -20,13 +20,14 @@ end
 
 -- Reads the `text` of the notes, see recovery/notes.lua. Returns the mark, and the texts around the time of the last change.
 local function read_notes(a, text, s, has_count, is_compared)
-  if not text and not has_count then
-    local resumed = a.outage and now_text or '0'
-    text = '0 0 ' .. exact(a.node and a.mark or 0) .. ' 0 0 0 0 0 0 ' .. resumed .. ' 0 ' .. now_text .. ' 0'
+  local head, mark, kept, changed, agreed, resumed, fresh, begun, rest
+  if type(text) == 'string' then
+    head, mark, kept, changed, agreed, resumed, fresh, begun, rest =
+      string.match(text, '^(%d+ 0 (%d+) %d+ %S+ %d+ )(%d+) (%d+) (%d+) (%d+) (%d%S*) (%d+)(.*)$')
+  elseif not text and not has_count then
+    mark, resumed = exact(a.node and a.mark or 0), a.outage and now_text or '0'
+    head, kept, changed, fresh, begun, rest = '0 0 ' .. mark .. ' 0 0 0 ', '0', '0', '0', now_text, ' 0'
   end
-  if type(text) ~= 'string' then return nil end
-  local head, mark, kept, changed, agreed, resumed, fresh, begun, rest =
-    string.match(text, '^(%d+ 0 (%d+) %d+ %S+ %d+ )(%d+) (%d+) (%d+) (%d+) (%d%S*) (%d+)(.*)$')
   if not head then return nil end
 
   local has_lost_key = (a.node and a.answered and a.answered < now and a.answered or now) < begun + 0
@@ -49,12 +50,13 @@ end
 -- Carries out the request with the number `i`, and the rest of its batch. `is_denied` says whether an earlier one denies
 -- the batch. Returns their reply, their number, and whether the batch is denied.
 local function run_usual(i, is_denied)
-  local a = cjson.decode(ARGV[i])
+  local a = read_request(i)
   if a.is_unusual then return nil end
 
   local algorithm, text = algorithms[a.algorithm], redis.pcall('GET', KEYS[i])
   local s = type(text) == 'string' and algorithm.read(text, a) or not text and not a.main and algorithm.none(a)
   if not s or s.moved then return nil end
+  if s.used > a.capacity and algorithm.read_lapse then algorithm.read_lapse(s, a, KEYS[i]) end
 
   local stored, is_compared = s.used, a.compare == 'raise' or not a.compare and not text
   if is_compared then algorithm.know(s, a) end
@@ -66,7 +68,7 @@ local function run_usual(i, is_denied)
     mark, head, kept, agreed, resumed, fresh, begun, rest = read_notes(a, notes, s, text, is_compared)
     if mark and a.node then sum, receipt = read_receipt(a, notes) end
     if not (mark and sum) then return nil end
-    ends = kept + 0
+    ends = parse(kept)
   end
 
   -- all requests of a batch are decided before the first is written
@@ -86,7 +88,7 @@ local function run_usual(i, is_denied)
     if receipt or a.is_fallback then
       local needed = notes_end(life)
       notes = head .. (needed > ends and exact(needed) or kept) .. ' ' .. now_text .. ' ' .. agreed .. ' ' .. resumed .. ' '
-        .. exact(fresh + taken) .. ' ' .. begun .. rest
+        .. exact(parse(fresh) + taken) .. ' ' .. begun .. rest
       if receipt then
         redis.call('HSET', a.notes, 'notes', notes, a.node, receipt .. ' ' .. sum)
       else
@@ -100,7 +102,7 @@ local function run_usual(i, is_denied)
   end
 
   local reply = (is_granted and ',1 ' or ',0 ') .. exact(taken) .. ' ' .. mark .. ' ' .. sum .. ' '
-    .. (ends > now and exact(ends - now) or '0') .. ' ' .. algorithm.tell(s) .. later_reply
+    .. (ends > now and format('%d', ends - now) or '0') .. ' ' .. algorithm.tell(s) .. later_reply
   return reply, later + 1, is_denied
 end
 

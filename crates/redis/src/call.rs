@@ -30,9 +30,15 @@ pub struct Call {
     pub optional_keys: Vec<String>,
     /// The arguments.
     pub arguments: Vec<String>,
+    /// Where the field `common` ends, with which the first argument begins.
+    common_end: usize,
 }
 
 impl Call {
+    const fn new(script: Script) -> Self {
+        Self { script, keys: Vec::new(), optional_keys: Vec::new(), arguments: Vec::new(), common_end: 0 }
+    }
+
     /// Adds the requests of `other`, as a batch with a text of its own in the reply. Neither call may be a heartbeat, and one
     /// server must have all their keys.
     pub fn append(&mut self, other: Self) {
@@ -41,7 +47,14 @@ impl Call {
         }
         self.keys.extend(other.keys);
         self.optional_keys.extend(other.optional_keys);
-        self.arguments.extend(other.arguments);
+
+        for mut request in other.arguments {
+            // Redis then reads these fields only once
+            if self.common_end > 0 && request.starts_with(&self.arguments[0][..self.common_end]) {
+                request.replace_range(..=self.common_end, "{");
+            }
+            self.arguments.push(request);
+        }
     }
 }
 
@@ -60,18 +73,21 @@ impl Caller {
     /// The call that carries out `queries`, all or none. `texts` has the key of each.
     #[must_use]
     pub fn call<'a>(&self, texts: impl IntoIterator<Item = &'a str>, queries: &[StoreQuery]) -> Call {
-        let mut call =
-            Call { script: Script::of(queries), keys: Vec::new(), optional_keys: Vec::new(), arguments: Vec::new() };
+        let mut call = Call::new(Script::of(queries));
         let has_repeated_key =
             queries.len() > 1 && BTreeSet::from_iter(queries.iter().map(|query| query.key)).len() < queries.len();
 
         for (text, query) in texts.into_iter().zip(queries) {
             let mut fields = Fields::new();
-            add_rule(&mut fields, query);
+            let common_end = fields.object("common", |fields| self.add_common(fields, query));
+            if call.arguments.is_empty() {
+                call.common_end = common_end;
+            }
+
             add_request(&mut fields, query);
             add_total(&mut fields, query);
             add_report(&mut fields, query);
-            self.add_receipt(&mut fields, query);
+            add_receipt(&mut fields, query);
             self.add_keys(&mut call, &mut fields, text, query);
             fields.flag("is_unusual", has_repeated_key || queries.len() > USUAL_BATCH_MAX || !is_usual(query));
             fields.flag("has_next", call.keys.len() < queries.len());
@@ -97,17 +113,20 @@ impl Caller {
         call.keys.push(tagged(main, tag));
     }
 
-    fn add_receipt(&self, fields: &mut Fields, query: &StoreQuery) {
+    /// Adds the fields that the requests under one limit usually share.
+    fn add_common(&self, fields: &mut Fields, query: &StoreQuery) {
+        add_rule(fields, query);
+        fields.integer("cost", query.cost);
         fields.flag("is_fallback", self.is_fallback);
+        if let StoreUsage::Window { number, .. } | StoreUsage::Sliding { number, .. } = query.known {
+            fields.integer("window", number);
+        }
+
         let Some(receipt) = query.receipt else { return };
 
         let owner = query.inherited.as_ref().map_or_else(|| self.replica.to_string(), |debt| debt.owner.clone());
         fields.text("node", &owner);
-        fields.text("account", &format!("a{}", receipt.id));
         fields.integer("server", receipt.server);
-        if let Some(sum) = receipt.sum {
-            fields.integer("sum", sum);
-        }
     }
 
     /// The call that tells the other nodes how this node decides, and returns what they said.
@@ -117,7 +136,7 @@ impl Caller {
         let last = (heartbeat.last.0 / 1000).to_string();
         let has_evicted = u8::from(heartbeat.has_evicted).to_string();
         let arguments = vec![self.replica.node.to_string(), word.to_owned(), last, has_evicted];
-        Call { script: Script::Presence, keys: vec![self.register()], optional_keys: Vec::new(), arguments }
+        Call { keys: vec![self.register()], arguments, ..Call::new(Script::Presence) }
     }
 
     /// A check of cost 0 on a token bucket that nothing else uses. If Redis allows it, Redis allows real checks, too. Its
@@ -126,11 +145,11 @@ impl Caller {
     pub fn trial(&self) -> Call {
         let [count, notes] = keys(&self.cluster, &self.register(), "trial");
         let request = json!({
-            "algorithm": Algorithm::TokenBucket.as_str(), "tokens": 1, "period": 1_000_000, "capacity": 1, "cost": 0,
-            "used": 0, "notes": notes,
+            "common": { "algorithm": Algorithm::TokenBucket.as_str(), "tokens": 1, "period": 1_000_000, "capacity": 1 },
+            "cost": 0, "used": 0, "notes": notes,
         });
         let arguments = vec![request.to_string()];
-        Call { script: Script::TokenBucket, keys: vec![count], optional_keys: vec![notes], arguments }
+        Call { keys: vec![count], optional_keys: vec![notes], arguments, ..Call::new(Script::TokenBucket) }
     }
 
     /// The key of the register of nodes.
@@ -198,7 +217,6 @@ fn add_request(fields: &mut Fields, query: &StoreQuery) {
         StoreOp::Reset => "reset",
     };
     fields.text("op", op);
-    fields.integer("cost", query.cost);
     fields.nonzero("reserved", query.reserved);
     fields.nonzero("mark", query.mark);
 
@@ -208,16 +226,20 @@ fn add_request(fields: &mut Fields, query: &StoreQuery) {
     }
 }
 
+fn add_receipt(fields: &mut Fields, query: &StoreQuery) {
+    let Some(receipt) = query.receipt else { return };
+    fields.text("account", &format!("a{}", receipt.id));
+    if let Some(sum) = receipt.sum {
+        fields.integer("sum", sum);
+    }
+}
+
 /// Adds the usage that the node knows of, and what Redis does with it.
 fn add_total(fields: &mut Fields, query: &StoreQuery) {
     match query.known {
         StoreUsage::Bucket(used) => fields.number("used", used),
-        StoreUsage::Window { number, current } => {
-            fields.integer("window", number);
-            fields.integer("used", current);
-        }
-        StoreUsage::Sliding { number, parts } => {
-            fields.integer("window", number);
+        StoreUsage::Window { current, .. } => fields.integer("used", current),
+        StoreUsage::Sliding { parts, .. } => {
             fields.integer("used", parts.iter().sum::<u64>());
             fields.text("parts", &parts.map(|used| used.to_string()).join(","));
         }

@@ -7,11 +7,13 @@ pub struct Fields(Vec<u8>);
 
 impl Fields {
     pub fn new() -> Self {
-        Self(Vec::with_capacity(384))
+        let mut bytes = Vec::with_capacity(384);
+        bytes.push(b'{');
+        Self(bytes)
     }
 
     fn begin(&mut self, name: &str) -> &mut Vec<u8> {
-        self.0.extend_from_slice(if self.0.is_empty() { b"{\"" } else { b",\"" });
+        self.0.extend_from_slice(if self.0.ends_with(b"{") { b"\"" } else { b",\"" });
         self.0.extend_from_slice(name.as_bytes());
         self.0.extend_from_slice(b"\":");
         &mut self.0
@@ -44,6 +46,14 @@ impl Fields {
         if !text.is_empty() {
             serde_json::to_writer(self.begin(name), text).expect("writing to a vector cannot fail");
         }
+    }
+
+    /// Adds an object with the fields that `fill` adds. Returns the length of all text so far.
+    pub fn object(&mut self, name: &str, fill: impl FnOnce(&mut Self)) -> usize {
+        self.begin(name).push(b'{');
+        fill(self);
+        self.0.push(b'}');
+        self.0.len()
     }
 
     pub fn finish(mut self) -> String {

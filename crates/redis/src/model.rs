@@ -59,6 +59,7 @@ struct Data {
 enum Reply {
     /// No value. A reply that no script reads is also this.
     Nil,
+    Integer(u64),
     Text(String),
     List(Vec<String>),
 }
@@ -166,6 +167,7 @@ fn call_command(lua: &Lua, words: Variadic<String>) -> mlua::Result<mlua::Value>
     let reply = lua.app_data_mut::<Data>().and_then(|mut data| data.command(&words));
     match reply.ok_or_else(|| mlua::Error::runtime(format!("the model of Redis can't carry out {words:?}")))? {
         Reply::Nil => false.into_lua(lua),
+        Reply::Integer(number) => number.into_lua(lua),
         Reply::Text(text) => text.into_lua(lua),
         Reply::List(list) => list.into_lua(lua),
     }
@@ -175,14 +177,18 @@ fn call_command(lua: &Lua, words: Variadic<String>) -> mlua::Result<mlua::Value>
 #[expect(clippy::needless_pass_by_value, reason = "mlua passes the arguments by value")]
 fn decode(lua: &Lua, json: String) -> mlua::Result<mlua::Table> {
     lua.app_data_mut::<Data>().expect("`new` has set the data").decoded += 1;
+    table_of(lua, &json)
+}
 
-    let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(&json).into_lua_err()?;
+fn table_of(lua: &Lua, json: &str) -> mlua::Result<mlua::Table> {
+    let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(json).into_lua_err()?;
     let table = lua.create_table_with_capacity(0, fields.len())?;
     for (name, value) in fields {
         // serde_json may round the last digit of a number
         match value.get().parse::<f64>() {
             Ok(number) => table.raw_set(name, number)?,
             Err(_) if value.get() == "true" => table.raw_set(name, true)?,
+            Err(_) if value.get().starts_with('{') => table.raw_set(name, table_of(lua, value.get())?)?,
             Err(_) => table.raw_set(name, serde_json::from_str::<String>(value.get()).into_lua_err()?)?,
         }
     }
@@ -221,6 +227,7 @@ impl Data {
                 return Some(Reply::List(parts.map(|part| part.to_string()).into()));
             }
             ["GET", _] => return Some(text?.cloned().map_or(Reply::Nil, Reply::Text)),
+            ["PTTL", _] => return Some(Reply::Integer((stored?.expires - self.now) / 1_000_000)),
             ["HGET", _, field] => return Some(fields?.get(field).cloned().map_or(Reply::Nil, Reply::Text)),
             ["HGETALL", _] => return Some(Reply::List(fields?.clone().into_iter().flat_map(<[_; 2]>::from).collect())),
             ["SET", _, text, "PX", millis] => {

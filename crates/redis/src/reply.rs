@@ -30,11 +30,24 @@ fn reply(query: &StoreQuery, text: &str, wall: u64) -> Option<StoreReply> {
         }
     };
 
+    let is_lapsing = matches!(used, StoreUsage::Bucket(_)) && window != "0";
+    let lapses_in = if is_lapsing { Some(Nanos(whole(window)?).times(1000)) } else { None };
+
     let taken = number(taken)? as i64;
     let receipt = number(receipt)? as i64;
     let mark = whole(mark)?;
     let receipt_life = Nanos(whole(life)?).times(1000);
-    Some(StoreReply { granted: granted == "1", taken, used, mark, receipt, receipt_life, wall, is_predicted: false })
+    Some(StoreReply {
+        granted: granted == "1",
+        taken,
+        used,
+        lapses_in,
+        mark,
+        receipt,
+        receipt_life,
+        wall,
+        is_predicted: false,
+    })
 }
 
 fn number(text: &str) -> Option<f64> {

@@ -59,3 +59,17 @@ async fn requests_for_a_key_with_a_foreign_value_leave_the_other_keys_to_redis()
     assert_eq!(check(&daemon, "api", "other", 0).await["remaining"], 94);
     assert!(daemon.command("doctor").await.out.contains("not spillgate's"));
 }
+
+#[tokio::test]
+async fn a_batch_that_gives_one_key_two_algorithms_is_no_error_of_redis() {
+    let redis = Redis::start().await;
+    let daemon = start("a", &redis.section(ALWAYS)).await;
+    let one = |rate, algorithm| json!({"limit": {"name": "own", "rate": rate, "algorithm": algorithm}, "key": "k"});
+    daemon.post("/v1/check", one("20/d", "calendar-window")).await.unwrap();
+
+    for first in [one("20/month", "calendar-window"), one("20/d", "sliding-window")] {
+        let batch = json!({"mode": "all", "checks": [first, one("20/d", "token-bucket")]});
+        assert_eq!(daemon.post("/v1/checks", batch).await.unwrap()["allowed"], true);
+    }
+    assert_eq!(outcome(&daemon, "error").await, 0);
+}

@@ -15,9 +15,10 @@ use crate::time::{Nanos, Now};
 pub struct Reading {
     /// The tokens that are left.
     pub level: Amount,
-    /// For a window, the number of its current part.
+    /// For a window, the number of its current part. For a bucket, the milliseconds until its lapse.
     pub part: u64,
-    /// For a window, the tokens used in the current part and in the earlier parts, the newest first.
+    /// For a window, the tokens used in the current part and in the earlier parts, the newest first. For a bucket with a
+    /// lapse, zero and the tokens that will lapse. Version 0.6.0 ignores both.
     pub uses: Vec<Amount>,
 }
 

@@ -95,7 +95,7 @@ pub struct CellUpdate {
     /// A receiver that has dropped the key no longer has the cell's previous value, so it can't compute the increase
     /// itself.
     pub increase: Option<Counted>,
-    /// The tokens that the key lacks of its whole limit, as far as the sender knows.
+    /// The tokens that the key lacks of its whole limit, as far as the sender knows. Those that will lapse are left out.
     ///
     /// The receiver uses this to bound what it takes from a bucket, because older grants may have been refilled
     /// already. Under a slow limit, refunded tokens are still included, because the receiver may not have the refund

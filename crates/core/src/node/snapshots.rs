@@ -78,10 +78,12 @@ impl SavedParts<'_> {
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         loop {
             let mut part = PartBuilder::new(now.wall);
-            let has_more =
-                self.node.table().save(&mut self.cursor, (KEYS_MAX, self.with_metered), now, |key, rule, used| {
-                    part.add_key(key, rule, used)
-                });
+            let has_more = self.node.table().save(
+                &mut self.cursor,
+                (KEYS_MAX, self.with_metered),
+                now,
+                |key, rule, used, lapse| part.add_key(key, rule, used, lapse),
+            );
             if !has_more {
                 let next = self.next_leases(now).or_else(|| self.next_unsent(now));
                 return next.or_else(|| self.next_debts(now)).or_else(|| self.next_members(now));
@@ -235,7 +237,7 @@ impl Node {
         let rule_at = |number: u16| rules.get(usize::from(number)).and_then(Option::as_ref);
         for saved in &part.keys {
             let key = |rule: &Rule| KeyHash::from_bytes(saved.key).count(rule.count_tag());
-            let restore = |rule: &Arc<Rule>| self.table().restore(key(rule), rule, saved.used, part.wall, now);
+            let restore = |rule: &Arc<Rule>| self.table().restore(key(rule), rule, saved, part.wall, now);
             if rule_at(saved.rule).is_some_and(restore) {
                 restored.keys += 1;
             } else {

@@ -274,7 +274,7 @@ impl Waiter {
         // The shares of silent members can't be borrowed, so only the other members' part of the limit is in reach.
         let heard = summary.members.saturating_sub(summary.silent);
         let is_in_reach = all <= rule.whole().scaled(heard.into(), summary.members.max(1).into());
-        let together = if is_in_reach { entry.known().wait_for(&rule, rule.whole(), now, all) } else { Nanos::MAX };
+        let together = if is_in_reach { entry.wait_for_level(all, now) } else { Nanos::MAX };
         let soonest = refilled_in.min(together).max(entry.used_up_for(Amount::tokens(check.cost), now));
         if soonest > self.deadline().since(now.at) {
             return None;

@@ -211,6 +211,13 @@ impl Records {
     /// Makes a deletion for a record of `subject` that a peer may have made until now, and that is still in transit.
     /// `None` if the store has too many deletions already.
     pub(crate) fn delete_in_transit(&self, subject: Subject<'_>, now: Now) -> Option<Record> {
+        self.delete_unheard(subject, TRANSIT_MILLIS_MAX, now)
+    }
+
+    /// Makes a deletion for a record of `subject` that this node may only hear of within so many `millis`. `None` if the
+    /// store has too many deletions already.
+    #[must_use]
+    pub fn delete_unheard(&self, subject: Subject<'_>, millis: u64, now: Now) -> Option<Record> {
         let counts = self.counts();
         if counts.records >= counts.settings + counts.bans + BANS_MAX {
             return None;
@@ -219,7 +226,7 @@ impl Records {
         let (version, known) = self.next_version(&name, now);
         // also wins over a record of this millisecond
         let version = version.max(now.wall_millis() + 1);
-        let kept_until = known.and_then(|known| known.kept_until).max(Some(now.wall_millis() + TRANSIT_MILLIS_MAX));
+        let kept_until = known.and_then(|known| known.kept_until).max(Some(now.wall_millis() + millis));
         Some(Record { name, value: encode(&Value { version, ends: Some(0), kept_until, content: Vec::new() }).into() })
     }
 

@@ -232,10 +232,10 @@ fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
 }
 
 /// How long a granted request has to be delayed, if the slice held `own` tokens before the grant. Zero except for a
-/// leaky bucket.
+/// leaky bucket that is enforced.
 #[inline(always)]
 pub(super) fn delay(entry: &Entry, own: Amount) -> Nanos {
-    if entry.rule.algorithm() != Algorithm::LeakyBucket {
+    if entry.rule.algorithm() != Algorithm::LeakyBucket || !entry.rule.spec().enforce {
         return Nanos::ZERO;
     }
     let rule = &entry.rule;

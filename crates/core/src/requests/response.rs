@@ -77,7 +77,8 @@ pub(super) fn refilled_in(entry: &Entry, tokens: u64, now: Now) -> Nanos {
     if rule.algorithm().windowed() {
         entry.known().wait_for(rule, rule.whole(), now, tokens.min(rule.whole()))
     } else {
-        rule.fill().time_for(rule.whole(), tokens - entry.levels(now).total)
+        let wait = |tokens| rule.fill().time_for(rule.whole(), tokens - entry.levels(now).total);
+        entry.lapse().map_or(wait(tokens), |lapse| lapse.shorten(wait(tokens), wait(tokens - lapse.tokens), now))
     }
 }
 
@@ -112,7 +113,7 @@ impl Limiter {
             _ => Nanos::ZERO,
         };
 
-        let mut reset_after = entry.known().wait_for(rule, rule.whole(), now, rule.whole());
+        let mut reset_after = entry.wait_for_level(rule.whole(), now);
         reset_after = reset_after.max(entry.level().span_left(now));
         if reset_after == Nanos::ZERO && remaining < rule.capacity() {
             reset_after = entry.wait_for(entry.capacity(), now);
@@ -187,7 +188,12 @@ impl Limiter {
             return own.max(entry.used_up_for(need, now));
         }
 
-        let together = entry.known().wait_for(rule, rule.whole(), now, all);
+        let together = entry.wait_for_level(all, now);
+        if entry.lapse().is_some() && together > Nanos::ZERO {
+            // what the last search has found will not hold after the lapse
+            return together;
+        }
+
         // The level may include tokens that no slice holds, for example because they are in transit. So the wait is
         // corrected by what the last failed search has found.
         let together = entry.search().correct(together, all, now.at, |tokens| refill_time(entry, tokens, now));

@@ -65,10 +65,11 @@ impl SharedRequest {
         }
     }
 
-    /// The entry of a single node that has this meter.
-    fn entry(&self, meter: &Meter, now: Now) -> Entry {
+    /// The entry of a single node that has this meter. A bucket in debt is full in that time at the latest.
+    fn entry(&self, meter: &Meter, full_in: Nanos, now: Now) -> Entry {
         let mut entry = Entry::new(self.id, Arc::clone(&self.rule), WHOLE, &Steps::new(WHOLE), now);
         entry.restore(meter.clone(), now);
+        entry.fill_within(full_in, now);
         entry
     }
 
@@ -136,8 +137,10 @@ impl Limiter {
     pub fn known_count(&self, request: &SharedRequest, now: Now) -> SharedCount {
         let mut known = SharedCount::default();
         match self.table.lock(request.id).find(request.id, now) {
-            Some(entry) => known.set(entry.known().clone(), &entry.rule, now),
-            None => known.set(Meter::full(&request.rule, request.rule.whole(), now), &request.rule, now),
+            Some(entry) => {
+                known.set(entry.known().clone(), &entry.rule, entry.wait_for_level(entry.rule.whole(), now), now)
+            }
+            None => known.set(Meter::full(&request.rule, request.rule.whole(), now), &request.rule, Nanos::ZERO, now),
         }
         known
     }
@@ -148,7 +151,7 @@ impl Limiter {
         let SharedRequest { rule, op, cost, reserved, .. } = request;
         let now = shared.time(now);
         let mut meter = shared.meter(rule, now);
-        let before = request.entry(&meter, now);
+        let before = request.entry(&meter, shared.full_in(now), now);
         let levels = before.levels(now);
         let denial = if *op == StoreOp::Check {
             decide(&before, levels, *cost, *reserved, now, single_node()).err()
@@ -163,14 +166,17 @@ impl Limiter {
         let refunded = if op.lowers() { request.give_back(&mut meter, &mut shared.reset_at, now) } else { 0 };
 
         let reason = if let StoreOp::ChargeDenied(reason) = op { Some(*reason) } else { denial };
-        let mut decision = self.describe(request, &meter, reason, now);
+        // the tokens of this request don't lapse
+        let added = if takes { rule.fill().time_for(rule.whole(), Amount::tokens(*cost)) } else { Nanos::ZERO };
+        let after = request.entry(&meter, before.wait_for_level(rule.whole(), now).plus(added), now);
+        let mut decision = self.describe(request, &after, reason, now);
         decision.delay = if takes && *op == StoreOp::Check { delay(&before, levels.own) } else { Nanos::ZERO };
         let level = meter.level(rule, rule.whole(), now).as_f64();
 
         let brings_rate = denial == Some(Reason::OverLimit) && *cost > 0 && !shared.has_rate_of(rule);
         let changes_count = takes || refunded > 0 || *op == StoreOp::Reset;
         if changes_count || brings_rate {
-            shared.set(meter, rule, now);
+            shared.set(meter, rule, after.wait_for_level(rule.whole(), now), now);
         }
         StoreResult { decision, level, used: decision.used, refunded, doubt: None, wall: now.wall }
     }
@@ -185,14 +191,14 @@ impl Limiter {
         now: Now,
     ) -> Decision {
         let now = shared.time(now);
-        let decision = self.describe(request, &shared.meter(&request.rule, now), reason, now);
+        let entry = request.entry(&shared.meter(&request.rule, now), shared.full_in(now), now);
+        let decision = self.describe(request, &entry, reason, now);
         Decision { allowed: decision.allowed && reason.is_some(), ..decision }
     }
 
-    fn describe(&self, request: &SharedRequest, meter: &Meter, reason: Option<Reason>, now: Now) -> Decision {
-        let entry = request.entry(meter, now);
+    fn describe(&self, request: &SharedRequest, entry: &Entry, reason: Option<Reason>, now: Now) -> Decision {
         let outcome = Outcome { cost: request.cost, reserved: request.reserved, reason, has_tokens: false };
-        self.decided(&entry, entry.levels(now), outcome, now, single_node())
+        self.decided(entry, entry.levels(now), outcome, now, single_node())
     }
 
     /// Lets a node without peers take over the store's count, less the tokens that are [`SharedRequest::unbooked`].
@@ -225,6 +231,9 @@ impl Limiter {
         meter.set(rule, whole, now, if unbooked < 0 { level - pending } else { level + pending });
         if is_written || level < entry.levels(now).total {
             entry.restore(meter, now);
+            if unbooked == 0 {
+                entry.fill_within(shared.full_in(now), now);
+            }
         }
     }
 

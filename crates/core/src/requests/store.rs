@@ -377,8 +377,11 @@ impl Limiter {
             let refund = if is_reset { 0 } else { reply.taken.min(0) };
             // If responses have arrived out of order, the level from the newer one already includes this grant. So go
             // back to that level.
-            let meter =
-                if is_newest { Some(at_store.meter_of(reply.used.less(refund), reply.wall, now)) } else { adopted };
+            let meter = if is_newest {
+                Some(at_store.meter_of(reply.lasting(&query.rule).less(refund), reply.wall, now))
+            } else {
+                adopted
+            };
             if let Some(meter) = meter {
                 at_store.align(meter, self.clustered, now);
             }
@@ -392,12 +395,16 @@ impl Limiter {
         let now = Now { wall: reply.wall, ..now };
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
         entry.restore(reply.used.meter(rule, now), now);
+        if let Some(time) = reply.lapses_in {
+            entry.fill_within(time, now);
+        }
+
         let levels = entry.levels(now);
         let outcome = Outcome { cost: query.cost, reserved: query.reserved, reason, has_tokens: false };
         let summary = ClusterSummary { members: 1, ..ClusterSummary::default() };
         let mut decision = self.decided(&entry, levels, outcome, now, summary);
         let is_grant = query.op == StoreOp::Check && reply.taken > 0;
-        if is_grant && rule.algorithm() == Algorithm::LeakyBucket {
+        if is_grant && rule.algorithm() == Algorithm::LeakyBucket && rule.spec().enforce {
             let queued = rule.whole() - levels.total - Amount::tokens(query.cost);
             decision.delay = rule.fill().time_for(rule.whole(), queued);
         }

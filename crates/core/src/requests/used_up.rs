@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::decide::needed_level;
+use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::store::{Load, StoreOp, StoreQuery, StoreReply, StoreUsage, is_denied};
@@ -18,16 +19,20 @@ use crate::time::{Instant, Nanos, Now};
 /// How long a response is used. In a flood, another node's refund or reset can go unnoticed for this long.
 const TRUSTED_FOR: Nanos = Nanos::SECOND;
 /// Futile checks are a flood if they come more often than this.
-const FUTILE_EVERY: Nanos = Nanos::from_millis(1);
+const FUTILE_EVERY: Nanos = Nanos::from_millis(4);
 /// A burst of this many futile checks is no flood.
 const FUTILE_BURST: u64 = 500;
 /// The same while the load is full.
 const FUTILE_BURST_IF_FULL: u64 = 4;
+/// This many counts of a plain counter in a second are no flood, whatever other keys do.
+const COUNTS_OF_QUIET_KEY: u32 = 32;
 
 /// The keys that the store has denied. Their number is bounded by the store's responses in two seconds.
 #[derive(Debug, Default)]
 pub(crate) struct UsedUp {
     keys: BTreeMap<KeyId, LastResponse>,
+    /// How often each key was futile under full load, since `swept`.
+    futile: BTreeMap<KeyId, u32>,
     swept: Instant,
     /// Each futile check that is sent moves this on by [`FUTILE_EVERY`].
     futile_until: Instant,
@@ -37,6 +42,7 @@ pub(crate) struct UsedUp {
 struct LastResponse {
     rule: Arc<Rule>,
     used: StoreUsage,
+    lapses_in: Option<Nanos>,
     /// When the response has arrived, with the store's wall clock.
     time: Now,
     /// The cost of the checks that have been sent since, and that the store is expected to grant.
@@ -47,17 +53,14 @@ struct LastResponse {
 
 impl LastResponse {
     fn is_trusted(&self, now: Instant) -> bool {
-        now.since(self.time.at) < TRUSTED_FOR
+        now.since(self.time.at) < self.lapses_in.unwrap_or(Nanos::MAX).min(TRUSTED_FOR)
     }
 }
 
 impl UsedUp {
     /// Takes a response of the store.
     pub fn note_response(&mut self, query: &StoreQuery, reply: &StoreReply, now: Instant) {
-        if now.since(self.swept) >= TRUSTED_FOR {
-            self.keys.retain(|_, last| last.is_trusted(now));
-            self.swept = now;
-        }
+        self.sweep(now);
 
         // responses can be applied out of order, and an older denial must not hide a refund
         let is_kept = match self.keys.get(&query.key) {
@@ -68,8 +71,23 @@ impl UsedUp {
             let time = Now { at: now, wall: reply.wall };
             self.keys.insert(
                 query.key,
-                LastResponse { rule: Arc::clone(&query.rule), used: reply.used, time, expected: 0, largest_need: 0 },
+                LastResponse {
+                    rule: Arc::clone(&query.rule),
+                    used: reply.used,
+                    lapses_in: reply.lapses_in,
+                    time,
+                    expected: 0,
+                    largest_need: 0,
+                },
             );
+        }
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        if now.since(self.swept) >= TRUSTED_FOR {
+            self.keys.retain(|_, last| last.is_trusted(now));
+            self.futile.clear();
+            self.swept = now;
         }
     }
 
@@ -99,9 +117,32 @@ impl UsedUp {
         let is_flood = match load {
             Load::Light => false,
             Load::Queued => !needs_count && !self.admit_futile(FUTILE_BURST, now.at),
-            Load::Full => !self.admit_futile(FUTILE_BURST_IF_FULL, now.at),
+            Load::Full => {
+                let is_bystander = self.is_bystander(queries, &replies, needs_count, now.at);
+                !self.admit_futile(FUTILE_BURST_IF_FULL, now.at) && !is_bystander
+            }
         };
         is_flood.then_some(replies)
+    }
+
+    /// Counts futile `queries`. Returns whether they need the store, and are too rare to be a part of the flood.
+    fn is_bystander(
+        &mut self,
+        queries: &[StoreQuery],
+        replies: &[StoreReply],
+        needs_count: bool,
+        now: Instant,
+    ) -> bool {
+        self.sweep(now);
+        let Some((query, _)) = queries.iter().zip(replies).find(|(_, reply)| !reply.granted) else { return false };
+        let times = self.futile.entry(query.key).or_default();
+        *times += 1;
+
+        if needs_count {
+            return *times <= COUNTS_OF_QUIET_KEY;
+        }
+        // the node's own count may lack a reset of any age
+        *times == 1 && !self.keys.get(&query.key).is_some_and(|last| last.is_trusted(now))
     }
 
     /// The response that takes no tokens. It grants the query unless the store is expected to deny it.
@@ -119,16 +160,23 @@ impl UsedUp {
 
         let meter = used.meter(rule, then);
         let at_store = Now { at: now.at, wall: then.wall.saturating_add(now.at.since(then.at).0) };
-        let has_tokens = meter.level(rule, rule.whole(), at_store).covers(needed_level(rule, need));
+        let level = meter.level(rule, rule.whole(), at_store);
+        // a peek is denied only for a debt
+        let has_tokens = if query.cost == 0 {
+            level + Amount::tokens(1) > Amount::ZERO
+        } else {
+            level.covers(needed_level(rule, need))
+        };
 
         // A flood can fill the store before any response has come, for example after an outage. The node's own count
         // then decides, as it would after a timeout.
         let is_known = last.is_some() || load == Load::Full;
-        let may_be_denied = query.cost > 0 && query.reset == 0 && query.uncounted >= 0 && !rule.counts_all();
+        let may_be_denied = query.reset == 0 && query.uncounted >= 0 && !rule.counts_all();
         StoreReply {
             granted: has_tokens || !is_known || !may_be_denied,
             taken: 0,
             used: StoreUsage::of(&meter, rule, at_store),
+            lapses_in: last.and_then(|last| last.lapses_in).map(|time| time.since(now.at.since(then.at))),
             mark: query.mark,
             receipt: 0,
             receipt_life: Nanos::ZERO,

@@ -324,6 +324,8 @@ pub struct StoreReply {
     pub taken: i64,
     /// The usage after the request.
     pub used: StoreUsage,
+    /// For a bucket that a lower rate has left in debt, the time until all its usage lapses.
+    pub lapses_in: Option<Nanos>,
     /// The mark of the key's last reset, or 0.
     pub mark: u64,
     /// See [`Receipt::sum`].
@@ -334,6 +336,13 @@ pub struct StoreReply {
     pub wall: u64,
     /// Whether the node has made this response itself, see [`crate::node::Store::predict_denial`].
     pub is_predicted: bool,
+}
+
+impl StoreReply {
+    /// The usage without the tokens that will lapse. A node must not bring those back when the store has dropped them.
+    pub(crate) fn lasting(&self, rule: &Rule) -> StoreUsage {
+        self.lapses_in.map_or(self.used, |time| StoreUsage::Bucket(rule.fill().refilled(rule.whole(), time).as_f64()))
+    }
 }
 
 /// The state of a key in the store, after a request other than a check.

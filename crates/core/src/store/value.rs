@@ -38,7 +38,7 @@ pub struct SharedCount {
     window_left: u64,
     /// The tokens and the period of the rate at the last change.
     rate: (u64, u64),
-    /// When all tokens are back under that rate.
+    /// When all tokens are back. That is sooner than under that rate if a lower rate has left a bucket in debt.
     full_at: u64,
     /// The time of the last reset.
     pub(crate) reset_at: u64,
@@ -94,7 +94,8 @@ impl SharedCount {
     /// The meter of the whole limit under `rule`.
     pub(crate) fn meter(&self, rule: &Rule, now: Now) -> Meter {
         let whole = rule.whole();
-        if !self.has_rate_of(rule) && self.full_at <= now.wall {
+        let may_lapse = !self.has_rate_of(rule) || !rule.algorithm().windowed();
+        if may_lapse && self.full_at <= now.wall {
             return Meter::full(rule, whole, now);
         }
 
@@ -132,8 +133,13 @@ impl SharedCount {
         meter
     }
 
-    /// Takes the state of `meter`.
-    pub(crate) fn set(&mut self, mut meter: Meter, rule: &Rule, now: Now) {
+    /// The time until all tokens are back.
+    pub(crate) const fn full_in(&self, now: Now) -> Nanos {
+        Nanos(self.full_at.saturating_sub(now.wall))
+    }
+
+    /// Takes the state of `meter`, which is full in that time.
+    pub(crate) fn set(&mut self, mut meter: Meter, rule: &Rule, full_in: Nanos, now: Now) {
         let whole = rule.whole();
         meter.roll(rule, now);
         let total = [whole - meter.level(rule, whole, now)];
@@ -142,7 +148,7 @@ impl SharedCount {
         self.wall = now.wall;
         self.window_left = meter.span_left(now).as_millis_ceil();
         self.rate = rate_of(rule);
-        self.full_at = now.wall.saturating_add(meter.wait_for(rule, whole, now, whole).0);
+        self.full_at = now.wall.saturating_add(full_in.0);
         self.kept_until = self.kept_until.max(self.full_at).max(now.wall.saturating_add(rule.window_at(now.wall).0));
     }
 }

@@ -19,6 +19,7 @@ mod dirty;
 mod entries;
 mod entry;
 mod eviction;
+mod handles;
 mod hasher;
 mod index;
 mod inline;

@@ -15,7 +15,7 @@ use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::metering::{Ended, Move, Numbered, Periods};
 use crate::time::{Nanos, Now};
-use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
+use crate::wire::saved::{KEYS_MAX, PERIODS_MAX, SavedKey, SavedLapse};
 use crate::wire::usage::{
     Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
 };
@@ -29,7 +29,7 @@ impl Table {
         cursor: &mut Cursor,
         (most, with_metered): (usize, bool),
         now: Now,
-        mut save: impl FnMut(KeyId, &Arc<Rule>, Used),
+        mut save: impl FnMut(KeyId, &Arc<Rule>, Used, Option<SavedLapse>),
     ) -> bool {
         let Some(mut shard) = self.lock_shard(cursor.shard()) else { return false };
         for index in cursor.advance(shard.len(), most) {
@@ -45,19 +45,22 @@ impl Table {
             // the level of a concurrency limit is not saved, because it follows from the leases
             let is_wanted = !entry.rule.is_concurrency() && !is_left_to_log;
             if !level.covers(entry.rule.whole()) && is_wanted {
-                save(entry.key, &entry.rule, usage::used(meter, &entry.rule, now, level));
+                let lapse = if entry.stored().is_some() { None } else { entry.lapse() };
+                let lapse = lapse.map(|lapse| SavedLapse { tokens: lapse.tokens, after: lapse.at.since(now.at) });
+                save(entry.key, &entry.rule, usage::used(meter, &entry.rule, now, level), lapse);
             }
         }
         true
     }
 
-    /// Restores what a key had `used` when the wall clock showed `saved`. Returns false if the key is full again, or if
-    /// `used` belongs to another kind of algorithm than `rule`.
+    /// Restores the `state` that a key had when the wall clock showed `saved`. Returns false if the key is full again, or if
+    /// its usage belongs to another kind of algorithm than `rule`.
     ///
     /// Returns true without a change if the key's usage has been restored from a log of usage that is at least as new.
-    pub(crate) fn restore(&self, key: KeyId, rule: &Arc<Rule>, used: Used, saved: u64, now: Now) -> bool {
-        let used = match used {
-            Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(Nanos(now.wall).since(Nanos(saved))).0),
+    pub(crate) fn restore(&self, key: KeyId, rule: &Arc<Rule>, state: &SavedKey, saved: u64, now: Now) -> bool {
+        let passed = Nanos(now.wall).since(Nanos(saved));
+        let used = match state.used {
+            Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(passed).0),
             window @ Used::Window(..) => window,
         };
 
@@ -97,7 +100,11 @@ impl Table {
             // a snapshot names no stay
             let stay = Numbered { rule, part: level.uses().0 };
             let rule = shard.entry(key).map_or_else(|| Arc::clone(rule), |entry| entry.periods().skip_cancelled(stay));
-            shard.entry_under(key, &rule, at).restore(level, at);
+            let entry = shard.entry_under(key, &rule, at);
+            entry.restore(level, at);
+            if let Some(lapse) = state.lapse() {
+                entry.restore_lapse(lapse.tokens, lapse.after.since(passed), now);
+            }
         }
         true
     }

@@ -171,7 +171,7 @@ impl Shard {
             return returned_after.since(quiet);
         }
 
-        let until_full = full_in(entry, now);
+        let until_full = entry.lapse().map_or_else(|| full_in(entry, now), |lapse| lapse.at.since(now.at));
         if until_full != Nanos::ZERO {
             return until_full;
         }

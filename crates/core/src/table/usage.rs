@@ -16,7 +16,7 @@ impl Table {
         let read = |entry: &Entry| {
             let whole = entry.rule.whole();
             let used = entry.rule.capacity().saturating_sub_signed(entry.levels(now).total.floor());
-            (used, entry.known().wait_for(&entry.rule, whole, now, whole).max(entry.level().span_left(now)))
+            (used, entry.wait_for_level(whole, now).max(entry.level().span_left(now)))
         };
         let id = if rule.is_concurrency() { id.of_slots() } else { id };
         let (used, reset_after) = shard.read(id, &rule, key, now, read).unwrap_or_default();

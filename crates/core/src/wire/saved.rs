@@ -17,10 +17,12 @@ pub use super::LastReset;
 use super::debt::Debt;
 use super::{COUNT_MAX, DecodeError, at_most, is_cell, validate_lease, within};
 use crate::algorithm::usage::Used;
+use crate::amount::Amount;
 use crate::counts::{ANCESTORS_MAX, CellUpdate, Lineage, RunId, RunIndex};
 use crate::key::KeyId;
 use crate::lease::LeaseState;
 use crate::limit::{Catalog, Rule, WireRule, describe, describe_source};
+use crate::time::Nanos;
 use crate::view::ReplicaId;
 
 /// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.
@@ -103,10 +105,34 @@ pub struct SavedKey {
     pub rule: u16,
     /// The key's usage.
     pub used: Used,
-    /// Counters of other processes: index in [`Part::replicas`], granted, refunded. Not written by this version.
+    /// Counters of other processes: index in [`Part::replicas`], granted, refunded. This version writes
+    /// only a lapse here, which older versions ignore.
     pub counts: Vec<(u16, u64, u64)>,
     /// Tokens that not all peers knew to be granted. Not written by this version.
     pub unheard: u64,
+}
+
+/// The number that marks an item of [`SavedKey::counts`] as a lapse.
+const LAPSE_NUMBER: u16 = u16::MAX;
+
+/// The tokens from before a lower rate, which a bucket gets back `after` some time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SavedLapse {
+    pub tokens: Amount,
+    pub after: Nanos,
+}
+
+impl SavedLapse {
+    fn to_count(self) -> (u16, u64, u64) {
+        (LAPSE_NUMBER, self.tokens.millionths().cast_unsigned().min(COUNT_MAX), self.after.0.min(COUNT_MAX))
+    }
+}
+
+impl SavedKey {
+    pub(crate) fn lapse(&self) -> Option<SavedLapse> {
+        let [(LAPSE_NUMBER, millionths, after)] = self.counts[..] else { return None };
+        Some(SavedLapse { tokens: Amount::from_millionths(millionths.cast_signed()), after: Nanos(after) })
+    }
 }
 
 /// One lease of a part. Leases follow the encoded [`Part`], which names their rules.
@@ -199,10 +225,11 @@ impl PartBuilder {
         RunIndex(number as u32)
     }
 
-    pub fn add_key(&mut self, key: KeyId, rule: &Arc<Rule>, used: Used) {
+    pub fn add_key(&mut self, key: KeyId, rule: &Arc<Rule>, used: Used, lapse: Option<SavedLapse>) {
         let key = key.key_hash(rule.count_tag());
         let rule = self.number_rule(rule);
-        self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
+        let counts = Vec::from_iter(lapse.map(SavedLapse::to_count));
+        self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts, unheard: 0 });
     }
 
     /// Encodes the keys as a part of the snapshot of the process `of`. `None` if there are no keys.

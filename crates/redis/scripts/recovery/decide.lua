@@ -37,16 +37,21 @@ end
 local function run_any(first)
   local requests = {}
   repeat
-    requests[#requests + 1] = setmetatable(cjson.decode(ARGV[first + #requests]), DEFAULTS)
+    local a, common = read_request(first + #requests)
+    setmetatable(common, DEFAULTS)
+    requests[#requests + 1] = a
   until not requests[#requests].has_next
 
-  local states, results, is_denied = {}, {}, false
+  local states, in_order, results, is_denied = {}, {}, {}, false
   for i, a in ipairs(requests) do
     local key = KEYS[first + i - 1]
-    local s = states[key] or read(key, a)
+    -- requests that define their limits can give one key several algorithms
+    local name = a.algorithm .. ' ' .. key
+    local s = states[name] or read(key, a)
     -- an error would also hide the replies to the other batches
     if not s then return ',foreign', #requests end
-    states[key], s.args = s, a
+    if not states[name] then in_order[#in_order + 1] = s end
+    states[name], s.key, s.args = s, key, a
     take_report(s, a)
 
     local before = s.used
@@ -69,8 +74,8 @@ local function run_any(first)
     s.notes.sum, s.notes.fresh = s.notes.sum + changed, math.max(0, s.notes.fresh + changed)
   end
 
-  for key, s in pairs(states) do
-    write(key, s)
+  for _, s in ipairs(in_order) do
+    write(s.key, s)
   end
 
   local reply = { '' }

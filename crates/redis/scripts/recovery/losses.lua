@@ -68,6 +68,7 @@ local function read(key, a)
   local is_found = s and true or false
   local n = notes.read(a.notes)
   s = s or algorithm.none(a)
+  if s.used > a.capacity and algorithm.read_lapse then algorithm.read_lapse(s, a, key) end
   if not is_found and n.kept == 0 then notes.begin(n, a) end
   s.used_before = s.used
   -- a peek must not convert a count that a plan has yet to inherit

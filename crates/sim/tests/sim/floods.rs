@@ -31,7 +31,7 @@ fn only_a_flood_at_a_busy_redis_is_denied_by_the_node() {
         assert_eq!([Load::Light, Load::Queued, Load::Full].map(|load| sent(nodes, load)), [2000, 500, 0]);
 
         nodes.pass(Nanos::from_millis(100));
-        assert_eq!(sent(nodes, Load::Queued), 100);
+        assert_eq!(sent(nodes, Load::Queued), 25);
     }
 }
 
@@ -48,6 +48,30 @@ fn a_flood_gets_a_refund_of_its_own_node_at_once_and_any_reset_within_a_second()
         nodes.pass(Nanos::SECOND);
         assert_eq!(sent(nodes, Load::Queued), 2000, "{algorithm:?}");
     }
+}
+
+#[test]
+fn an_old_count_of_the_node_hides_no_reset_when_futile_checks_have_no_room() {
+    let nodes = &mut used_up(Algorithm::FixedWindow);
+    assert_eq!(sent(nodes, Load::Queued), 500);
+    nodes.deliver_all(0);
+    nodes.request(1, Reset, 0);
+    nodes.pass(Nanos::from_millis(1100));
+
+    assert_eq!(sent(nodes, Load::Full), 1);
+    nodes.deliver_all(0);
+    assert_eq!(sent(nodes, Load::Full), 2000);
+}
+
+#[test]
+fn a_flood_of_peeks_stays_at_the_node_only_for_a_key_in_debt() {
+    let nodes = &mut used_up(Algorithm::FixedWindow);
+    let peeks_sent = |nodes: &mut Nodes| (0..100).filter(|_| nodes.send_or_deny(0, 0, Load::Full).is_none()).count();
+    assert_eq!(peeks_sent(nodes), 100);
+
+    nodes.deliver_all(0);
+    nodes.request(0, Charge, 1);
+    assert_eq!(peeks_sent(nodes), 4);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod bursts;
 mod engine;
 mod floods;
 mod flush;
+mod lower_rates;
 mod matrix;
 mod matrix_cells;
 mod redis_nodes;

@@ -83,6 +83,12 @@ impl Nodes {
         started
     }
 
+    pub fn set_rule(&self, spec: &RuleSpec) {
+        for one in &self.nodes {
+            one.node.set_limits(Limits::new([Limit::new("api", spec.clone(), &[]).unwrap()]).unwrap(), self.now);
+        }
+    }
+
     pub fn pass(&mut self, time: Nanos) {
         self.now = Now { at: self.now.at.plus(time), wall: self.now.wall + time.0 };
     }

@@ -119,3 +119,21 @@ fn a_node_keeps_a_reset_that_it_has_read() {
     send(&one, count, StoreOp::Check, 0, 3);
     assert_eq!(one.usage(LimitRef::Named("api"), "k", Now::at(STEP.times(100_001))).unwrap().used, 2);
 }
+
+#[test]
+fn usage_from_before_a_lower_rate_lapses_although_denials_write_the_count() {
+    let [large, small] = ["6000/m", "60/m"].map(|rate| node_with(Algorithm::TokenBucket, rate));
+    let mut count = SharedCount::default();
+    let mut take = |node: &Node, cost, second: u64| {
+        let now = Now::at(Nanos::from_secs(1000 + second));
+        let request = node.limiter().shared_request(&check(cost), StoreOp::Check, now).unwrap().unwrap();
+        node.limiter().carry_out_shared(&request, &mut count, now).decision
+    };
+
+    assert!(take(&large, 3000, 0).allowed);
+    for second in [0, 10, 29] {
+        assert_eq!(take(&small, 1, second).retry_after, Nanos::from_secs(30 - second));
+    }
+    assert!(take(&large, 0, 29).remaining <= 5900);
+    assert_eq!(take(&small, 1, 30).remaining, 59);
+}

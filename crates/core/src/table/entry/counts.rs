@@ -118,7 +118,7 @@ impl Entry {
         CellUpdate {
             cell,
             increase: None,
-            missing: self.missing_before_refunds(now),
+            missing: (self.missing_before_refunds(now) - self.lapsing()).max(Amount::ZERO),
             reset: self.reset().mark_to_send(now.at),
         }
     }
@@ -189,12 +189,15 @@ impl Entry {
         self.note_count_in_search(amount, now.at);
 
         if part <= present {
-            let used = if is_bucket {
-                Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members)
+            if is_bucket {
+                let used = Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members);
+                // the floor follows from the peer's level, which comes without the tokens that will lapse
+                let floor = used.floor.map(|floor| floor - self.lapsing());
+                self.take(Use { floor, ..used }, timing, now);
+                self.follow_lapse_of_peer(count, of, used.amount, now);
             } else {
-                Use { part, amount, floor: None }
-            };
-            self.take(used, timing, now);
+                self.take(Use { part, amount, floor: None }, timing, now);
+            }
             if cell.is_restored {
                 self.pay_for_base(amount, now);
             }

@@ -170,7 +170,7 @@ impl Entry {
 
     /// The time until [`Self::is_used_up`] is false.
     pub fn used_up_for(&self, need: Amount, now: Now) -> Nanos {
-        self.known().wait_for(&self.rule, self.rule.whole(), now, need - self.doubt(now))
+        self.wait_for_level(need - self.doubt(now), now)
     }
 
     /// The tolerance by which the slice may grant beyond the level, because the level may be too low.
@@ -196,7 +196,7 @@ impl Entry {
         let allowance =
             overshoot_max(rule, members).scaled(2, 1).min(rule.fill().refilled(rule.whole(), Nanos::SECOND));
         if debt > allowance {
-            self.cold_mut().owes_until = now.at.plus(self.known().wait_for(rule, rule.whole(), now, rule.whole()));
+            self.cold_mut().owes_until = now.at.plus(self.wait_for_level(rule.whole(), now));
         }
     }
 
@@ -249,6 +249,9 @@ impl Entry {
             }
         }
         used.apply(&mut self.level, &self.rule, now);
+        if used.amount < Amount::ZERO {
+            self.shrink_lapse(now);
+        }
     }
 
     /// Offsets a grant of `amount` against the bucket's credit, and returns the rest. A negative `amount` is a refund,

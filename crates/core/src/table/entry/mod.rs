@@ -9,6 +9,7 @@ mod clock;
 mod counts;
 mod division;
 mod flags;
+mod lapse;
 mod level;
 mod metering;
 mod periods;
@@ -25,6 +26,7 @@ use arcstr::ArcStr;
 use self::division::Division;
 pub use self::flags::Flag;
 use self::flags::Flags;
+pub use self::lapse::Lapse;
 pub use self::level::Timing;
 pub use self::store::AtStore;
 use super::Denials;
@@ -101,6 +103,7 @@ struct ColdState {
     /// For a bucket that has been in real debt, the instant at which it is full again. Until then, the level is trusted
     /// without a tolerance, see `Entry::doubt`.
     owes_until: Instant,
+    lapse: Option<Box<Lapse>>,
     /// What the node knows of the key's state in a central store, and has yet to report to that store.
     account: Option<Box<Account>>,
     /// At a node without peers, the tokens refunded since the entry was made. A node with peers keeps its refunds in
@@ -110,9 +113,14 @@ struct ColdState {
 
 impl ColdState {
     fn is_empty(&self) -> bool {
-        let Self { pending, reset, named_at, division, credit, owes_until, account, refunded } = self;
+        let Self { pending, reset, named_at, division, credit, owes_until, lapse, account, refunded } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
-        account.is_none() && !has_counts && reset.mark() == 0 && *named_at == 0 && *owes_until == Instant::START
+        account.is_none()
+            && lapse.is_none()
+            && !has_counts
+            && reset.mark() == 0
+            && *named_at == 0
+            && *owes_until == Instant::START
     }
 }
 
@@ -225,11 +233,33 @@ impl Entry {
 
     /// The time until this node may grant `amount` without asking.
     pub fn wait_for(&self, amount: Amount, now: Now) -> Nanos {
-        if self.rule.is_sliced() {
-            self.slice.wait_for(&self.rule, now, amount)
-        } else {
-            self.known().wait_for(&self.rule, self.rule.whole(), now, amount)
+        if !self.rule.is_sliced() {
+            return self.wait_for_level(amount, now);
         }
+
+        let wait = |amount| self.slice.wait_for(&self.rule, now, amount);
+        match self.lapse() {
+            Some(lapse) if amount <= self.capacity() => {
+                lapse.shorten(wait(amount), wait(amount - self.lapsing_in_slice(now)), now)
+            }
+            _ => wait(amount),
+        }
+    }
+
+    /// The time until the whole limit has `amount` left.
+    #[inline(always)]
+    pub fn wait_for_level(&self, amount: Amount, now: Now) -> Nanos {
+        let wait = self.known().wait_for(&self.rule, self.rule.whole(), now, amount);
+        if self.flags.has(Flag::MoreMeters) { self.shorten_by_lapse(wait, amount, now) } else { wait }
+    }
+
+    /// Sets [`Flag::MoreMeters`] according to the entry's state.
+    fn note_meters(&mut self) {
+        let has_more = self.cold().is_some_and(|cold| {
+            let is_stored = cold.account.as_ref().is_some_and(|account| account.level().is_some());
+            is_stored || cold.division.has_level() || cold.lapse.is_some()
+        });
+        self.flags.set(Flag::MoreMeters, has_more);
     }
 
     /// The meter for the whole limit, according to the counts that this node knows.
@@ -271,14 +301,18 @@ impl Entry {
     /// the new rule. If the rule differs from the old one, a central store's level and the throttle are dropped.
     ///
     /// For example, a key has used 30 tokens of 100/h when its limit becomes 50/min. The 30 tokens now count in the
-    /// current minute, and 20 are left.
+    /// current minute, and 20 are left. A bucket that is left in debt gets a [`Lapse`].
     ///
     /// `rule` is taken as it is, so it must include any top-up that the key is to keep.
     pub fn convert(&mut self, rule: Arc<Rule>, now: Now) {
-        let before = std::mem::replace(&mut self.rule, rule);
-        if *before == *self.rule {
+        if *rule == *self.rule {
+            self.rule = rule;
             return;
         }
+
+        self.forget_stored();
+        let full_in = self.wait_for_level(self.rule.whole(), now);
+        let before = std::mem::replace(&mut self.rule, rule);
 
         // Convert what is left in the whole cluster, and the copy of it that a recount is about to divide.
         let rules = (&*before, &*self.rule);
@@ -302,14 +336,23 @@ impl Entry {
             self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
         }
         self.share_window();
+
+        // a ban or a switch leaves a lapse as it is
+        let is_same_bucket = before.rate() == self.rule.rate() && before.whole() == self.rule.whole();
+        if !is_same_bucket || before.algorithm() != self.rule.algorithm() {
+            self.fill_within(full_in, now);
+        }
     }
 
-    /// Drops what this node has learned from a central store and from its peers under the rule `before`.
-    fn forget_estimates(&mut self, before: &Rule) {
-        self.forget_stored();
+    fn forget_throttle(&mut self) {
         if self.search().throttle().is_some() {
             *self.search_mut().throttle_mut() = None;
         }
+    }
+
+    /// Drops what this node has learned from its peers under the rule `before`.
+    fn forget_estimates(&mut self, before: &Rule) {
+        self.forget_throttle();
         if self.rule.is_inline_counter() && self.rule.capacity() > before.capacity() {
             // The capacity has grown, so peers that had nothing to give have tokens now. Let the next search begin at
             // once.

@@ -16,7 +16,10 @@ impl Entry {
     /// the entry is read or changed.
     #[inline(always)]
     pub fn touch(&mut self, steps: &Steps, now: Now) {
-        if self.steps_taken != steps.taken() || !self.level.is_current(&self.rule, now) {
+        if self.steps_taken != steps.taken()
+            || !self.level.is_current(&self.rule, now)
+            || self.flags.has(Flag::MoreMeters)
+        {
             self.catch_up(steps, now);
         }
     }
@@ -28,6 +31,7 @@ impl Entry {
         }
         self.steps_taken = steps.taken();
         self.roll(now);
+        self.lapse_if_due(now);
     }
 
     pub(super) fn take_step(&mut self, step: &Step) {
@@ -42,7 +46,7 @@ impl Entry {
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
         self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
-        self.flags.set(Flag::MoreMeters, self.stored().is_some());
+        self.note_meters();
         if share == 0
             && let Some(owed) = self.cold().and_then(|cold| cold.division.owed(recount))
         {

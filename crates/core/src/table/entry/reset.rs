@@ -162,6 +162,7 @@ impl Entry {
         shared.counter = Counter::default();
         if let Some(cold) = &mut shared.cold {
             cold.division = Division::default();
+            cold.lapse = None;
             cold.credit.0 = Amount::ZERO;
             if let Some(account) = &mut cold.account {
                 account.drop_level();

@@ -12,7 +12,9 @@ use super::{Entry, Flag};
 use crate::algorithm::{Meter, Span};
 use crate::amount::Amount;
 use crate::limit::Rule;
-use crate::store::{Account, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part};
+use crate::store::{
+    Account, Agreement, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part,
+};
 use crate::time::{Instant, Nanos, Now};
 
 /// A key's entry, for the steps that only a central store needs.
@@ -57,7 +59,7 @@ impl Entry {
     pub fn forget_stored(&mut self) {
         self.edit_account(|account, _| account.drop_level());
         if self.flags.has(Flag::MoreMeters) {
-            self.flags.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.division.has_level()));
+            self.note_meters();
             self.edit_account(|account, _| account.set_adopted(false));
         }
     }
@@ -92,8 +94,15 @@ impl AtStore<'_> {
 
     /// Adds to `query` what this node knows of the key, and what it owes the store. See [`Account::complete_query`].
     pub fn complete_query(&mut self, query: &mut StoreQuery, heard: Instant, now: Now) {
+        // The store lets its tokens lapse by itself. A total with them would bring them back, and one without them must
+        // not lower its count.
+        let lapsing = if self.0.stored().is_some() { 0 } else { self.0.lapsing().ceil() };
+        if lapsing > 0 {
+            query.agreement = query.agreement.min(Agreement::Later);
+        }
+
         let own = KeyCounts {
-            known: StoreUsage::of(self.0.known(), &self.0.rule, now),
+            known: StoreUsage::of(self.0.known(), &self.0.rule, now).less(lapsing.cast_signed()),
             used: (self.0.rule.whole() - self.0.levels(now).total).ceil(),
             is_stored: self.0.stored().is_some(),
             missing: self.0.missing(now).ceil(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crdts::CvRDT as _;
 
+use super::lapse::in_same_time;
 use super::level::Use;
 use super::{Entry, Flag, Timing};
 use crate::algorithm::Meter;
@@ -28,6 +29,11 @@ impl Entry {
             // here.
             *used -= self.periods().carried();
         }
+        if let Some(lapse) = self.lapse() {
+            level.part = lapse.at.since(now.at).as_millis_ceil();
+            level.uses = vec![Amount::ZERO, lapse.tokens];
+        }
+
         Copied {
             level,
             reset: self.reset().copy(&self.rule, now),
@@ -45,6 +51,8 @@ impl Entry {
             cold.pending.clear();
         }
         self.level = copied.level.meter(&self.rule, now);
+        let lapsing = copied.level.uses.get(1).copied().unwrap_or_default();
+        self.restore_lapse(lapsing, Nanos::from_millis(1).times(copied.level.part), now);
         self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
         self.share_window();
         let cells = copied.cells.iter().map(|cell| cell.changed(now.at)).collect();
@@ -64,6 +72,7 @@ impl Entry {
     pub fn restore(&mut self, level: Meter, now: Now) {
         self.slice.divide(&self.rule, now, self.slice.share(), level.clone());
         self.level = level;
+        self.set_lapse(None);
     }
 
     /// The base usage, which comes from snapshots, imports and dropped cells. Returns the number of each part of the
@@ -72,7 +81,10 @@ impl Entry {
         let present = self.part();
         let parts = self.level.uses().1.len().max(1) as u64;
         let parts = (0..parts).filter_map(|ago| present.checked_sub(ago));
-        parts.map(|part| (part, self.base(part, now).ceil())).filter(|(_, tokens)| *tokens > 0).collect()
+        parts
+            .map(|part| (part, (self.base(part, now) - self.lapsing()).ceil()))
+            .filter(|(_, tokens)| *tokens > 0)
+            .collect()
     }
 
     /// Raises the base usage (from snapshots, imports and dropped cells) to `tokens`, and queues an update so that all
@@ -83,7 +95,7 @@ impl Entry {
         let cell = Cell { part, counted: Counted::grant(tokens), ..Cell::default() };
         let amount = self.beyond_base(&cell, now);
         if amount > Amount::ZERO {
-            self.take(Use { part, amount, floor: None }, Timing::Open, now);
+            self.take_earlier(part, amount, of, now);
             self.pay_for_base(amount, now);
             if self.flags.has(Flag::Clustered) {
                 self.add_pending(part, cell.counted, true);
@@ -105,8 +117,19 @@ impl Entry {
         } else if own.is_restored {
             self.raise_base(of, own.part, own.counted.granted, now);
         } else if let Some(part) = self.part_for(own.part, of, own.counted, now) {
-            self.take(Use { part, amount: own.counted.net(), floor: None }, Timing::Open, now);
+            self.take_earlier(part, own.counted.net(), of, now);
             self.add_pending(part, own.counted, false);
+        }
+    }
+
+    /// Applies an `amount` that was counted under the rule `of`.
+    fn take_earlier(&mut self, part: u64, amount: Amount, of: &Rule, now: Now) {
+        let lasting = self.missing(now) - self.lapsing();
+        self.take(Use { part, amount, floor: None }, Timing::Open, now);
+
+        let are_buckets = !of.algorithm().windowed() && !self.rule.algorithm().windowed();
+        if are_buckets && of.rate() != self.rule.rate() {
+            self.let_rest_lapse(lasting + in_same_time(amount, of, &self.rule), now);
         }
     }
 

@@ -1,0 +1,185 @@
+//! A lower rate makes a key wait no longer than its old bucket needed to fill, and changing back gains no tokens.
+
+use spillgate_core::decision::LimitRef;
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
+use spillgate_core::node::Node;
+use spillgate_core::time::Nanos;
+
+use crate::nodes::{Cluster, config};
+
+const API: LimitRef<'_> = LimitRef::Named("api");
+
+fn per_minute(tokens: u64) -> Limits {
+    let mut spec = RuleSpec::new(Algorithm::TokenBucket, format!("{tokens}/m").parse().unwrap());
+    spec.accuracy = Accuracy::Strict;
+    Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap()
+}
+
+fn set_rate(cluster: &mut Cluster, tokens: u64) {
+    for i in 0..cluster.nodes.len() {
+        cluster.call(i, |node, now, _| node.set_limits(per_minute(tokens), now));
+    }
+}
+
+/// The key has used 1500 of 6000/m, and so is full 15 s after `used_at`. It must then have 60 tokens, and no more.
+#[track_caller]
+fn assert_lapses(cluster: &mut Cluster, used_at: Nanos) {
+    let all = Vec::from_iter(0..cluster.nodes.len());
+    let end = used_at.plus(Nanos::from_secs(15));
+    cluster.pass(end.since(cluster.now).since(Nanos::from_secs(3)));
+    for i in &all {
+        let denial = cluster.take(*i, 1);
+        assert!(!denial.allowed && denial.retry_after < Nanos::from_secs(6), "node {i}: {denial:?}");
+    }
+
+    cluster.pass(Nanos::from_secs(6));
+    assert_eq!(cluster.drain(&all, 100), 60);
+}
+
+#[test]
+fn old_usage_lapses_at_all_nodes_whenever_they_hear_of_it() {
+    for (before_change, is_delayed) in [(0, false), (500, false), (0, true), (100, true)] {
+        let cluster = &mut Cluster::new(3, &per_minute(6000));
+        let used_at = cluster.now;
+        cluster.late = is_delayed.then_some((0, 1));
+        assert!(cluster.take(0, 1500).allowed);
+        cluster.pass(Nanos::from_millis(before_change));
+
+        set_rate(cluster, 60);
+        cluster.pass(Nanos::from_secs(2));
+        cluster.late = None;
+        assert_lapses(cluster, used_at);
+    }
+}
+
+#[test]
+fn neither_a_restart_nor_a_new_member_brings_the_debt_back() {
+    let cluster = &mut Cluster::new(1, &per_minute(6000));
+    let used_at = cluster.now;
+    assert!(cluster.take(0, 1500).allowed);
+    set_rate(cluster, 60);
+    cluster.pass(Nanos::SECOND);
+
+    let restarted = Node::new(config(0), per_minute(60));
+    cluster.call(0, |node, now, _| {
+        let mut parts = node.saved_parts();
+        while let Some(part) = parts.next(now) {
+            restarted.restore(&part, now).unwrap();
+        }
+    });
+    cluster.nodes[0] = Some(restarted);
+    cluster.meet();
+
+    cluster.join(&per_minute(60));
+    assert_lapses(cluster, used_at);
+}
+
+#[test]
+fn a_charge_before_the_lapse_of_a_fast_limit_counts_in_full_at_all_nodes() {
+    let limits = |rate: &str| {
+        let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap());
+        Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap()
+    };
+    let cluster = &mut Cluster::new(3, &limits("3000/30s"));
+    assert!(cluster.take(0, 900).allowed);
+    cluster.pass(Nanos::SECOND);
+    (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(limits("30/30s"), now)));
+
+    cluster.call(0, |node, now, _| node.charge(API, "k", 600, now)).unwrap();
+    cluster.pass(Nanos::from_secs(18));
+    for i in 0..3 {
+        let used = cluster.take(i, 0).used;
+        assert!((589..=591).contains(&used), "node {i}: {used}");
+    }
+}
+
+/// One bucket. Its times are seconds.
+struct Central {
+    capacity: f64,
+    used: f64,
+    now: f64,
+    /// When it comes, and its tokens.
+    lapse: Option<(f64, f64)>,
+}
+
+impl Central {
+    fn rate(&self) -> f64 {
+        self.capacity / 60.0
+    }
+
+    fn pass_until(&mut self, now: Nanos) {
+        let now = now.0 as f64 / 1e9;
+        let lapsed = self.lapse.take_if(|(at, _)| *at <= now).map_or(0.0, |(_, tokens)| tokens);
+        self.used = (self.used - (now - self.now) * self.rate() - lapsed).max(0.0);
+        self.now = now;
+    }
+
+    fn full_in(&self) -> f64 {
+        (self.used - self.lapse.map_or(0.0, |(_, tokens)| tokens)) / self.rate()
+    }
+
+    fn set_rate(&mut self, tokens: u64) {
+        let full_in = self.full_in();
+        self.capacity = tokens as f64;
+        let lapsing = self.used - full_in * self.rate();
+        self.lapse = (self.used > self.capacity && lapsing > 0.0).then_some((self.now + full_in, lapsing));
+    }
+
+    fn refund(&mut self, tokens: f64) {
+        self.used = (self.used - tokens).max(0.0);
+        self.lapse =
+            self.lapse.map(|(at, lapsing)| (at, lapsing.min(self.used - (at - self.now) * self.rate()).max(0.0)));
+    }
+}
+
+#[test]
+fn random_changes_of_the_rate_leave_the_tokens_of_one_central_limiter() {
+    const RATES: [u64; 3] = [600, 60, 12];
+    /// What the highest rate refills while a grant is reported.
+    const REPORT_LAG: f64 = 3.0;
+
+    spillgate_seeds::run(1..60, |seed| {
+        let cluster = &mut Cluster::new(1 + seed as usize % 3, &per_minute(RATES[0]));
+        cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut central = Central { capacity: RATES[0] as f64, used: 0.0, now: 0.0, lapse: None };
+        let mut rate = 0;
+
+        for step in 0..30 {
+            central.pass_until(cluster.now);
+            let i = cluster.chance(cluster.nodes.len());
+            let cost = 1 + cluster.chance(RATES[rate] as usize / 2) as u64;
+            match cluster.chance(10) {
+                0..=2 => {
+                    rate = (rate + 1 + cluster.chance(2)) % RATES.len();
+                    set_rate(cluster, RATES[rate]);
+                    central.set_rate(RATES[rate]);
+                }
+                3 => {
+                    cluster.call(i, |node, now, _| node.charge(API, "k", cost, now)).unwrap();
+                    central.used += cost as f64;
+                }
+                4 => central
+                    .refund(cluster.call(i, |node, now, _| node.refund(API, "k", cost, now)).unwrap().refunded as f64),
+                5 if cluster.nodes.len() < 4 => cluster.join(&per_minute(RATES[rate])),
+                _ if cluster.take(i, cost).allowed => {
+                    central.used += cost as f64;
+                    assert!(central.used <= central.capacity + REPORT_LAG, "step {step}: {} are used", central.used);
+                }
+                _ => {}
+            }
+
+            let pause = Nanos::from_millis(500 + cluster.chance(6000) as u64);
+            cluster.pass(pause);
+            // the nodes' lapses differ by the time of a report
+            if central.lapse.is_some_and(|(at, _)| (at - cluster.now.0 as f64 / 1e9).abs() < 1.0) {
+                cluster.pass(Nanos::from_secs(2));
+            }
+            central.pass_until(cluster.now);
+            let used = cluster.take(i, 0).used as f64;
+            assert!((used - central.used).abs() <= REPORT_LAG, "step {step}: {used} are used, not {}", central.used);
+        }
+
+        cluster.pass(Nanos::from_secs(central.full_in() as u64 + 2));
+        assert!(cluster.take(0, 1).allowed, "the slices are still in debt");
+    });
+}
