@@ -43,8 +43,8 @@ impl Operation {
             // the records say which keys are secret
             "/v1/denials" | "/v1/changes" | "/v1/inline-limits" | "/v1/rules" => Self::Records,
             // this also resets the count of the key's denials
-            "/v1/bans/{limit}/{*key}" if method == Method::DELETE => Self::Change,
-            "/v1/ban" | "/v1/bans" | "/v1/bans/{limit}/{*key}" => Self::Records,
+            "/v1/bans/{limit}" | "/v1/bans/{limit}/{*key}" if method == Method::DELETE => Self::Change,
+            "/v1/ban" | "/v1/bans" | "/v1/bans/{limit}" | "/v1/bans/{limit}/{*key}" => Self::Records,
             "/v1/keys/{limit}/{*key}" | "/v1/top" | "/v1/usage/{name}" | "/v1/usage/{name}/{*key}" => Self::Usage,
             "/v1/check" | "/v1/checks" | "/v1/count" | "/json" => Self::Check,
             "/v1/leases" if method == Method::POST => Self::Check,

@@ -23,7 +23,7 @@ use std::time::SystemTime;
 use serde_json::{Map, Value};
 use spillgate_cluster::Cluster;
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
@@ -32,6 +32,7 @@ use crate::telemetry::history::History;
 
 pub use self::http::{Http, Reader};
 pub use self::incidents::Polls;
+pub(crate) use self::incidents::unsent_names;
 pub use self::resp::{Resp, RespCounts};
 pub use self::secret_keys::shown_names;
 pub use self::server::access::{Access, AccessError, AccessSettings};
@@ -209,9 +210,6 @@ pub trait RequestObserver {
 
     /// Records that a gateway has named a rule that the node does not have.
     fn note_unknown_rule(&self, name: &str);
-
-    /// Counts a request that the lists of `rule` have decided.
-    fn count_listed(&self, rule: &str, listed: Listed);
 }
 
 /// What all request handlers share.

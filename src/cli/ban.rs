@@ -1,24 +1,25 @@
 //! `spillgate ban`: bans by hand.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
-use super::client::{Client, ClientError, parse};
-use super::key::args::OneKey;
-use super::named_address::warn_if_other_key;
+use super::client::{Client, ClientError, parse, with_user};
 use super::output::{Output, warn};
 use super::paging::{PageArgs, escape, more};
+use super::reach::{warn_if_other_key, warn_if_unshared};
 use super::terminal_text::{format_millis, printable, table};
 use super::{ClientArgs, Exit, duration};
 use crate::responses::{Ban, BansPage, Key, Warning};
 
 const EXAMPLES: &str = "\
 Examples:
-  spillgate ban set api 203.0.113.9 --for 1h    all nodes deny the key within a second
-  spillgate ban set api 203.0.113.0/24 --for 1h
-  spillgate ban delete api 203.0.113.9
+  spillgate ban set api acme --for 1h                         all nodes deny the key within a second
+  spillgate ban set api 203.0.113.9/32 --for 1h               rules deny the address, whatever key it sends
+  spillgate ban set api --handle 5f0c3a9be1d24c77 --for 1h    a secret key that `spillgate denials` shows
+  spillgate ban delete api acme
   spillgate ban list";
 
 /// Arguments of `spillgate ban`.
@@ -37,13 +38,13 @@ pub enum BanCommand {
     Set {
         /// The key.
         #[command(flatten)]
-        which: OneKey,
+        which: BannedKey,
         /// How long, like 15m or 7d.
         #[arg(long = "for", value_name = "TIME", value_parser = duration)]
         length: Nanos,
     },
     /// Lift a ban. The tokens that the key has used stay used.
-    Delete(OneKey),
+    Delete(BannedKey),
     /// Show the bans that are in force.
     List {
         /// The limit's name [default: all limits].
@@ -55,6 +56,23 @@ pub enum BanCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+}
+
+/// The key or the network of a ban.
+#[derive(Args, Clone, Debug)]
+pub struct BannedKey {
+    /// The limit's name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub limit: String,
+    /// The key that is counted, or a network like 203.0.113.0/24.
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "handle")]
+    pub key: Option<String>,
+    /// In place of a secret key, the handle that `spillgate denials` or `spillgate ban list` shows.
+    #[arg(long, conflicts_with = "key")]
+    pub handle: Option<String>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
 }
 
 pub(super) fn run(args: &BanArgs) -> anyhow::Result<Exit> {
@@ -69,12 +87,17 @@ pub(super) fn run(args: &BanArgs) -> anyhow::Result<Exit> {
     }
 }
 
-fn path(which: &OneKey) -> String {
-    format!("/v1/bans/{}/{}", escape(&which.limit), escape(&which.key))
+fn path(which: &BannedKey) -> String {
+    let limit = escape(&which.limit);
+    with_user(&match &which.key {
+        Some(key) => format!("/v1/bans/{limit}/{}", escape(key)),
+        None => format!("/v1/bans/{limit}?handle={}", escape(which.handle.as_deref().unwrap_or_default())),
+    })
 }
 
-async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
+async fn set(client: &Client, which: &BannedKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let ban =
+        client.put(&path(which), &json!({ "for": length.to_string() })).await.map_err(ClientError::of_new_route)?;
     output.print(&ban, |ban: &Ban| {
         let kind = if ban.network { "the network " } else { "" };
         format!("{kind}{} is banned until {}", printable(&ban.key), printable(&ban.until))
@@ -83,25 +106,30 @@ async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output
     Ok(Exit::Ok)
 }
 
-async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let response = client.delete(&path(which)).await?;
-    output.print_text(&response, &format!("{} is not banned now", printable(&which.key)))?;
-    if which.key.contains('/') && network_in(&which.key).is_some() {
-        warn_if_still_banned(client, which).await;
-    } else {
-        warn_if_other_key(client, &which.limit, &which.key).await;
+async fn delete(client: &Client, which: &BannedKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let response = client.delete(&path(which)).await.map_err(ClientError::of_new_route)?;
+    let key = which.key.as_deref();
+    output.print_text(&response, &format!("{} is not banned now", printable(key.unwrap_or("the key"))))?;
+
+    match key {
+        Some(key) if key.contains('/') && network_in(key).is_some() => {
+            warn_if_still_banned(client, &which.limit, key).await
+        }
+        Some(key) => warn_if_other_key(client, &which.limit, key).await,
+        None => {}
     }
+    warn_if_unshared(client, Warning::unshared()).await;
     Ok(Exit::Ok)
 }
 
 /// Warns if a wider network is banned, or if the node knows no bans of networks.
-async fn warn_if_still_banned(client: &Client, network: &OneKey) {
+async fn warn_if_still_banned(client: &Client, limit: &str, network: &str) {
     if matches!(client.find::<Value>("/v1/rules").await, Ok(None)) {
         let detail = "this node is too old to lift the ban of a network: repeat this at a newer node, if there is one";
         warn(&[Warning::unreached(detail.to_owned())]);
     }
 
-    let path = format!("/v1/keys/{}/{}", escape(&network.limit), escape(&network.key));
+    let path = format!("/v1/keys/{}/{}", escape(limit), escape(network));
     if let Ok(Key { mut warnings, .. }) = client.read(&path).await {
         warnings.retain(|warning| warning.r#type == "unreached");
         warn(&warnings);
@@ -119,10 +147,20 @@ async fn list(
     output.print(&page, |page: &BansPage| {
         table(&["LIMIT", "KEY", "UNTIL", "LEFT"], page.bans.iter().map(ban_row).collect()) + &more(page.next.as_deref())
     })?;
+
+    let mut warnings = Vec::from_iter(parse::<BansPage>(&page)?.bans.into_iter().flat_map(|ban| ban.warnings));
+    warnings.dedup();
+    warn(&warnings);
     Ok(Exit::Ok)
 }
 
+/// What follows a secret key in a list.
+pub(super) fn handle_note(handle: Option<&str>) -> String {
+    handle.map(|handle| format!(" --handle {}", printable(handle))).unwrap_or_default()
+}
+
 fn ban_row(ban: &Ban) -> Vec<String> {
-    let key = printable(&ban.key) + if ban.network { " (network)" } else { "" };
-    vec![printable(&ban.limit), key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
+    let limit = printable(&ban.limit) + if ban.warnings.is_empty() { "" } else { " (no longer sent)" };
+    let key = printable(&ban.key) + &handle_note(ban.handle.as_deref()) + if ban.network { " (network)" } else { "" };
+    vec![limit, key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
 }

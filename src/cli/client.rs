@@ -12,6 +12,7 @@ use serde_json::Value;
 use spillgate_client::{NoResponse, Tls};
 use spillgate_toml::{shorten, suggestion};
 
+use super::paging::escape;
 use crate::responses::{Limit, Limits, Problem};
 
 /// The daemon's default address.
@@ -310,6 +311,15 @@ impl Client {
             detail += "; commands read that file with --token-file";
         }
         Err(ClientError::Rejected { status, detail, kind, index })
+    }
+}
+
+/// Adds the name of the command's user to the `path` of a change, for `spillgate changes` and the log.
+pub(super) fn with_user(path: &str) -> String {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    match std::env::var("USER") {
+        Ok(user) if !user.is_empty() => format!("{path}{separator}by={}", escape(&user)),
+        _ => path.to_owned(),
     }
 }
 

@@ -3,10 +3,12 @@
 use super::paging::escape;
 use clap::Args;
 
+use super::ban::handle_note;
 use super::check::args::ClientArgs;
 use super::client::ClientError;
 use super::exit::Exit;
 use super::terminal_text::{counted, escaped, printable, printable_or_dash, table};
+use crate::journal::only_in;
 use crate::responses::{ChangeRow, Changes, Coverage, DenialRow, Denials};
 
 const DENIALS_EXAMPLES: &str = "\
@@ -108,7 +110,7 @@ fn denial_row(row: &DenialRow) -> Vec<String> {
         row.count.to_string(),
         reason,
         escaped(&row.limit),
-        escaped(&row.key) + &request,
+        escaped(&row.key) + &handle_note(row.handle.as_deref()) + &request,
     ]
 }
 
@@ -134,13 +136,6 @@ fn change_row(row: &ChangeRow) -> Vec<String> {
 /// Shows two values without the settings that both have, except for the first.
 fn difference(before: &str, after: &str) -> String {
     format!("{} -> {}", only_in(before, after), only_in(after, before))
-}
-
-/// The first setting of `own`, and those that `other` lacks.
-fn only_in(own: &str, other: &str) -> String {
-    let settings =
-        own.split(", ").enumerate().filter(|(index, one)| *index == 0 || other.split(", ").all(|its| its != *one));
-    Vec::from_iter(settings.map(|(_, one)| one)).join(", ")
 }
 
 /// Says what a list lacks.

@@ -11,6 +11,7 @@ mod error;
 mod keys;
 mod kinds;
 mod limit_change;
+mod limit_difference;
 mod limit_flag;
 mod limit_json;
 mod limits;
@@ -46,6 +47,7 @@ pub use cluster::{
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
 pub use limit_change::{LegacyChange, limit_of_change};
+pub(crate) use limit_difference::limit_difference;
 pub use limit_flag::{LimitFlag, LimitFlagError, limit_flag_help, parse_limits};
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
@@ -54,7 +56,6 @@ pub use node::{HTTP_LISTEN_DEFAULT, RESP_LISTEN_DEFAULT};
 pub use overrides::Overrides;
 pub use schema::json_schema;
 pub use spillgate_toml::{Problem, Problems};
-pub(crate) use summary::LimitLine;
 
 use placed::Placed;
 use section::Section;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spillgate_core::limit::{Algorithm, Limit, Limits, NAME_BYTES_MAX};
+use spillgate_core::limit::{Algorithm, Limits, NAME_BYTES_MAX};
 use spillgate_gateways::{
-    AddressLists, GatewayRule, Gateways, Key, KeyForm, ListError, Listed, PARTS, Part, Prefixes, RuleLimit, Unavailable,
+    AddressLists, GatewayRule, Gateways, Key, KeyForm, ListError, Listed, PARTS, Part, Prefixes, RuleLimit,
+    Unavailable, conflict,
 };
 use spillgate_toml::Problem;
 use toml::de::DeValue;
@@ -156,17 +157,9 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
     }
 
     let limit = limit?.value.to_owned();
-    if limits.find(&limit).is_some_and(|known| known.rule().is_concurrency()) {
-        let text = format!("limit {limit:?} limits concurrency, but a gateway does not say when a request has ended");
-        section.report(section.place(known!("limit")), &text);
-    }
-    if let (Some(cost), Some(known)) = (&cost, limits.find(&limit))
-        && can_never_grant(known, cost.value)
-    {
-        let capacity = known.rule().capacity();
-        let text =
-            format!("cost {} is above the capacity {capacity} of limit {limit:?}: all would be denied", cost.value);
-        section.report(cost.place, &text);
+    let (cost, place) = cost.map_or((1, section.place(known!("limit"))), |cost| (cost.value, cost.place));
+    if let Some(text) = limits.find(&limit).and_then(|known| conflict(known, cost)) {
+        section.report(place, &text);
     }
 
     Some(RuleLimit {
@@ -176,7 +169,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
         is_secret,
         plan: plan.map(|plan| plan.value),
         priority: priority.map(|priority| priority.value),
-        cost: cost.map_or(1, |cost| cost.value),
+        cost,
         scope,
         when,
         unless,
@@ -186,13 +179,4 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
 /// Reads one part, or a list of parts that are joined.
 fn parts(item: &DeValue<'_>) -> Option<Vec<Part>> {
     one_or_many(item, |item| item.as_str()?.parse().ok()).filter(|parts| !parts.is_empty())
-}
-
-/// Returns whether no request can ever get `cost` tokens from the limit. Limits that grant nothing on purpose don't
-/// count.
-fn can_never_grant(limit: &Limit, cost: u64) -> bool {
-    !limit.rule().rate().is_blocked()
-        && limit.rule().can_never_grant(cost, 0)
-        && limit.overrides().iter().all(|(_, rule)| rule.can_never_grant(cost, 0))
-        && limit.plans().all(|(_, rule)| rule.can_never_grant(cost, 0))
 }

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use spillgate_cluster::{Cluster, Validity};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;
-use spillgate_gateways::ListedCounts;
 
 use self::lifecycle::JOINING;
 use super::LoadConfig;
@@ -67,7 +66,6 @@ pub(super) struct DaemonControl {
     /// The limits and rules that requests have named, and that the node did not have.
     unknown_limits: RecentErrors,
     unknown_rules: RecentErrors,
-    pub(super) listed: ListedCounts,
     pub(super) journal: Arc<Journal>,
     pub(super) records: Arc<LiveRecords>,
 }
@@ -105,7 +103,6 @@ impl DaemonControl {
             ignored_idempotency_keys: RecentErrors::default(),
             unknown_limits: RecentErrors::default(),
             unknown_rules: RecentErrors::default(),
-            listed: ListedCounts::default(),
             journal: Arc::default(),
             history: Arc::default(),
             driver,

@@ -10,13 +10,13 @@ const DEFAULT_NAME: &str = "[cluster] on_partition";
 
 /// This node's limits and their `default`, as it describes them to its peers.
 pub(super) fn definitions(limits: &Limits, default: OnPartition) -> Definitions {
-    let texts = limits.iter().map(|(name, limit)| (name.to_owned(), text(limit, default)));
+    let texts = limits.iter().map(|(name, limit)| (name.to_owned(), definition(limit, default)));
     Definitions::new(texts.chain([(DEFAULT_NAME.to_owned(), default.as_str().to_owned())]))
 }
 
 /// Nodes of different versions compare this text. If a later version adds a setting, the text may contain it only where
 /// it is not the default.
-fn text(limit: &Limit, default: OnPartition) -> String {
+pub(super) fn definition(limit: &Limit, default: OnPartition) -> String {
     let mut text = rule(limit.rule(), default);
     for (key, own) in limit.overrides() {
         write!(text, "\n{key:?} {}", rule(own, default)).expect("writing to a String cannot fail");
@@ -66,7 +66,7 @@ mod tests {
     fn of(change: impl FnOnce(&mut RuleSpec), overrides: &[OverrideSpec]) -> String {
         let mut spec = RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap());
         change(&mut spec);
-        text(&Limit::new("api", spec, overrides).unwrap(), OnPartition::Share)
+        definition(&Limit::new("api", spec, overrides).unwrap(), OnPartition::Share)
     }
 
     #[test]

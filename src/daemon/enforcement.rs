@@ -7,7 +7,7 @@ use spillgate_core::limit::{Limit, Origin};
 use spillgate_gateways::{GatewayRule, Gateways, Listed};
 
 use super::control::DaemonControl;
-use crate::api::{Configuration as _, Inspection as _};
+use crate::api::{Configuration as _, Inspection as _, unsent_names};
 use crate::responses::Enforcement;
 
 impl DaemonControl {
@@ -24,6 +24,15 @@ impl DaemonControl {
             closed_limits,
             closed_by_default,
             lifted_limits: self.records.limits.lifted(),
+            hiding_limits: self.records.limits.hiding_file(),
+            rule_conflicts: self
+                .records
+                .driver
+                .limits()
+                .iter()
+                .filter_map(|(_, limit)| gateways.conflict_with(limit))
+                .collect(),
+            unsent_banned_limits: unsent_names(&self.records.driver, &self.journal),
         }
     }
 

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use spillgate_core::key::masked;
-use spillgate_core::limit::{Limit, OnPartition};
 use spillgate_gateways::GatewayRule;
 
-use crate::config::{Config, LimitLine};
+use crate::config::{Config, limit_difference};
 use crate::journal::name_of_rule;
 use crate::responses::ChangeRow;
 
@@ -17,11 +15,8 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
     for name in BTreeSet::from_iter(old.limits.iter().chain(new.limits.iter()).map(|(name, _)| name)) {
         let limits = [old, new].map(|config| config.limits.find(name));
         if limits[0] != limits[1] {
-            let is_secret = limits.iter().flatten().any(|limit| limit.has_secret_keys())
-                || [old, new].iter().any(|config| config.gateways.secret_limits.contains(name));
-            let [before, after] = limits;
-            let describe = |limit, other| describe_limit(limit, other, is_secret, old.on_partition());
-            rows.push(row(name.to_owned(), [describe(before, after), describe(after, before)]));
+            let is_secret = [old, new].iter().any(|config| config.gateways.secret_limits.contains(name));
+            rows.push(row(name.to_owned(), limit_difference(limits, is_secret, old.on_partition())));
         }
     }
 
@@ -36,37 +31,6 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
 
 fn row(limit: String, [before, after]: [Option<String>; 2]) -> ChangeRow {
     ChangeRow { action: "reload".to_owned(), limit: Some(limit), before, after, ..ChangeRow::default() }
-}
-
-/// The summary of `limit`, and those of its details that the `other` one lacks.
-fn describe_limit(
-    limit: Option<&Limit>,
-    other: Option<&Limit>,
-    is_secret: bool,
-    default: OnPartition,
-) -> Option<String> {
-    let limit = limit?;
-    let known = other.map(|other| details(other, is_secret)).unwrap_or_default();
-    let mut parts = vec![LimitLine(limit, default).to_string()];
-    parts.extend(details(limit, is_secret).difference(&known).cloned());
-    Some(parts.join(", "))
-}
-
-/// The settings that a [`LimitLine`] leaves out.
-fn details(limit: &Limit, is_secret: bool) -> BTreeSet<String> {
-    let spec = limit.rule().spec();
-    let mut details = BTreeSet::new();
-    details.extend(limit.has_secret_keys().then(|| "secret".to_owned()));
-    details.extend(limit.protects_usage().then(|| "protect_usage".to_owned()));
-    details.extend(spec.confirm_wait.map(|time| format!("confirm_wait {time}")));
-    details.extend(spec.max_delay.map(|time| format!("max_delay {time}")));
-    details.extend(limit.plans().map(|(name, rule)| format!("plan {name} burst {}", rule.capacity())));
-
-    for (key, rule) in limit.overrides() {
-        let key = if is_secret { masked(&key) } else { key };
-        details.insert(format!("override {key} {} burst {}", rule.rate(), rule.capacity()));
-    }
-    details
 }
 
 /// The settings of `rule` that the `other` one lacks. Of a list, those are only the items that it lacks.

@@ -16,6 +16,11 @@ pub(super) fn of(cluster: Option<&Cluster>) -> Health {
         seeds: cluster.map(Cluster::seeds).unwrap_or_default().into_iter().map(seed).collect(),
         certificate: cluster.and_then(Cluster::certificate_validity).map(|v| certificate(v, SystemTime::now())),
         seeds_refusing: cluster.iter().flat_map(|c| c.seeds_refusing()).map(|address| address.to_string()).collect(),
+        duplicate_ids: cluster
+            .into_iter()
+            .flat_map(Cluster::duplicate_ids)
+            .map(|(at, id)| (at.to_string(), id))
+            .collect(),
         packet_buffer_bytes,
         packets_dropped,
         open_files_max: getrlimit(Resource::Nofile).current,

@@ -1,7 +1,7 @@
 //! Keeps the limits in force: those that callers have set at any node, and otherwise those of the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -10,11 +10,15 @@ use spillgate_core::limit::{Limit, Limits, format_instant};
 use spillgate_core::records::{LimitChange, Source, SwitchedOff};
 use spillgate_gateways::Gateways;
 
-use super::definitions::definitions;
+use super::definitions::{definition, definitions};
 use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
 use crate::config::limit_of_change;
 use crate::driver::Driver;
+use crate::responses::HidingLimit;
+
+/// A limit that has overridden its file for this long is taken to be forgotten.
+const FORGOTTEN_AFTER: Duration = Duration::from_hours(7 * 24);
 
 /// The limits in force.
 pub(super) struct LiveLimits {
@@ -26,6 +30,8 @@ pub(super) struct LiveLimits {
 
 struct State {
     configured: Limits,
+    /// When each configured limit was last written, in milliseconds since the Unix epoch.
+    written_at: BTreeMap<String, u64>,
     /// The metered limits that the log has said are lost at the next stop. `None` if the node has a data directory.
     unsaved: Option<BTreeSet<String>>,
     /// The latest change to each limit that is set, with the limit. There is no limit if this node can't read it.
@@ -42,7 +48,7 @@ impl LiveLimits {
     /// Adds the limits in the records of `driver` to its limits, which must be those of `configured`.
     pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits, has_data_dir: bool) -> Self {
         let unsaved = (!has_data_dir).then(BTreeSet::new);
-        let state = Mutex::new(State { configured, unsaved, changes: BTreeMap::new() });
+        let state = Mutex::new(State { configured, written_at: BTreeMap::new(), unsaved, changes: BTreeMap::new() });
         let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state };
         limits.follow_records();
         limits.enforce(&mut limits.state.lock());
@@ -56,7 +62,35 @@ impl LiveLimits {
         let last = std::mem::replace(&mut state.configured, configured);
         self.enforce(&mut state);
         let set = state.set_limits().map(|(change, _)| &change.name);
-        set.filter(|name| last.find(name) != state.configured.find(name)).cloned().collect()
+        let kept = Vec::from_iter(set.filter(|name| last.find(name) != state.configured.find(name)).cloned());
+
+        let now = self.driver.now().wall_millis();
+        state.written_at.extend(kept.iter().map(|name| (name.clone(), now)));
+        kept
+    }
+
+    /// Notes when the file was written that the node has started with. Any of its limits may have changed then.
+    pub(super) fn note_first_file(&self, written: SystemTime) {
+        let at = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let mut state = self.state.lock();
+        state.written_at = state.configured.iter().map(|(name, _)| (name.to_owned(), at)).collect();
+    }
+
+    /// The limits that callers have set, and that hide another one in the file: a newer one, or for a week by now.
+    pub(super) fn hiding_file(&self) -> Vec<HidingLimit> {
+        let now = self.driver.now().wall_millis();
+        let default = self.driver.on_partition();
+        let state = self.state.lock();
+
+        let hiding = state.set_limits().filter_map(|(change, limit)| {
+            let in_file = state.configured.find(&change.name)?;
+            let file_is_newer = state.written_at.get(&change.name).is_some_and(|at| *at > change.at);
+            let is_old = Duration::from_millis(now.saturating_sub(change.at)) >= FORGOTTEN_AFTER;
+
+            ((file_is_newer || is_old) && definition(in_file, default) != definition(limit, default))
+                .then(|| HidingLimit { limit: change.name.clone(), file_is_newer })
+        });
+        hiding.collect()
     }
 
     /// Whether the configuration gives the limit `protect_usage`. A limit that a caller has set may lack it.

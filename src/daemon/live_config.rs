@@ -37,6 +37,10 @@ pub(super) struct Unused {
 impl LiveConfig {
     pub(super) fn new(config: Config, file: Option<PathBuf>, load: LoadConfig, limits: Arc<LiveLimits>) -> Self {
         limits.publish_rules(&config.gateways);
+        if let Some(written) = file.as_ref().and_then(|file| file.metadata().ok()?.modified().ok()) {
+            limits.note_first_file(written);
+        }
+
         let gateways = RwLock::new(Arc::new(config.gateways.clone()));
         Self { file, load, limits, running: Mutex::new(config), gateways, unused: Mutex::default() }
     }
@@ -80,7 +84,12 @@ impl LiveConfig {
         }
 
         let file = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
-        for row in file_changes::between(&running, &new) {
+        let set_by_callers = self.limits.changes();
+        for mut row in file_changes::between(&running, &new) {
+            if row.limit.as_ref().is_some_and(|name| set_by_callers.contains_key(name)) {
+                let in_file = row.after.as_deref().unwrap_or("none");
+                row.after = Some(format!("not in force until `limit delete`: {in_file}"));
+            }
             record(ChangeRow { by: file.clone(), ..row });
         }
 

@@ -56,8 +56,9 @@ pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped
 /// The counts of each limit. What a rule's `deny` has denied counts as banned, under a name of its own.
 fn tallies(driver: &Driver, control: &DaemonControl) -> HashMap<String, Tally> {
     let mut tallies: HashMap<_, _> = driver.node().table().counts().into_iter().collect();
-    for (rule, listed) in control.listed.of(&control.gateways()) {
-        tallies.entry(name_of_rule(&rule)).or_default().denied[Reason::Banned as usize] = listed.denied;
+    for (name, rule) in &control.gateways().rules {
+        let listed = control.journal.rules.of(name, rule).listed;
+        tallies.entry(name_of_rule(name)).or_default().denied[Reason::Banned as usize] = listed.denied;
     }
     tallies
 }

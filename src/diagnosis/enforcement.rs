@@ -1,7 +1,7 @@
 //! The checks for a limit that is off, or that locks everybody out. They appear only if they find something.
 
 use super::{Check, Facts, Finding};
-use crate::responses::{Enforcement, Health, LimitHistory, OffLimit, Rates};
+use crate::responses::{Enforcement, Health, HidingLimit, LimitHistory, OffLimit, Rates};
 use crate::text::{escaped, printable};
 
 /// The intervals of the history that count: one minute.
@@ -18,13 +18,18 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
         Check::new("switches", "", facts.limits.off.iter().map(switched_off).chain(lifted)),
         Check::new("lockouts", "", lockouts),
     ];
-    of_cluster.into_iter().chain(of_node(health)).filter(|check| !check.findings.is_empty()).collect()
+    of_cluster.into_iter().chain(of_node(health)).collect()
 }
 
 /// The checks of what only this node can see.
-pub(super) fn of_node(health: &Health) -> [Check; 2] {
+pub(super) fn of_node(health: &Health) -> [Check; 4] {
     let rejected = health.enforcement.rejected_tokens.iter().map(|why| rejected(why));
-    [Check::new("access", "", rejected), Check::new("rules", "", rules(&health.enforcement))]
+    [
+        Check::new("access", "", rejected),
+        Check::new("rules", "", rules(&health.enforcement)),
+        Check::new("overrides", "", health.enforcement.hiding_limits.iter().map(hiding)),
+        Check::new("bans", "", health.enforcement.unsent_banned_limits.iter().map(|limit| unsent(limit))),
+    ]
 }
 
 fn switched_off(off: &OffLimit) -> Finding {
@@ -41,6 +46,23 @@ fn lifted(limit: &str) -> Finding {
     Finding::new(
         format!("the limit {limit} was made unlimited or a dry run through the API, although its file enforces it"),
         format!("`spillgate limit delete {limit}` returns to the file. If this is for good, change the file first."),
+    )
+}
+
+fn hiding(hiding: &HidingLimit) -> Finding {
+    let limit = escaped(&hiding.limit);
+    let when = if hiding.file_is_newer { "before its file was last written" } else { "over a week ago" };
+    Finding::new(
+        format!("the limit {limit} was set through the API {when}, so the file's settings are not in force"),
+        format!("`spillgate limit delete {limit}` returns to the file. If this is for good, change the file first."),
+    )
+}
+
+fn unsent(limit: &str) -> Finding {
+    Finding::new(
+        format!("keys are banned under the limit {}, which applications seem to have stopped sending", escaped(limit)),
+        "If a deploy has changed the name, move the bans to the one that `spillgate limit list` shows now. If the limit is \
+         only quiet, this ends with its next check.",
     )
 }
 
@@ -86,6 +108,10 @@ fn rules(enforcement: &Enforcement) -> Vec<Finding> {
         ));
     }
 
+    for conflict in &enforcement.rule_conflicts {
+        findings
+            .push(Finding::new(escaped(conflict), "Correct that limit with `spillgate limit set`, or `limit delete`."));
+    }
     for rule in &enforcement.rules_denying_all {
         findings.push(Finding::new(
             format!("the rule {} denies all clients", printable(rule)),

@@ -60,8 +60,13 @@ impl Facts {
     }
 }
 
-/// All checks of a running node.
+/// The checks of a running node that have something to show.
 pub fn checks(facts: &Facts) -> Vec<Check> {
+    all_checks(facts).into_iter().filter(|check| !check.findings.is_empty() || !check.fine.is_empty()).collect()
+}
+
+/// All checks of a running node.
+pub fn all_checks(facts: &Facts) -> Vec<Check> {
     let own = machine::checks(facts).into_iter().chain(enforcement::checks(facts));
     own.chain(peers::checks(facts)).chain(waits::checks(facts)).collect()
 }

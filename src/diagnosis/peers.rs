@@ -111,7 +111,9 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
     let is_alone = facts.cluster.peers().next().is_none();
     let is_settling = !is_alone && steady_ms(facts) < SETTLING_MS;
 
-    let mut findings: Vec<Finding> = seeds.iter().filter_map(|seed| failing_seed(seed, is_settling)).collect();
+    let mut findings = Vec::from_iter(health.duplicate_ids.iter().map(|(address, node)| duplicate_id(address, node)));
+    let unexplained = seeds.iter().filter(|seed| !health.duplicate_ids.contains_key(&seed.seed));
+    findings.extend(unexplained.filter_map(|seed| failing_seed(seed, is_settling)));
     if seeds.iter().all(|seed| seed.state != "refused") {
         findings.extend(health.seeds_refusing.iter().map(|address| {
             Finding::new(format!("this node and the one at {} refuse each other", printable(address)), MAKE_ALIKE)
@@ -134,6 +136,17 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
     Check::new("seeds", fine, findings)
 }
 
+fn duplicate_id(address: &str, node: &str) -> Finding {
+    Finding::new(
+        format!(
+            "the process at {} was refused, because another one has its node id {}",
+            printable(address),
+            printable(node)
+        ),
+        "Give each node its own `id` in [node], and start that process again. If it is gone for good, this ends after an hour.",
+    )
+}
+
 fn failing_seed(seed: &SeedHealth, is_settling: bool) -> Option<Finding> {
     let name = printable(&seed.seed);
     let reason = one_line(seed.reason.as_deref().unwrap_or_default());
@@ -141,7 +154,10 @@ fn failing_seed(seed: &SeedHealth, is_settling: bool) -> Option<Finding> {
         "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
         "silent" => Some(Finding::new(
             format!("no node responds at the seed {name} ({reason})"),
-            format!("Start the node there, let its UDP port through, or correct `seeds` in [cluster]. {CHECK_MTU}"),
+            format!(
+                "Start the node there, let its UDP port through, or correct `seeds` in [cluster]. If it exits at once, \
+                 its log says why: for example, another process has its `data_dir` or its id. {CHECK_MTU}"
+            ),
         )),
         "refused" => Some(Finding::new(
             format!("this node and the one at the seed {name} refuse each other: {reason}"),

@@ -1,6 +1,6 @@
 //! The journal of changes. Each kind of change has its own list, so that frequent ones push out no others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use parking_lot::Mutex;
 use spillgate_core::limit::format_instant;
@@ -36,6 +36,11 @@ impl Changes {
     /// Adds a change that was made `now`. Its `node` stays empty.
     pub fn add(&self, mut row: ChangeRow, now: Now) {
         row.at = format_instant(now.wall_millis());
+        if let (Some(before), Some(after)) = (&mut row.before, &mut row.after)
+            && before.len().max(after.len()) > VALUE_BYTES_MAX
+        {
+            (*before, *after) = (only_in(before, after), only_in(after, before));
+        }
         for value in row.before.iter_mut().chain(&mut row.after).filter(|value| value.len() > VALUE_BYTES_MAX) {
             *value = format!("{}…", &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]);
         }
@@ -78,4 +83,11 @@ impl Changes {
             tracing::info!(kind, count = count - LINES_MAX, "further changes were not logged");
         }
     }
+}
+
+/// The first setting of `own`, and those that `other` lacks.
+pub fn only_in(own: &str, other: &str) -> String {
+    let known = BTreeSet::from_iter(other.split(", "));
+    let settings = own.split(", ").enumerate().filter(|(index, one)| *index == 0 || !known.contains(one));
+    Vec::from_iter(settings.map(|(_, one)| one)).join(", ")
 }

@@ -10,13 +10,19 @@ use spillgate_core::limit::{Origin, TALLY_OTHER_NAME, parse_instant};
 use spillgate_core::time::{Instant, Nanos, Now};
 
 use super::budget::{Budget, MINUTE_BYTES};
-use super::row::{Denial, KeyFacts, OPEN_MAX, Row};
+use super::row::{Denial, KeyFacts, NETWORK_BANNED, OPEN_MAX, Row};
 use super::search::{Matcher, Search};
 use crate::responses::{DenialRow, DeniedKey};
 
 /// How long a row is kept after its last denial.
 pub const KEPT_FOR: Nanos = Nanos::from_secs(3600);
 const SHARDS: usize = 8;
+/// So many addresses of one key have open rows of their own. The others share a row, so that one key can't fill the journal.
+const ADDRESSES_AT_FIRST: u64 = 15;
+/// So many denials in the shared row make room for one more address. The next one is likely a frequent one.
+const DENIALS_PER_ADDRESS: u64 = 16;
+/// One less than a power of two.
+const ADDRESSES_MAX: u64 = 63;
 /// The length of the list of the most denied keys.
 const KEYS_MAX: usize = 100;
 
@@ -38,6 +44,22 @@ struct Shard {
     /// In the order in which they were closed. They are boxed, so that spare capacity costs little.
     closed: VecDeque<Box<Row>>,
     budget: Budget,
+}
+
+impl Shard {
+    /// The id of the open row for `denial`, or else a free one. The ids for one key follow that of its shared row.
+    fn id_for(&self, denial: &Denial<'_>, key_hash: u64) -> u64 {
+        let shared = row_id(denial, key_hash) & !ADDRESSES_MAX;
+        let Some(address) = denial.address().filter(|_| denial.reason != NETWORK_BANNED) else { return shared };
+
+        let ids = shared + 1..=shared + ADDRESSES_MAX;
+        let own = self.open.range(ids.clone()).find(|(_, row)| row.address == Some(address)).map(|(id, _)| *id);
+        let free = || {
+            let room = ADDRESSES_AT_FIRST + self.open.get(&shared).map_or(0, |row| row.count / DENIALS_PER_ADDRESS);
+            ids.take(room as usize).find(|id| !self.open.contains_key(id))
+        };
+        own.or_else(free).unwrap_or(shared)
+    }
 }
 
 /// The result of a search, at one node or at several.
@@ -80,13 +102,17 @@ impl Denials {
     /// Adds a denial. `facts` is only called for a new row.
     pub fn add(&self, denial: &Denial<'_>, facts: impl FnOnce() -> KeyFacts, now: Instant) {
         let key_hash = self.hasher.hash_one(denial.key);
-        let id = row_id(denial, key_hash);
         let shard = &mut *self.shards[key_hash as usize % SHARDS].lock();
+        let id = shard.id_for(denial, key_hash);
         if let Some(row) = shard.open.get_mut(&id) {
             return row.add(denial, 1, now);
         }
 
-        if let Some(count) = shard.budget.admit(budget_of(denial.limit, denial.origin), id, denial.row_bytes(), now) {
+        // the row's first count can include earlier denials, which must be those of the same address
+        let candidate = denial.address().map_or(id, |address| id ^ self.hasher.hash_one(address));
+        if let Some(count) =
+            shard.budget.admit(budget_of(denial.limit, denial.origin), candidate, denial.row_bytes(), now)
+        {
             let mut row = Box::new(Row::new(denial, key_hash, &facts(), now));
             row.add(denial, count, now);
             shard.open.insert(id, row);

@@ -2,31 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
 use spillgate_core::limit::Rule;
 
+use super::stripes::{STRIPES, own_stripe};
 use crate::responses::InlineLimit;
 
 /// The most names. Each is the label of a metric, and callers can make up any number of them.
 const NAMES_MAX: usize = 100;
 /// A name is forgotten after this many minutes without a check.
 const IDLE_MINUTES_MAX: u32 = 60;
-/// Each thread counts in one of this many stripes, so that checks don't wait for each other.
-const STRIPES: usize = 32;
-
-static THREADS: AtomicUsize = AtomicUsize::new(0);
-
-thread_local! {
-    static STRIPE: usize = THREADS.fetch_add(1, Relaxed) % STRIPES;
-}
 
 #[derive(Default)]
 pub struct InlineLimits {
     /// Its lock is taken after that of a stripe.
     names: RwLock<BTreeSet<String>>,
     stripes: [Stripe; STRIPES],
+    /// The seconds since the node has started.
+    second: AtomicU64,
 }
 
 #[derive(Default)]
@@ -41,20 +36,31 @@ struct Checks {
     denied: u64,
     would_deny: u64,
     idle_minutes: u32,
+    sent: Sent,
+}
+
+/// The seconds of the first and of the last check under a name.
+#[derive(Clone, Copy, Default)]
+struct Sent {
+    first: u64,
+    last: u64,
 }
 
 impl InlineLimits {
     /// Counts a check under the limit `name`. Without its `rule`, only a known name is counted.
     pub fn add(&self, name: &str, rule: Option<&Arc<Rule>>, is_allowed: bool, has_reason: bool) {
-        let own = &self.stripes[STRIPE.with(|stripe| *stripe)];
+        let own = &self.stripes[own_stripe()];
         let found =
             if rule.is_some() { Some(own) } else { self.stripes.iter().find(|one| one.0.lock().contains_key(name)) };
         let Some(mut stripe) = found.map(|stripe| stripe.0.lock()) else { return };
 
+        let now = self.second.load(Relaxed);
         let checks = match (stripe.get_mut(name), rule) {
             (Some(checks), _) => checks,
             (None, Some(rule)) if self.admit(name) => {
-                let new = Checks { rule: Arc::clone(rule), allowed: 0, denied: 0, would_deny: 0, idle_minutes: 0 };
+                let sent = Sent { first: now, last: now };
+                let new =
+                    Checks { rule: Arc::clone(rule), allowed: 0, denied: 0, would_deny: 0, idle_minutes: 0, sent };
                 stripe.entry(name.to_owned()).or_insert(new)
             }
             (None, _) => return,
@@ -67,6 +73,7 @@ impl InlineLimits {
             checks.rule = Arc::clone(rule);
         }
         checks.idle_minutes = 0;
+        checks.sent.last = now;
         checks.allowed += u64::from(is_allowed && !has_reason);
         checks.would_deny += u64::from(is_allowed && has_reason);
         checks.denied += u64::from(!is_allowed && has_reason);
@@ -80,6 +87,44 @@ impl InlineLimits {
             }
         }
         self.names.read().contains(name)
+    }
+
+    pub fn end_second(&self) {
+        self.second.fetch_add(1, Relaxed);
+    }
+
+    /// Whether applications seem to have stopped sending `name`: for an hour, or in favour of a name that differs only in
+    /// its numbers. If this node has had no check under it, `is_counted` says whether a peer has.
+    pub fn is_unsent(&self, name: &str, is_counted: impl FnOnce() -> bool) -> bool {
+        let similar = self.similar_to(name);
+        let own = similar.get(name).copied();
+        let Sent { first, last } = own.unwrap_or_default();
+
+        // In a deploy, both names come for a while. Two limits that are both in use do so for longer than one of them pauses.
+        let is_successor =
+            |new: &Sent| new.first >= first && new.last.saturating_sub(last) > last.saturating_sub(new.first);
+        let has_successor = similar.values().any(is_successor);
+        if own.is_some() {
+            return has_successor;
+        }
+
+        let is_old = self.second.load(Relaxed) > u64::from(IDLE_MINUTES_MAX) * 60;
+        let knows_all_names = (1..NAMES_MAX).contains(&self.names.read().len());
+        (has_successor || is_old) && knows_all_names && !is_counted()
+    }
+
+    /// The names that are like `name` except for their digits.
+    fn similar_to(&self, name: &str) -> BTreeMap<String, Sent> {
+        let letters = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
+        let mut names = self.names.read().clone();
+        names.retain(|other| letters(other) == letters(name));
+
+        let with_times = names.into_iter().filter_map(|name| {
+            let parts = self.stripes.iter().filter_map(|stripe| Some(stripe.0.lock().get(&name)?.sent));
+            let sent = parts.reduce(|a, b| Sent { first: a.first.min(b.first), last: a.last.max(b.last) })?;
+            Some((name, sent))
+        });
+        with_times.collect()
     }
 
     /// Forgets the names that have been idle for too long.

@@ -40,7 +40,7 @@ pub struct ClientRequest<'a> {
 
 /// What a new row must know of its key.
 pub struct KeyFacts {
-    /// Identifies the limit and the key at all nodes.
+    /// The key's handle, which identifies the limit and the key at all nodes.
     pub id: u64,
     pub is_secret: bool,
 }
@@ -60,6 +60,7 @@ pub(super) struct Row {
     pub count: u64,
     pub first: Instant,
     pub last: Instant,
+    /// `None` unless all denials had the same address.
     pub address: Option<IpAddr>,
     /// The method and the path of the last request, with a space between them.
     request: Vec<u8>,
@@ -68,6 +69,10 @@ pub(super) struct Row {
 }
 
 impl Denial<'_> {
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.request?.address
+    }
+
     /// The memory that a row for this denial takes.
     pub(super) const fn row_bytes(&self) -> usize {
         let request = if self.request.is_some() { REQUEST_BYTES_MAX } else { 0 };
@@ -90,7 +95,7 @@ impl Row {
             count: 0,
             first: now,
             last: now,
-            address: None,
+            address: denial.address(),
             request: Vec::new(),
             logged: (0, now),
         }
@@ -105,7 +110,7 @@ impl Row {
         self.last = self.last.max(now);
 
         if let Some(ClientRequest { address, method, path }) = denial.request {
-            self.address = address;
+            self.address.take_if(|own| Some(*own) != address);
             self.request.clear();
             self.request.reserve_exact(REQUEST_BYTES_MAX);
             self.request.extend(method.iter().take(METHOD_BYTES_MAX).chain(b" "));
@@ -142,6 +147,7 @@ impl Row {
             limit: self.limit.to_string(),
             inline: self.origin == Origin::Inline,
             key: self.key.to_string(),
+            handle: self.is_secret.then(|| format!("{:016x}", self.key_id)),
             reason: self.reason.to_owned(),
             dry_run: self.is_dry_run,
             count: self.count,

@@ -23,6 +23,9 @@ pub struct Health {
     pub api_certificate: Option<CertificateHealth>,
     /// The addresses of seeds at which a node of another cluster responds.
     pub seeds_refusing: Vec<String>,
+    /// The processes that were refused in the last hour because their node id is in use: each id by the address.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub duplicate_ids: BTreeMap<String, String>,
     /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
     pub members_away: Vec<String>,
     /// Running nodes that can't hear each other, although a third hears both.
@@ -113,6 +116,22 @@ pub struct Enforcement {
     pub closed_by_default: Vec<String>,
     /// Limits that the file enforces, but that a caller has made unlimited or a dry run.
     pub lifted_limits: Vec<String>,
+    /// Limits that a caller has set, and has probably forgotten.
+    pub hiding_limits: Vec<HidingLimit>,
+    /// Why rules can't count requests under limits that callers have set.
+    pub rule_conflicts: Vec<String>,
+    /// Names that applications have stopped sending, but under which an administrator has banned keys.
+    pub unsent_banned_limits: Vec<String>,
+}
+
+/// A limit that was set through the API, and that hides another one in the configuration.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct HidingLimit {
+    /// The limit's name.
+    pub limit: String,
+    /// Whether the file was written after the limit was set. Otherwise, the limit was set over a week ago.
+    pub file_is_newer: bool,
 }
 
 impl Enforcement {

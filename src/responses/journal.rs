@@ -51,6 +51,9 @@ pub struct DenialRow {
     pub inline: bool,
     /// The key, or only its end if it is secret.
     pub key: String,
+    /// For a secret key, the `handle` by which an administrator can name it in `/v1/bans/{limit}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handle: Option<String>,
     /// That of a decision. A rule also has `network_banned`, `deny_list`, `too_many_keys` and `unavailable`.
     pub reason: String,
     /// Whether the requests were allowed, because the limit is a dry run or switched off.
@@ -63,7 +66,7 @@ pub struct DenialRow {
     pub last: String,
     /// The node that has denied them.
     pub node: String,
-    /// From a rule, the client's address in the last request.
+    /// From a rule, the client's address. `null` if the row has denials of several addresses.
     pub address: Option<String>,
     /// From a rule, the method of the last request.
     pub method: Option<String>,

@@ -225,6 +225,9 @@ pub struct Ban {
     pub network: bool,
     /// The key. A list has only the end of a secret key.
     pub key: String,
+    /// For a secret key, the `handle` by which an administrator can name it in `/v1/bans/{limit}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handle: Option<String>,
     /// When the ban ends, in RFC 3339.
     pub until: String,
     /// How long until the ban ends.
@@ -232,7 +235,7 @@ pub struct Ban {
     /// After a change, whether it is saved on this node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
-    /// Present if the key is an address that a rule counts under another key.
+    /// Present if the ban may not reach the requests that it is meant for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }

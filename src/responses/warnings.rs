@@ -12,8 +12,8 @@ const OTHER_KEY: &str = "other-key";
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `orphaned-keys`, `other-key`, `unprotected`
-    /// or `unreached`. A later version may have more.
+    /// `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `not-restored`, `orphaned-keys`, `other-key`,
+    /// `unprotected` or `unreached`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -65,6 +65,12 @@ impl Warning {
     /// Whether the detail has a key in it.
     pub fn names_key(&self) -> bool {
         self.r#type == OTHER_KEY
+    }
+
+    /// New settings of a key expire, and its `earlier` ones don't return then.
+    pub fn not_restored(earlier: &str) -> Self {
+        let detail = format!("at expires_at, all settings of the key end: its earlier {earlier} will not apply again");
+        Self::new("not-restored", detail)
     }
 
     /// New settings of a key have ended already.

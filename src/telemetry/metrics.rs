@@ -21,8 +21,9 @@ use spillgate_core::node::Tally;
 use spillgate_core::records::Counts;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, PeerView};
-use spillgate_gateways::ListedTally;
+use spillgate_gateways::{Gateways, RuleCounts};
 
+use crate::diagnosis::Check;
 use crate::driver::{Crowd, Durations};
 use crate::redis;
 use crate::responses::{InlineLimit, MemcachedServer};
@@ -43,8 +44,10 @@ pub struct Sample<'a> {
     pub leases: Vec<(String, LeaseTally)>,
     /// The keys for which requests wait.
     pub crowds: Vec<Crowd>,
-    /// For each rule for gateways, the requests that its lists have decided.
-    pub listed: Vec<(String, ListedTally)>,
+    /// The rules for gateways.
+    pub gateways: &'a Gateways,
+    /// What they have done with their requests.
+    pub rule_counts: &'a RuleCounts,
     /// The limits that requests define.
     pub inline_limits: Vec<InlineLimit>,
     /// How many limits are switched off.
@@ -151,7 +154,7 @@ impl Metrics {
             limits(sample);
             leases(sample);
             queues(sample);
-            listed(sample);
+            rules(sample);
             inline_limits(sample);
             enforcement(sample);
             gossip(sample);
@@ -167,6 +170,18 @@ impl Metrics {
         durations(sample.durations, &mut text);
         text
     }
+}
+
+/// Renders the number of findings of each check.
+pub(crate) fn findings(checks: &[Check]) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    with_local_recorder(&recorder, || {
+        describe_gauge!("spillgate_findings", "What spillgate doctor finds at this node, by check");
+        for check in checks {
+            gauge!("spillgate_findings", "check" => check.name).increment(check.findings.len() as f64);
+        }
+    });
+    recorder.handle().render()
 }
 
 /// Writes the histogram of decision times. The driver fills it, and a recorder can't import a finished histogram.
@@ -281,14 +296,28 @@ fn queues(sample: &Sample<'_>) {
     }
 }
 
-fn listed(sample: &Sample<'_>) {
+fn rules(sample: &Sample<'_>) {
     describe_counter!(
         "spillgate_listed_requests_total",
         "Requests that a rule has exempted, or has denied by its list"
     );
-    for (rule, tally) in &sample.listed {
-        for (outcome, n) in [("exempt", tally.exempt), ("denied", tally.denied)] {
-            counter!("spillgate_listed_requests_total", "rule" => rule.clone(), "outcome" => outcome).absolute(n);
+    describe_counter!("spillgate_rule_requests_total", "Requests for a rule by outcome: decided, exempt or error");
+    describe_counter!("spillgate_rule_counted_total", "Requests that an entry of a rule has counted");
+
+    for (name, rule) in &sample.gateways.rules {
+        let tally = sample.rule_counts.of(name, rule);
+        for (outcome, n) in [("exempt", tally.listed.exempt), ("denied", tally.listed.denied)] {
+            counter!("spillgate_listed_requests_total", "rule" => name.clone(), "outcome" => outcome).absolute(n);
+        }
+
+        let decided = tally.requests - tally.exempt - tally.errors;
+        for (outcome, n) in [("decided", decided), ("exempt", tally.exempt), ("error", tally.errors)] {
+            counter!("spillgate_rule_requests_total", "rule" => name.clone(), "outcome" => outcome).absolute(n);
+        }
+
+        for (index, entry) in rule.limits.iter().enumerate() {
+            let labels = [("rule", name.clone()), ("entry", (index + 1).to_string()), ("limit", entry.limit.clone())];
+            counter!("spillgate_rule_counted_total", &labels).absolute(tally.counted[index]);
         }
     }
 }

@@ -31,7 +31,7 @@ use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{decode_part, encode_part};
 use spillgate_core::wire::{self, Item};
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
@@ -493,6 +493,4 @@ impl RequestObserver for Alone {
     fn note_ignored_idempotency_key(&self, _route: &str) {}
 
     fn note_unknown_rule(&self, _name: &str) {}
-
-    fn count_listed(&self, _rule: &str, _listed: Listed) {}
 }

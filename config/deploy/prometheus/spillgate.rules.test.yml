@@ -368,3 +368,35 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: spillgate, limit: jobs }
             exp_annotations: { summary: "requests of jobs keep waiting for tokens, now for 45s" }
+
+  - name: one of two clusters is not scraped any more
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_build_info{job="eu", instance="a"}', values: 1x20 }
+      - { series: 'spillgate_build_info{job="us", instance="b"}', values: 1x80 }
+    alert_rule_test:
+      - { alertname: SpillgateNotScraped, eval_time: 10m }
+      - alertname: SpillgateNotScraped
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: eu }
+            exp_annotations: { summary: Prometheus has metrics of no spillgate node of eu }
+
+  - name: findings last, beside a single mistyped request and findings with their own alerts
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_findings{job="spillgate", instance="a", check="names"}', values: 2x15 }
+      - { series: 'spillgate_findings{job="spillgate", instance="a", check="switches"}', values: 1x15 }
+      - { series: 'spillgate_findings{job="spillgate", instance="a", check="clocks"}', values: 1x15 }
+      - { series: 'spillgate_findings{job="other", instance="b", check="names"}', values: 1x5 0x10 }
+      - { series: 'spillgate_findings{job="other", instance="b", check="switches"}', values: 1x15 }
+      - { series: 'spillgate_limits_off{job="other", instance="b"}', values: 1x15 }
+    alert_rule_test:
+      - { alertname: SpillgateFindings, eval_time: 9m }
+      - alertname: SpillgateFindings
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a, check: names }
+            exp_annotations: { summary: spillgate doctor has findings under names at a }
+          - exp_labels: { severity: warning, job: spillgate, instance: a, check: switches }
+            exp_annotations: { summary: spillgate doctor has findings under switches at a }

@@ -6,12 +6,28 @@
 groups:
   - name: spillgate
     rules:
+      # one of several clusters is missed for a day
       - alert: SpillgateNotScraped
-        expr: absent(spillgate_build_info)
+        expr: |
+          absent(spillgate_build_info) or (
+            count by (job) (last_over_time(spillgate_build_info[1d]))
+              unless on (job) spillgate_build_info
+              and on () spillgate_build_info
+          )
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: Prometheus has metrics of no spillgate node
+          summary: "Prometheus has metrics of no spillgate node{{ with $labels.job }} of {{ . }}{{ end }}"
+
+      # leaves out the checks that have alerts of their own, and limits that are switched off
+      - alert: SpillgateFindings
+        expr: |
+          spillgate_findings{check!~"node|peers|clocks|limits|keys|snapshots|access|confirmations|(API )?certificate"} > 0
+            unless spillgate_findings{check="switches"} <= ignoring (check) group_left () spillgate_limits_off
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "spillgate doctor has findings under {{ $labels.check }} at {{ $labels.instance }}"
 
       - alert: SpillgateNodeNotScraped
         expr: up == 0 and on (job) count by (job) (spillgate_build_info)

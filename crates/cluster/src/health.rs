@@ -39,6 +39,15 @@ impl Cluster {
         self.shared.mesh.refused.load(Relaxed) && self.shared.roster.lock().is_alone()
     }
 
+    /// Returns the address and the node id of each process that was lately refused because that id is in use. This node
+    /// can be one of them.
+    #[must_use]
+    pub fn duplicate_ids(&self) -> BTreeMap<SocketAddr, String> {
+        let mesh = &self.shared.mesh;
+        let own = self.is_refused().then(|| (mesh.hello.address, mesh.hello.replica().node.to_string()));
+        mesh.duplicate_ids.recent().into_iter().chain(own).collect()
+    }
+
     /// Returns the peers that this node refuses because they are too old, as long as they run.
     #[must_use]
     pub fn outdated_peers(&self) -> Vec<OutdatedPeer> {

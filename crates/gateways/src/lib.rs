@@ -6,7 +6,6 @@ mod denial;
 mod describe;
 mod forwarded;
 mod key;
-mod listed_counts;
 mod lists;
 mod named_address;
 mod networks;
@@ -18,11 +17,12 @@ mod pattern;
 mod proxies;
 pub mod ratelimit;
 mod rule;
+mod rule_counts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use spillgate_core::limit::Limits;
+use spillgate_core::limit::{Limit, Limits};
 
 pub use address::{Addressing, Prefixes, key_of_address, parse as parse_address};
 pub use condition::{Clause, Condition};
@@ -30,15 +30,15 @@ pub use denial::{Denial, Origin};
 pub use forwarded::Forwarded;
 pub use ipnet::IpNet;
 pub use key::{Key, KeyForm, TooManyKeys, UNKNOWN_ADDRESS, key_of};
-pub use listed_counts::{ListedCounts, ListedTally};
 pub use lists::{AddressLists, Listed};
-pub use named_address::{canonical_address, canonical_network, network_in};
+pub use named_address::{canonical_address, canonical_network, is_mistyped_network, network_in};
 pub use networks::{ListError, Networks};
 pub use part::{PARTS, Part, PartError};
 pub use path::{Path, PathPattern, text_of};
 pub use pattern::Pattern;
 pub use proxies::{Sender, Senders, is_private};
-pub use rule::{GatewayRule, RuleLimit, Unavailable};
+pub use rule::{GatewayRule, RuleLimit, Unavailable, conflict};
+pub use rule_counts::{Effect, ListedTally, RuleCounts, RuleTally};
 
 /// All rules for gateways.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -96,6 +96,27 @@ impl Gateways {
         let named =
             self.rules.iter().flat_map(|(name, rule)| rule.limits.iter().map(move |c| (name.as_str(), &*c.limit)));
         named.filter(|(_, limit)| limits.find(limit).is_none())
+    }
+
+    /// Why some rule can't count its requests under `limit`.
+    #[must_use]
+    pub fn conflict_with(&self, limit: &Limit) -> Option<String> {
+        let name = limit.rule().limit();
+        if limit.rule().is_concurrency() && self.domains.limits().any(|own| own.rule().limit() == name) {
+            return conflict(limit, 1).map(|why| format!("a rule file for Envoy: {why}"));
+        }
+
+        self.rules.iter().find_map(|(rule, GatewayRule { limits, .. })| {
+            let why =
+                limits.iter().filter(|entry| entry.limit == name).find_map(|entry| conflict(limit, entry.cost))?;
+            Some(format!("rule {rule:?}: {why}"))
+        })
+    }
+
+    /// A rule that can count a client under `limit` by something else than its address, like an API key.
+    #[must_use]
+    pub fn rule_with_other_keys(&self, limit: &str) -> Option<&str> {
+        self.rules.iter().find(|(_, rule)| named_address::can_escape(rule, limit)).map(|(name, _)| name.as_str())
     }
 
     /// The rules whose denials some gateways take for an outage.

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use super::address::{self, Prefixes};
 use super::networks::ipv4_within;
 use super::part::Part;
-use super::rule::GatewayRule;
+use super::rule::{GatewayRule, RuleLimit};
 
 /// The address or the network that `key` spells, also as access logs do.
 #[must_use]
@@ -23,6 +23,25 @@ pub fn network_in(key: &str) -> Option<IpNet> {
         Some((address, length)) => IpNet::new(address::parse(address)?, length.trim().parse().ok()?).ok(),
         None => address::parse(key).map(IpNet::from),
     }
+}
+
+/// Whether `key` looks like a network or a range of addresses, but is none: `203.0.113/24`, `203.0.113.1-99`.
+#[must_use]
+pub fn is_mistyped_network(key: &str) -> bool {
+    let has_only = |radix, signs: &str| key.chars().all(|c| c.is_digit(radix) || signs.contains(c));
+    let dots = key.matches('.').count();
+    let is_like_ipv4 = has_only(10, "./\\-–, xX") && (dots > 1 || dots == 1 && key.contains('/'));
+    let is_like_ipv6 = has_only(16, ":./-–, []") && (key.contains("::") || key.contains(':') && key.contains('/'));
+
+    (is_like_ipv4 || is_like_ipv6) && network_in(key).is_none()
+}
+
+/// Whether `rule` can count a request under `limit` without any key that has the client's address.
+pub(super) fn can_escape(rule: &GatewayRule, limit: &str) -> bool {
+    let mut entries = rule.limits.iter().filter(|entry| entry.limit == limit);
+    let has_way_without_address =
+        |entry: &RuleLimit| entry.key.possible_ways(has_address).iter().any(|way| !way.iter().any(has_address));
+    entries.clone().next().is_some() && entries.all(has_way_without_address)
 }
 
 /// The IPv4 address that `address` stands for, or else the address itself.

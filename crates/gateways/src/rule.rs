@@ -1,5 +1,7 @@
 //! A rule: what it counts for a gateway, and how spillgate responds.
 
+use std::borrow::Cow;
+
 use spillgate_core::limit::Limit;
 
 use super::address::Addressing;
@@ -158,6 +160,12 @@ impl RuleLimit {
         named.max_by(|one, other| reserve[*one].fraction.total_cmp(&reserve[*other].fraction))
     }
 
+    /// The values for its key that can be secrets, like that of a header.
+    pub fn secret_values<'a>(&'a self, client: &'a Forwarded<'_>) -> impl Iterator<Item = Cow<'a, str>> {
+        let parts = self.key.0.iter().flatten().filter(|part| part.is_optional() || matches!(part, Part::Text(_)));
+        parts.flat_map(|part| part.readings(client))
+    }
+
     /// The parts of a request that the conditions read.
     fn tested_parts(&self) -> impl Iterator<Item = &Part> {
         let conditions = [&self.scope].into_iter().chain(&self.when).chain(&self.unless);
@@ -175,4 +183,26 @@ impl RuleLimit {
             None
         }
     }
+}
+
+/// Why an entry with this `cost` can't count requests under `limit`.
+#[must_use]
+pub fn conflict(limit: &Limit, cost: u64) -> Option<String> {
+    let name = limit.rule().limit();
+    if limit.rule().is_concurrency() {
+        return Some(format!("limit {name:?} limits concurrency, but a gateway does not say when a request has ended"));
+    }
+
+    let capacity = limit.rule().capacity();
+    can_never_grant(limit, cost)
+        .then(|| format!("cost {cost} is above the capacity {capacity} of limit {name:?}: all would be denied"))
+}
+
+/// Returns whether no request can ever get `cost` tokens from the limit. Limits that grant nothing on purpose don't
+/// count.
+fn can_never_grant(limit: &Limit, cost: u64) -> bool {
+    !limit.rule().rate().is_blocked()
+        && limit.rule().can_never_grant(cost, 0)
+        && limit.overrides().iter().all(|(_, rule)| rule.can_never_grant(cost, 0))
+        && limit.plans().all(|(_, rule)| rule.can_never_grant(cost, 0))
 }

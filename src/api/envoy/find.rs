@@ -13,7 +13,7 @@ use super::message::{Descriptor, Override, RateLimitRequest, seconds_of};
 use super::rule_count::RuleCount;
 use crate::api::Api;
 use crate::api::envoy::grpc::{Code, Failure};
-use crate::api::request::Limit;
+use crate::api::request::{Limit, shorten};
 
 /// A descriptor, and the rule that applies to it.
 pub(super) struct MatchedDescriptor {
@@ -120,7 +120,10 @@ fn match_descriptor(
 ) -> Result<MatchedDescriptor, Failure> {
     if let Some((grant, key)) = grant {
         let named = |name: &String| MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone())));
-        let rule = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
+        // a peer can have made it a concurrency, which must not fail the other descriptors
+        let is_concurrency =
+            |name: &str| api.driver.limits().find(name).is_some_and(|limit| limit.rule().is_concurrency());
+        let rule = grant.limit.as_ref().filter(|name| !is_concurrency(name)).map_or(MatchedRule::Unlimited, named);
         let quota = (grant.quota && !matches!(rule, MatchedRule::Unlimited)).then(|| group(descriptor));
         return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..matched(rule, key, &grant.name) });
     }
@@ -137,6 +140,7 @@ fn match_descriptor(
         _ => {
             if !has_rules {
                 warn_of_domain(domain);
+                api.control.note_unknown_limit(&shorten(domain));
             }
             matched(MatchedRule::Nothing, String::new(), "")
         }

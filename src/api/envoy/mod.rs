@@ -8,6 +8,8 @@ pub mod json;
 mod message;
 mod rule_count;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use std::collections::BTreeMap;
 
 use spillgate_core::decision::{Check, Decision};
@@ -45,6 +47,7 @@ pub async fn should_rate_limit(
     let gateways = api.control.gateways();
     let admitted = api.admit(Operation::Check);
     let asked = find(api, &gateways.domains, &request)?;
+    api.journal.has_served_envoy.store(true, Relaxed);
 
     let is_plain_check = |one: &MatchedDescriptor| {
         check(one, 0).is_some() && !one.gives_back && !one.has_cost && one.rule_count.is_none()

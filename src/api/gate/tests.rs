@@ -82,6 +82,8 @@ const ROUTES: &[(&str, &str, Knowledge)] = &[
     ("DELETE /v1/limits/{name}/keys/{key}", "", Records),
     ("POST /v1/ban", r#"{"limit":"{limit}","key":"k","for_ms":60000}"#, Records),
     ("GET /v1/bans", "", Records),
+    ("PUT /v1/bans/{limit}", r#"{"for":"1m"}"#, Records),
+    ("DELETE /v1/bans/{limit}", "", Counts),
     ("PUT /v1/bans/{limit}/{key}", r#"{"for_ms":60000}"#, Records),
     ("DELETE /v1/bans/{limit}/{key}", "", Counts),
 ];

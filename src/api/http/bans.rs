@@ -17,14 +17,15 @@ use utoipa::ToSchema;
 
 use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
 use super::{HandlerResult, Shared, audit, run_blocking};
-use crate::api::incidents::{Freshness, network_bans};
+use crate::api::incidents::{Freshness, network_bans, unsent_names};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
 use crate::responses::{Ban, BansPage, Warning};
 
-const ONLY_RULES: &str = "only rules for gateways deny a network, and any other key must have exactly this text";
+/// `ban delete` also lifts a ban that only a silent peer has, if that peer returns within a day.
+const SILENT_MILLIS_MAX: u64 = 86_400_000;
 /// The kinds of bans, in the order of a list. A position in that list has the index of its kind.
 const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKind::NetworkBan];
 
@@ -32,7 +33,7 @@ const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKi
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewBan)]
-struct BanBody {
+pub(super) struct BanBody {
     /// How long the ban lasts, like `15m`.
     #[schema(example = "15m")]
     r#for: String,
@@ -76,42 +77,69 @@ fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Autho
     })
 }
 
-/// Applies bans at all nodes. The response describes the last one.
-async fn apply(api: &Api, records: Vec<Record>, warnings: Vec<Warning>) -> HandlerResult {
-    let shown = records.last().and_then(|record| Ban::of(record, api.driver.now()));
-    api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))?;
-
-    let persistent = Some(save(api).await?);
-    Ok(render::json(&shown.map(|shown| Ban { persistent, warnings, ..shown })))
+/// Applies bans at all nodes. Returns the last one.
+async fn apply(api: &Api, records: Vec<Record>) -> Result<Ban, Problem> {
+    let shown = records.last().and_then(|record| Ban::of(record, api.driver.now())).unwrap_or_default();
+    merge(api, records)?;
+    Ok(Ban { persistent: Some(save(api).await?), ..shown })
 }
 
-/// Bans a network, beside the `exact` key with its text. That may be an application's key, or a rule's.
-async fn ban_network(api: &Api, limit: &str, network: IpNet, exact: Record) -> HandlerResult {
+/// Reads the body of a request for a ban.
+pub(super) fn time_in(body: &[u8]) -> Result<Nanos, Problem> {
+    let body: BanBody = request::read(body, r#"{"for":"1h"}"#)?;
+    request::ban_time(&body.r#for)
+}
+
+/// Bans `key` as an administrator, and also the `network` that it names.
+pub(super) async fn ban(
+    api: &Api,
+    limit: LimitRef<'_>,
+    key: &str,
+    network: Option<IpNet>,
+    time: Nanos,
+) -> Result<Ban, Problem> {
+    let exact = prepare(api, limit, key, time, Author::Administrator)?;
     let ends = exact.value().ok().and_then(|value| value.ends);
-    let network = network.to_string();
-    let record =
-        api.driver.node().records().make(network_bans::subject(limit, &network), Vec::new(), ends, api.driver.now());
+    let of_network = network.map(|network| network_record(api, limit.name(), network, ends));
 
-    let mut warnings = api.node_warnings();
-    if !is_in_rule(api, limit) {
-        warnings.push(Warning::unreached(format!("no rule of this node counts the limit {limit:?}: {ONLY_RULES}")));
+    let warnings = api.ban_warnings(limit, key);
+    Ok(Ban { warnings, ..apply(api, [exact].into_iter().chain(of_network).collect()).await? })
+}
+
+fn network_record(api: &Api, limit: &str, network: IpNet, ends: Option<u64>) -> Record {
+    api.driver.node().records().make(
+        network_bans::subject(limit, &network.to_string()),
+        Vec::new(),
+        ends,
+        api.driver.now(),
+    )
+}
+
+/// Lifts the ban of the network that `key` names, even if only a peer has heard of that ban.
+pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<(), Problem> {
+    let Some(network) = network_bans::named_by(key) else { return Ok(()) };
+    let text = network.to_string();
+    lift(api, LimitRef::Named(limit), &text)?;
+
+    merge(api, vec![network_record(api, limit, network, Some(0))])?;
+    lift_at_silent_peers(api, network_bans::subject(limit, &text))
+}
+
+/// Lifts the ban of a key as an administrator.
+pub(super) fn lift(api: &Api, limit: LimitRef<'_>, key: &str) -> Result<(), Problem> {
+    api.driver.lift_ban(limit, key);
+    lift_at_silent_peers(api, limit.ban_of(key))
+}
+
+fn lift_at_silent_peers(api: &Api, ban: Subject<'_>) -> Result<(), Problem> {
+    if api.control.cluster().is_none() {
+        return Ok(());
     }
-    apply(api, vec![exact, record], warnings).await
+    merge(api, Vec::from_iter(api.driver.node().records().delete_unheard(ban, SILENT_MILLIS_MAX, api.driver.now())))
 }
 
-fn is_in_rule(api: &Api, limit: &str) -> bool {
-    api.control.gateways().rules.values().flat_map(|rule| &rule.limits).any(|entry| entry.limit == limit)
-}
-
-/// Lifts the ban of the network that `key` names. Returns whether there was one.
-pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<bool, Problem> {
-    let Some(network) = api.network_ban(limit, key) else { return Ok(false) };
-    api.driver.lift_ban(LimitRef::Named(limit), &network);
-
-    let lifting =
-        api.driver.node().records().make(network_bans::subject(limit, &network), Vec::new(), Some(0), api.driver.now());
-    api.driver.merge(vec![lifting], Source::Own).map_err(|error| invalid(error.to_string()))?;
-    Ok(true)
+fn merge(api: &Api, records: Vec<Record>) -> Result<(), Problem> {
+    api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))
 }
 
 /// Bans a key or a network on all nodes.
@@ -123,27 +151,12 @@ pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<bool, Problem> 
 pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
-    let body: BanBody = request::read(&body, r#"{"for":"1h"}"#)?;
-    let time = request::ban_time(&body.r#for)?;
+    let time = time_in(&body)?;
     api.reject_if_draining()?;
 
     let found = api.resolve(&limit, &key, Freshness::Now).await?;
-    let exact = prepare(&api, found.as_ref(), &key, time, Author::Administrator)?;
-    let mut warnings = match network_bans::named_by(&key) {
-        None => api.resolved_key_warnings(found.as_ref(), &key),
-        // the middleware for applications counts an IPv6 client under such a key
-        Some(network) if network.prefix_len() == 64 && !is_in_rule(&api, &limit) => Vec::new(),
-        Some(_) if matches!(found, Limit::Inline(_)) => vec![Warning::unreached(ONLY_RULES.to_owned())],
-        Some(network) if network_bans::is_too_wide(network) => {
-            let detail = "this bans only the key with exactly this text: a banned network is at most a /8, or a /16 in \
-                          IPv6; name a wider one in a rule's deny";
-            vec![Warning::unreached(detail.to_owned())]
-        }
-        Some(network) => return ban_network(&api, &limit, network, exact).await,
-    };
-
-    warnings.extend(api.unshared_warning());
-    apply(&api, vec![exact], warnings).await
+    let network = api.network_to_ban(found.as_ref(), &key);
+    Ok(render::json(&ban(&api, found.as_ref(), &key, network, time).await?))
 }
 
 /// Bans a key under a limit that requests define.
@@ -165,7 +178,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
         Some(left) => prepare(&api, limit, key, time.max(left), Author::Administrator)?,
         None => prepare(&api, limit, key, time, Author::Program)?,
     };
-    Ok(audit::Subject::note(limit, key, apply(&api, vec![record], Vec::new()).await?))
+    Ok(audit::Subject::note(limit, key, render::json(&apply(&api, vec![record]).await?)))
 }
 
 /// Lifts the ban of a key or a network on all nodes.
@@ -178,11 +191,12 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> H
     api.reject_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
-    let was_network = lift_network(&api, &limit, &key)?;
-    if !was_network && !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {
+    if api.network_ban(&limit, &key).is_none() && !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {
         api.resolve(&limit, &key, Freshness::Now).await?;
     }
-    limits.into_iter().flatten().for_each(|limit| api.driver.lift_ban(limit, &key));
+
+    lift_network(&api, &limit, &key)?;
+    limits.into_iter().flatten().try_for_each(|limit| lift(&api, limit, &key))?;
     save(&api).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -221,7 +235,15 @@ fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
         api.seal(encode(&(index, &last.limit, &last.key)))
     });
 
+    let unsent = unsent_names(&api.driver, &api.journal);
     for ban in bans.iter_mut().filter(|ban| !ban.network) {
+        if ban.inline && unsent.contains(&ban.limit) {
+            ban.warnings.push(Warning::unsent(&ban.limit));
+        }
+        if !ban.inline && api.has_secret_keys(&ban.limit, Origin::Configured) {
+            ban.handle = Some(format!("{:016x}", api.handle(&ban.limit, &ban.key)));
+        }
+
         let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
         ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
     }

@@ -56,6 +56,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> HandlerResult
         turn.end(charged.is_ok().then_some(*cost));
     }
     let (decision, left) = api.confirm(charged)?;
+    api.journal.busy_keys.add(limit.as_ref(), key, decision.cost);
 
     let decided = Decided { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
     Ok(replayed_if(done.is_some(), render::charged(decided, left, |limit| api.kind_of(limit)).map(Body::from)))
@@ -149,7 +150,10 @@ async fn fill(
         LimitRef::Inline(rule) if is_by_name => {
             api.reset_companions(rule, key).await.map_err(|error| api.operator_problem(&error))?
         }
-        LimitRef::Named(name) if rights.allow(Need::Admin) => was_banned |= bans::lift_network(api, name, key)?,
+        LimitRef::Named(name) if rights.allow(Need::Admin) && api.network_ban(name, key).is_some() => {
+            bans::lift_network(api, name, key)?;
+            was_banned = true;
+        }
         _ => {}
     }
 

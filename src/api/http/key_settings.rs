@@ -211,6 +211,7 @@ fn set_one(
 
     let persistent = Some(apply(api, records)?);
     log(limit, &warnings);
+    warnings.extend(api.unshared_warning());
     Ok(render::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
 }
 
@@ -265,7 +266,7 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
         Some(index) => problem.of_item("keys", index),
         None => problem,
     })?;
-    let checked = KeysSet { set: 0, new, room, persistent: None, removed: remove_empty.map(|_| removed), warnings };
+    let mut checked = KeysSet { set: 0, new, room, persistent: None, removed: remove_empty.map(|_| removed), warnings };
     if dry_run == Some(true) {
         return Ok(checked);
     }
@@ -273,6 +274,7 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     let set = records.len() - removed;
     let persistent = Some(apply(api, records)?);
     log(limit, &checked.warnings);
+    checked.warnings.extend(api.unshared_warning());
     Ok(KeysSet { set, room: room - new, persistent, ..checked })
 }
 
@@ -293,9 +295,22 @@ fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
         api.key_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
         if let Some(ended) = expires_at.filter(|at| *at <= now) {
             warn(Warning::expired(&format_instant(ended)));
+        } else if let Some(earlier) = expires_at.and_then(|at| lost_at(at, &find(api, limit, key)?, settings)) {
+            warn(Warning::not_restored(&earlier));
         }
     }
     warnings
+}
+
+/// Names the `known` settings of a key, if they would have outlasted the `end` of its `new` ones and differ from them.
+fn lost_at(end: u64, known: &records::Value, new: &KeySettings) -> Option<String> {
+    let earlier = KeySettings::decode(&known.content)?;
+    if earlier == *new || known.ends.is_some_and(|ends| ends <= end) {
+        return None;
+    }
+
+    let grant = earlier.plan.map(|plan| format!("plan {plan}")).or_else(|| Some(format!("rate {}", earlier.rate?)));
+    Some(grant.unwrap_or_else(|| "settings".to_owned()))
 }
 
 /// Logs warnings without their keys, which may be secrets.

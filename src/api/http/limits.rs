@@ -146,7 +146,16 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None, api.driver.on_partition()));
     match limit {
         limit if deleted => {
-            Ok(render::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings: orphans_of(api, name) }))
+            let mut warnings = orphans_of(api, name);
+            warnings.extend(api.unshared_warning());
+            if let Some((rule, _)) =
+                api.control.gateways().missing_limits(&limits).find(|(_, missing)| *missing == name)
+            {
+                warnings.push(Warning::unreached(format!(
+                    "the rule {rule} names this limit, and that entry now counts nothing"
+                )));
+            }
+            Ok(render::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings }))
         }
         Some(_) => {
             let detail = format!("limit {name:?} was not set over the API: delete it from the configuration file");

@@ -20,6 +20,7 @@ mod openapi;
 mod parameters;
 mod ratelimit;
 mod router;
+mod secret_bans;
 mod status;
 mod switches;
 mod usage;

@@ -16,8 +16,11 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 21] = [
+const OPTIONAL: [(&str, &str); 24] = [
+    ("Ban", "handle"),
     ("Ban", "network"),
+    ("DenialRow", "handle"),
+    ("Health", "duplicate_ids"),
     ("Health", "enforcement"),
     ("Limits", "off"),
     ("Top", "networks"),

@@ -93,6 +93,14 @@ pub fn author(uri: &Uri) -> Result<Option<String>, Problem> {
     }
 }
 
+/// Like [`author`], for the log of any route. It ignores other parameters, and shortens a name that is too long.
+pub fn user(uri: &Uri) -> Option<String> {
+    let Query(all) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
+    let (_, mut name) = all.into_iter().find(|(parameter, name)| parameter == "by" && !name.is_empty())?;
+    name.truncate(name.floor_char_boundary(AUTHOR_BYTES_MAX));
+    Some(name)
+}
+
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]

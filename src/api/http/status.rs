@@ -8,6 +8,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response, Uri};
 use axum::response::IntoResponse as _;
 use serde::Serialize;
+use serde_json::json;
+use spillgate_gateways::GatewayRule;
 use utoipa::ToSchema;
 
 use super::{HandlerResult, Shared, cluster, history, parameters, run_blocking, view};
@@ -18,6 +20,7 @@ use crate::api::{Api, Readiness, render};
 use crate::diagnosis::{self, Facts, Findings};
 use crate::responses::{Cluster, History};
 use crate::telemetry::history::INTERVALS_MAX;
+use crate::telemetry::metrics::findings;
 
 /// Returns this node and its peers.
 #[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster",
@@ -42,24 +45,28 @@ pub async fn doctor(State(api): Shared) -> HandlerResult {
     let (found, coverage) = api.ask_peers(&Query::Findings, Freshness::Cached).await;
     let of_peers = coverage.nodes.into_iter().map(|covered| covered.node).zip(found);
 
-    let facts = move || Facts {
-        cluster: cluster_of(&api),
-        limits: view::limits_in_force(&api),
-        // no check needs the number of keys
-        history: history::history(&api.control.history().last(INTERVALS_MAX), &BTreeMap::new()),
-    };
     run_blocking(move || {
-        let mut checks = diagnosis::checks(&facts());
+        let mut checks = diagnosis::checks(&facts(&api));
         checks.extend(diagnosis::other_nodes(&checks, of_peers));
         render::json(&Findings::of(&checks))
     })
     .await
 }
 
+fn facts(api: &Api) -> Facts {
+    Facts {
+        cluster: cluster_of(api),
+        limits: view::limits_in_force(api),
+        // no check needs the number of keys
+        history: history::history(&api.control.history().last(INTERVALS_MAX), &BTreeMap::new()),
+    }
+}
+
 /// The rules for gateways that are in force at this node.
 #[derive(Serialize, ToSchema)]
 struct Rules {
     /// Each rule by its name, with the keys of a `[[rule]]`. Values in conditions are masked if they can be secrets.
+    /// `requests` has the `total`, the `errors` and the `exempt` since the rule was loaded. Each entry has `counted`.
     #[schema(value_type = BTreeMap<String, Object>)]
     rules: BTreeMap<String, serde_json::Value>,
 }
@@ -69,13 +76,20 @@ struct Rules {
 pub async fn rules(State(api): Shared) -> HandlerResult {
     run_blocking(move || {
         let gateways = api.control.gateways();
-        let rules = gateways
-            .rules
-            .iter()
-            .map(|(name, rule)| (name.clone(), rule.describe(|limit| api.is_marked_secret(limit))));
+        let rules = gateways.rules.iter().map(|(name, rule)| (name.clone(), rule_with_counts(&api, name, rule)));
         render::json(&Rules { rules: rules.collect() })
     })
     .await
+}
+
+fn rule_with_counts(api: &Api, name: &str, rule: &GatewayRule) -> serde_json::Value {
+    let tally = api.journal.rules.of(name, rule);
+    let mut described = rule.describe(|limit| api.is_marked_secret(limit));
+    described["requests"] = json!({ "total": tally.requests, "errors": tally.errors, "exempt": tally.exempt });
+    for (index, counted) in tally.counted.into_iter().enumerate() {
+        described["limits"][index]["counted"] = counted.into();
+    }
+    described
 }
 
 fn keys_by_limit(api: &Api) -> BTreeMap<String, u64> {
@@ -152,7 +166,7 @@ pub async fn readyz(State(api): Shared) -> HandlerResult {
 #[utoipa::path(get, path = "/metrics", operation_id = "get_metrics",
     responses((status = 200, body = String), (status = 503)))]
 pub async fn metrics(State(api): Shared) -> HandlerResult {
-    let text = run_blocking(move || api.control.metrics()).await?;
+    let text = run_blocking(move || api.control.metrics() + &findings(&diagnosis::all_checks(&facts(&api)))).await?;
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     Ok(([(CONTENT_TYPE, kind)], text).into_response())
 }

@@ -182,7 +182,7 @@ pub fn top(api: &Api, order: Order, n: usize) -> responses::Top {
     let (by, mut keys) = match order {
         Order::Granted => ("granted", api.driver.top(TopBy::Granted, n)),
         Order::Denied => ("denied", api.driver.top(TopBy::Denied, n)),
-        Order::Demand => ("demand", api.driver.top(TopBy::Demand, n)),
+        Order::Demand => ("demand", busiest(api, n)),
         Order::Waiting => ("waiting", Vec::new()),
     };
 
@@ -205,6 +205,24 @@ pub fn top(api: &Api, order: Order, n: usize) -> responses::Top {
         top_key(api, order, &k, wait)
     });
     responses::Top { by: by.to_owned(), keys: keys.collect(), ..responses::Top::default() }
+}
+
+/// The keys with the most demand. Those of a removed limit are left out, because they may have been secret.
+fn busiest(api: &Api, n: usize) -> Vec<TopKey> {
+    let limits = api.driver.limits();
+    let mut busy = api.journal.busy_keys.list();
+    busy.retain(|(name, _)| name.origin == Origin::Inline || limits.find(&name.limit).is_some());
+    busy.truncate(n);
+
+    let table = api.driver.node().table();
+    let handles = Vec::from_iter(busy.iter().map(|(name, _)| table.handle(&name.limit, name.origin, &name.key)));
+    let counts = table.keys_by_handle(&handles.iter().copied().collect());
+
+    let keys = busy.into_iter().zip(handles).map(|((name, demand), handle)| {
+        let (granted, denied) = counts.get(&handle).map_or((0, 0), |known| (known.granted, known.denied));
+        TopKey { limit: name.limit, key: name.key, granted, denied, demand }
+    });
+    keys.collect()
 }
 
 /// `wait` has the number of callers that wait for the key, and the longest of their waits.

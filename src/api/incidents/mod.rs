@@ -1,6 +1,8 @@
 //! What all protocols share for an operator: fills the [journal](crate::journal), reads those of the peers, and finds
 //! what a command reaches.
 
+mod ban_reach;
+mod handles;
 mod names;
 pub(super) mod network_bans;
 mod queries;
@@ -8,5 +10,6 @@ mod reach;
 mod record;
 mod stores;
 
+pub use self::ban_reach::unsent_names;
 pub use self::queries::Polls;
 pub(super) use self::queries::{Freshness, Query};

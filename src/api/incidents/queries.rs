@@ -38,6 +38,11 @@ pub enum Query {
     InlineLimits,
     /// See [`diagnosis::findings_for_peers`].
     Findings,
+    /// The text of a key.
+    Key {
+        limit: String,
+        handle: u64,
+    },
 }
 
 /// How new the peers' responses must be.
@@ -138,6 +143,7 @@ impl Api {
             }
             Query::Clients => encode(&Response { since, result: self.journal.clients.counts() }),
             Query::InlineLimits => encode(&Response { since, result: self.journal.inline_limits.list() }),
+            Query::Key { limit, handle } => encode(&Response { since, result: self.own_key_by_handle(&limit, handle) }),
             Query::Findings => {
                 let limits = self.driver.limits();
                 let names: Vec<_> = limits.iter().map(|(name, _)| name).collect();

@@ -4,6 +4,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::Origin;
 use spillgate_core::view::{PeerState, PeerView};
 use spillgate_core::wire::Revision;
+use spillgate_gateways::is_mistyped_network;
 
 use super::queries::Freshness;
 use crate::api::Api;
@@ -11,6 +12,10 @@ use crate::responses::Warning;
 
 const NO_PATTERN: &str = "a * in a key is no pattern, so this reaches only the key with exactly this text; for addresses, \
     ban a network like 203.0.113.0/24; for keys with one prefix, give the limit an override like \"trial:*\"";
+const MASKED: &str = "this is only the end of a secret key, so it reaches nobody; give the whole key, or ban it with \
+    --handle and the handle that `spillgate denials` shows";
+const NO_NETWORK: &str = "this is neither an address nor a network, so it reaches only the key with exactly this text; \
+    write a network like 203.0.113.0/24 or 2001:db8::/48";
 
 impl Api {
     /// Whether other nodes may share this node's Redis or Memcached, although it has no connection to them.
@@ -25,8 +30,7 @@ impl Api {
 
     /// Warns if a new record stays at this node.
     pub(in crate::api) fn unshared_warning(&self) -> Option<Warning> {
-        let detail = "this applies to this node only: without [cluster], repeat it at each node that shares the store";
-        self.has_store_without_cluster().then(|| Warning::unreached(detail.to_owned()))
+        self.has_store_without_cluster().then(Warning::unshared)
     }
 
     /// Warns of the nodes at which a switch or the ban of a network has no effect.
@@ -58,7 +62,7 @@ impl Api {
 
         let mut warnings =
             Vec::from_iter(self.control.gateways().address_advice(limit.name(), key).map(Warning::other_key));
-        warnings.extend(pattern_warning(key));
+        warnings.extend(Warning::of_spelling(key));
         warnings.extend(self.driver.node().table().inline_rule_of(limit.name(), key).map(|_| namesake(limit.name())));
         warnings
     }
@@ -76,7 +80,7 @@ impl Api {
 
         let detail = "this node has no count of this key, and does not know its rate; frameworks add their own text to a key, so \
                       take it from `spillgate denials` or `spillgate status`";
-        vec![pattern_warning(key).unwrap_or_else(|| Warning::other_key(detail.to_owned()))]
+        vec![Warning::of_spelling(key).unwrap_or_else(|| Warning::other_key(detail.to_owned()))]
     }
 }
 
@@ -87,8 +91,28 @@ fn old_nodes_warning<'a>(peers: impl Iterator<Item = (&'a str, Option<Revision>)
     (!names.is_empty()).then(|| Warning::unreached(format!("these nodes are too old to obey this: {names}")))
 }
 
-fn pattern_warning(key: &str) -> Option<Warning> {
-    key.contains('*').then(|| Warning::other_key(NO_PATTERN.to_owned()))
+impl Warning {
+    /// A change stays at the node that has made it.
+    pub(crate) fn unshared() -> Self {
+        Self::unreached(
+            "this applies to this node only: without [cluster], repeat it at each node that shares the store"
+                .to_owned(),
+        )
+    }
+
+    /// Warns if `key` seems to stand for other keys than the one with exactly this text.
+    pub(crate) fn of_spelling(key: &str) -> Option<Self> {
+        let detail = if key.starts_with('…') || key.starts_with("...") {
+            MASKED
+        } else if key.contains('*') {
+            NO_PATTERN
+        } else if is_mistyped_network(key) {
+            NO_NETWORK
+        } else {
+            return None;
+        };
+        Some(Self::other_key(detail.to_owned()))
+    }
 }
 
 fn namesake(limit: &str) -> Warning {

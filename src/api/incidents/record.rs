@@ -28,6 +28,8 @@ impl Api {
         if decision.reason == Some(Reason::Unavailable) {
             return;
         }
+
+        self.journal.busy_keys.add(check.limit, check.key, check.cost);
         if let LimitRef::Inline(rule) = check.limit {
             self.journal.inline_limits.add(rule.limit(), Some(rule), decision.allowed, decision.reason.is_some());
         }
@@ -48,7 +50,7 @@ impl Api {
 
     pub(in crate::api) fn record_denial(&self, denial: &Denial<'_>) {
         let facts = || KeyFacts {
-            id: (self.driver.node().key_id(LimitRef::Named(denial.limit), denial.key).0 >> 64) as u64,
+            id: self.handle(denial.limit, denial.key),
             is_secret: denial.reason != NETWORK_BANNED && self.is_marked_secret(denial.limit),
         };
         self.journal.denials.add(denial, facts, self.driver.now().at);

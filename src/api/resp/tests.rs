@@ -12,7 +12,7 @@ use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::NodeConfig;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf, duplex};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -132,8 +132,6 @@ impl RequestObserver for FixedControl {
     fn note_ignored_idempotency_key(&self, _route: &str) {}
 
     fn note_unknown_rule(&self, _name: &str) {}
-
-    fn count_listed(&self, _rule: &str, _listed: Listed) {}
 }
 
 fn resp(readiness: Readiness, token: Option<&str>) -> Arc<Resp> {

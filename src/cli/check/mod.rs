@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::client::{Client, ClientError, parse};
+use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
-use crate::cli::named_address::{warn_if_other_key, warn_of_key};
 use crate::cli::output::{Output, warn};
+use crate::cli::reach::{warn_if_other_key, warn_if_unshared, warn_of_key};
 use crate::cli::terminal_text::format_millis;
-use crate::responses::{Decision, Refunded};
+use crate::responses::{Decision, Refunded, Warning};
 
 /// Whose tokens a check is about.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ pub async fn refund(
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
     let body = json!({"limit": limit, "key": key, "cost": cost});
-    let response = client.post("/v1/refund", &body, Duration::ZERO).await?;
+    let response = client.post(&with_user("/v1/refund"), &body, Duration::ZERO).await?;
     output.print(&response, refund_text)?;
     warn(&parse::<Refunded>(&response)?.warnings);
     Ok(Exit::Ok)
@@ -111,9 +111,13 @@ pub async fn refund(
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let response = client.post("/v1/reset", &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
+    let response = client.post(&with_user("/v1/reset"), &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
     output.print(&response, refund_text)?;
     warn(&parse::<Refunded>(&response)?.warnings);
+
+    let detail = "this resets the count in the store, but lifts a ban at this node only: without [cluster], repeat it at each \
+                  node that shares the store";
+    warn_if_unshared(client, Warning::unreached(detail.to_owned())).await;
     Ok(Exit::Ok)
 }
 

@@ -112,7 +112,13 @@ pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check 
             "Send it SIGHUP or `POST /v1/reload`. If that changes nothing, it was started with another file or with --limit.",
         )
     });
-    Check::new("limits in force", format!("those of {path}"), finding)
+
+    let set = facts.limits.limits.iter().filter(|limit| limit.source == "api").map(|limit| printable(&limit.name));
+    let fine = match Vec::from_iter(set).join(", ") {
+        set if set.is_empty() => format!("those of {path}"),
+        set => format!("the API has set {set}; only the others come from {path}"),
+    };
+    Check::new("limits in force", fine, finding)
 }
 
 fn is_same(running: &responses::Limit, limit: &Limit) -> bool {

@@ -5,16 +5,17 @@ use std::path::PathBuf;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args, Subcommand};
 use spillgate_core::rate::parse_tokens;
+use spillgate_core::time::Nanos;
 
 use super::settings::SETTINGS;
-use crate::cli::ClientArgs;
 use crate::cli::paging::PageArgs;
 use crate::cli::sheet::SheetArgs;
+use crate::cli::{ClientArgs, duration};
 
 const EXAMPLES: &str = "\
 Examples:
   spillgate key set api acme --plan gold       all nodes apply it within a second
-  spillgate key set api acme --rate 500/s --expires-at 2030-01-31T00:00:00Z
+  spillgate key set api acme --rate 500/s --for 14d
   spillgate key get api acme                   exits with 1 if the key has no settings
   spillgate key import api customers.csv       a header like key,plan and a row for each key
   spillgate key import api billing.csv --key-column 'Customer ID' --only-known-columns
@@ -63,7 +64,7 @@ pub struct OneKey {
 /// Arguments of `spillgate key set`.
 #[derive(Args, Clone, Debug)]
 #[command(override_usage = "spillgate key set [OPTIONS] <LIMIT> <KEY>")]
-#[command(group = ArgGroup::new("settings").args(SETTINGS).arg("unset").required(true).multiple(true))]
+#[command(group = ArgGroup::new("settings").args(SETTINGS).args(["length", "unset"]).required(true).multiple(true))]
 pub struct SetArgs {
     /// One of the limit's plans. Replaces the key's own rate, burst and concurrency.
     #[arg(long, value_name = "NAME")]
@@ -86,6 +87,9 @@ pub struct SetArgs {
     /// When all settings of the key end, like 2030-01-31T00:00:00Z.
     #[arg(long, value_name = "TIME")]
     pub expires_at: Option<String>,
+    /// Like --expires-at, but from now, like 2h or 14d.
+    #[arg(long = "for", value_name = "TIME", value_parser = duration, conflicts_with = "expires_at")]
+    pub length: Option<Nanos>,
     /// A setting to remove. May be repeated.
     #[arg(long, value_name = "SETTING", value_parser = PossibleValuesParser::new(SETTINGS))]
     pub unset: Vec<String>,

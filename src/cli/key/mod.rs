@@ -5,20 +5,22 @@ mod export;
 mod import;
 mod settings;
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use hyper::{Method, StatusCode};
 use serde_json::{Map, Value, json};
+use spillgate_core::limit::format_instant;
+use spillgate_core::time::Nanos;
 
 use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::settings::SETTINGS;
-use crate::cli::client::{Client, ClientError, parse};
+use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
-use crate::cli::named_address::warn_if_other_key;
 use crate::cli::output::{Output, note, warn, warn_if_in_memory};
 use crate::cli::paging::{escape, more};
+use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
 use crate::cli::terminal_text::{printable, table};
-use crate::responses::{KeySettings, KeysPage};
+use crate::responses::{KeySettings, KeysPage, Warning};
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -49,7 +51,7 @@ async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, 
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let response = match client
-        .ask(Method::PATCH, &path(&args.which), json!(patch(args)).to_string().into(), Duration::ZERO)
+        .ask(Method::PATCH, &with_user(&path(&args.which)), json!(patch(args)).to_string().into(), Duration::ZERO)
         .await
     {
         Err(ClientError::Rejected { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
@@ -63,6 +65,7 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
     let is_new_grant = args.plan.is_some() || args.rate.is_some() || args.concurrency.is_some();
     if is_new_grant
         && args.expires_at.is_none()
+        && args.length.is_none()
         && let Some(end) = settings.expires_at
     {
         note(&format!("the key keeps its expires_at, so this ends at {end}; to make it last, add --unset expires_at"));
@@ -75,10 +78,16 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
 /// The settings that the flags set, and `null` for those that they remove.
 fn patch(args: &SetArgs) -> Map<String, Value> {
     let SetArgs { plan, rate, burst, concurrency, timezone, starts, expires_at, unset, .. } = args.clone();
+    let expires_at = expires_at.or_else(|| args.length.map(from_now));
     let set =
         json!(KeySettings { plan, rate, burst, concurrency, timezone, starts, expires_at, ..KeySettings::default() });
     let removed = unset.into_iter().map(|name| (name, Value::Null));
     removed.chain(set.as_object().cloned().unwrap_or_default()).collect()
+}
+
+fn from_now(length: Nanos) -> String {
+    let end = UNIX_EPOCH.elapsed().unwrap_or_default() + Duration::from(length);
+    format_instant(end.as_millis() as u64)
 }
 
 /// Changes the settings at a node of version 0.3.0, which has no `PATCH`.
@@ -105,7 +114,8 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     warn_if_other_key(client, &which.limit, &which.key).await;
-    client.delete(&path(which)).await?;
+    client.delete(&with_user(&path(which))).await?;
+    warn_if_unshared(client, Warning::unshared()).await;
     print_deleted(which, output)
 }
 

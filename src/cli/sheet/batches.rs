@@ -10,7 +10,7 @@ use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, with_user};
 
 /// The most rows in a request.
 const BATCH_ROWS_MAX: usize = 10_000;
@@ -86,6 +86,6 @@ impl Batch<'_> {
     /// Posts an object whose last field is the list of the rows. `fields` is the JSON before that list.
     pub async fn post<T: DeserializeOwned>(&self, client: &Client, path: &str, fields: &str) -> Result<T, ClientError> {
         let body = [b"{", fields.as_bytes(), b"[", self.json, b"]}"].concat();
-        client.ask(Method::POST, path, body, BATCH_WAIT).await
+        client.ask(Method::POST, &with_user(path), body, BATCH_WAIT).await
     }
 }

@@ -1,7 +1,6 @@
 //! `spillgate top`: the live state of a node and its cluster on a terminal.
 
 pub(super) mod args;
-mod busy;
 mod detail;
 mod lists;
 mod screen;

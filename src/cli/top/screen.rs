@@ -7,7 +7,6 @@ use ratatui::style::{Color, Style};
 use ratatui::text::Line;
 use spillgate_core::view::PeerState;
 
-use super::busy::Busy;
 use super::detail::Detail;
 use super::lists::Kind;
 use super::seen::{Key, NodeState};
@@ -22,7 +21,6 @@ const STACK_HEIGHT: u16 = 24;
 
 pub(super) struct Screen {
     seen: NodeState,
-    busy: Busy,
     /// Why the last query failed, if it did.
     away: Option<String>,
     /// The index in [`Kind::ALL`] of the list that has the focus.
@@ -34,10 +32,8 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    pub(super) fn new(mut seen: NodeState, has_colors: bool) -> Self {
-        let mut busy = Busy::default();
-        seen.busy = busy.add(&seen.busy);
-        Self { seen, busy, away: None, focus: 0, chosen: [0; Kind::ALL.len()], detail: None, has_colors }
+    pub(super) const fn new(seen: NodeState, has_colors: bool) -> Self {
+        Self { seen, away: None, focus: 0, chosen: [0; Kind::ALL.len()], detail: None, has_colors }
     }
 
     /// Updates the screen with the result of a query. If the query failed, the figures before it stay.
@@ -54,7 +50,6 @@ impl Screen {
         {
             detail.see(known);
         }
-        seen.busy = self.busy.add(&seen.busy);
         for (i, (kind, chosen)) in Kind::ALL.iter().zip(&mut self.chosen).enumerate() {
             let rows = kind.rows(&seen).len();
             // the selected key stays selected if it has moved to another row

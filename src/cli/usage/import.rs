@@ -9,7 +9,7 @@ use spillgate_core::metering::USAGE_MAX;
 
 use super::export::now_millis;
 use super::query::{key_path, path};
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::ImportArgs;
 use crate::cli::output::{Output, note};
@@ -101,7 +101,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
 
 async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&str>, u64)]) -> anyhow::Result<()> {
     let set = async |(key, plan, tokens): &(String, Option<&str>, u64)| {
-        client.put(&(key_path(limit, key) + "/extra"), &json!({ "tokens": tokens, "plan": plan })).await
+        client.put(&with_user(&(key_path(limit, key) + "/extra")), &json!({ "tokens": tokens, "plan": plan })).await
     };
     let mut progress = Progress::new("top-ups set", Some(top_ups.len()).filter(|total| *total > 1000));
     let mut results = futures_util::stream::iter(top_ups).map(set).buffer_unordered(TOP_UPS_AT_ONCE);

@@ -8,12 +8,12 @@ mod query;
 use serde_json::json;
 
 use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
-use crate::cli::client::{Client, ClientError, parse};
+use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::OneKey;
-use crate::cli::named_address::warn_if_other_key;
 use crate::cli::output::Output;
 use crate::cli::paging::more;
+use crate::cli::reach::warn_if_other_key;
 use crate::cli::terminal_text::{printable, printable_or_dash, table};
 use crate::responses::{UsagePage, UsagePeriods, UsageRow};
 
@@ -47,7 +47,7 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 async fn extra(client: &Client, args: &ExtraArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let path = query::key_path(&args.which.limit, &args.which.key) + "/extra";
     warn_if_other_key(client, &args.which.limit, &args.which.key).await;
-    let response = client.put(&path, &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
+    let response = client.put(&with_user(&path), &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
     output.print(&response, |row: &UsageRow| {
         let key = printable(&row.key);
         let until = printable(&row.ends_at);

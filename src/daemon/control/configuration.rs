@@ -16,10 +16,14 @@ impl Configuration for DaemonControl {
         // even if the configuration has an error, because a certificate or a token can't wait
         let renewed = self.renew_certificate().into_iter().chain(self.renew_access());
         let renewed: String = renewed.map(|text| format!("; {text}")).collect();
+
+        let rules = self.gateways();
         let reloaded = self.config.reload(&self.files, |row| {
             self.journal.changes.add(row, self.driver.now());
             self.journal.clients.forget_outcomes();
         });
+        self.journal.rules.follow_reload(&rules, &self.gateways());
+
         match reloaded {
             Ok(changes) => Ok(changes + &renewed),
             Err(error) => Err(error + &renewed),
@@ -35,10 +39,14 @@ impl Configuration for DaemonControl {
     }
 
     fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
-        let is_concurrency = || limit_of_json(name, limit).is_ok_and(|limit| limit.rule().is_concurrency());
-        if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && is_concurrency() {
+        let new = limit_of_json(name, limit)?;
+        if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && new.rule().is_concurrency() {
             return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
         }
+        if let Some(conflict) = self.gateways().conflict_with(&new) {
+            return Err(conflict);
+        }
+
         Ok(self.records.change_limit(name, Some(limit), by)? == Some(true))
     }
 

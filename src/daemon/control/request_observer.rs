@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use spillgate_gateways::{Forwarded, GatewayRule, Listed};
+use spillgate_gateways::{Forwarded, GatewayRule};
 
 use super::DaemonControl;
 use crate::api::RequestObserver;
@@ -26,9 +26,5 @@ impl RequestObserver for DaemonControl {
 
     fn note_unknown_rule(&self, name: &str) {
         self.unknown_rules.note(name, Instant::now());
-    }
-
-    fn count_listed(&self, rule: &str, listed: Listed) {
-        self.listed.add(rule, listed);
     }
 }

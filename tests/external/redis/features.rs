@@ -71,8 +71,8 @@ async fn denials_and_limit_off_work_with_redis_and_warn_that_they_cover_one_node
     assert!(daemon.command("limit off shop").await.err.contains("this node only"));
     assert!(is_allowed().await);
 
-    for command in ["limit on shop", "reset shop k"] {
-        daemon.command(command).await.assert_fails(0, &[]);
+    for command in ["limit on shop", "ban delete shop k", "reset shop k"] {
+        daemon.command(command).await.assert_fails(0, &["this node only"]);
     }
     assert_eq!([is_allowed().await, is_allowed().await], [true, false]);
 }

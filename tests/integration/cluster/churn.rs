@@ -58,6 +58,8 @@ async fn a_second_process_with_a_node_id_in_use_ends_and_says_where_the_first_is
     assert_eq!(second.ended().await, Some(2), "{}", second.log());
     let told = format!("node id \"b\" is in use by another process at {first}");
     until("it says where the first is", async || second.logged(&told) == 1).await;
+    assert!(daemons[0].command("doctor").await.out.contains("another one has its node id b"));
+
     // the other nodes are not affected
     assert!(daemons.iter_mut().all(Daemon::runs));
     meet(&daemons).await;

@@ -136,3 +136,41 @@ async fn a_reload_shows_the_override_that_it_has_changed() {
     let printed = daemon.command("changes").await.good();
     assert!(printed.contains("override …6789 9/h") && printed.contains("override …6789 90/h"), "{printed}");
 }
+
+#[tokio::test]
+async fn no_address_is_blamed_for_the_denials_of_another() {
+    let daemon = start("", &format!("{API}{WEB}")).await;
+    for n in [0; 12].into_iter().chain(0..40).chain([99; 50]) {
+        daemon.allowed("web", &[("x-forwarded-for", &format!("192.0.2.{n}")), ("x-api-key", "acme")]).await;
+    }
+
+    let found = daemon.get("/v1/denials?key=acme").await;
+    assert_eq!(found["most_denied"][0]["denied"], 99);
+    for row in found["denials"].as_array().unwrap() {
+        let expected = match row["address"].as_str() {
+            Some("192.0.2.0") => 10,
+            Some("192.0.2.99") => 42,
+            Some(_) => 1,
+            None => 32,
+        };
+        assert_eq!(row["count"], expected, "{row}");
+    }
+}
+
+#[tokio::test]
+async fn a_path_ends_before_a_secret_key_with_a_slash_and_under_the_deny_list() {
+    let daemon = start("", &format!("{API}{WEB}secret = true\ndeny = ['192.0.2.1']")).await;
+    for (address, key, in_path) in [
+        ("192.0.2.1", "Zq81kd", "Zq81kd"),
+        ("192.0.2.2", "ab/cdEF+/x==", "ab/cdEF+/x=="),
+        ("192.0.2.3", "Q+7/Z", "Q%2B7%2FZ"),
+    ] {
+        let path = format!("/hooks/{in_path}/new");
+        for _ in 0..4 {
+            daemon
+                .allowed("web", &[("x-forwarded-for", address), ("x-api-key", key), ("x-forwarded-uri", &path)])
+                .await;
+        }
+        assert_eq!(daemon.get(&format!("/v1/denials?key={address}")).await["denials"][0]["path"], "/hooks/");
+    }
+}

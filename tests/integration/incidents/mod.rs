@@ -1,6 +1,8 @@
 //! What an operator asks and does during an incident.
 
+mod ban_reach;
 mod findings;
+mod hasty_changes;
 mod journal;
 mod steering;
 

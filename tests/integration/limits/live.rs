@@ -271,3 +271,16 @@ async fn invalid_records_from_a_peer_are_reported_and_dropped() {
     }
     liar.cluster.leave().await;
 }
+
+#[tokio::test]
+async fn a_networks_ban_is_lifted_at_a_node_that_has_not_heard_of_it() {
+    let mut relay = Relay::new(1);
+    let daemons = meet_behind(&mut relay, &["a", "b"], HUNDRED).await;
+    relay.split(&["a"], &["b"]);
+    daemons[0].command("ban set api 203.0.113.0/24 --for 1h").await;
+    daemons[1].command("ban delete api 203.0.113.0/24").await.good();
+    assert_eq!(daemons[0].get("/v1/bans").await["bans"][0]["network"], true);
+
+    relay.heal();
+    until("it is lifted", async || daemons[0].get("/v1/bans").await["bans"] == json!([])).await;
+}

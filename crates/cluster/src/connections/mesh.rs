@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::close_code;
 use super::dials::Dials;
+use super::duplicate_ids::DuplicateIds;
 use super::endpoint;
 use super::hello::{HELLO_BYTES_MAX, Hello, is_reachable};
 use super::log_throttle::LogThrottle;
@@ -58,6 +59,7 @@ pub(crate) struct Mesh {
     membership_streams: Arc<Semaphore>,
     strangers: LogThrottle,
     duplicates: LogThrottle,
+    pub(crate) duplicate_ids: DuplicateIds,
     /// The last address that this node dialed where either end refused the other, and why.
     pub(crate) last_refusal: Mutex<Option<(SocketAddr, String)>>,
     /// Whether peers have refused this node because another process has its id, and no peer has come up since.
@@ -92,6 +94,7 @@ impl Mesh {
             membership_streams: Arc::new(Semaphore::new(MEMBERSHIP_STREAMS_MAX)),
             strangers: LogThrottle::default(),
             duplicates: LogThrottle::default(),
+            duplicate_ids: DuplicateIds::default(),
             last_refusal: Mutex::default(),
             refused: AtomicBool::new(false),
             ended: Arc::new(watch::Sender::new(None)),
@@ -251,6 +254,9 @@ impl Mesh {
             // alive in the other's view.
             let code = if newer { close_code::SUPERSEDED } else { close_code::DUPLICATE };
             connection.close(code, format!("{IN_USE}{address}").as_bytes());
+            if !newer {
+                self.duplicate_ids.note(hello.address, &hello.node);
+            }
             return Err(Refusal::Hello(format!("its node id is in use by the process at {address}")));
         }
         if let Some(reason) = self.roster.lock().refuse_again(&hello.replica(), Instant::now()) {
@@ -271,6 +277,8 @@ impl Mesh {
     /// other's peers rely on its counts. If both have the same number, the later one stops.
     fn handle_duplicate(&self, twin: &Hello, peers: usize) {
         self.report_duplicate(twin.address);
+        self.duplicate_ids.note(twin.address, &twin.node);
+
         let mine = (peers, twin.incarnation);
         let theirs = (twin.peers, self.hello.incarnation);
         if mine < theirs {
@@ -285,6 +293,7 @@ impl Mesh {
             session.connection.close(close_code::REFUSED, b"too many connections");
             return None;
         };
+        self.duplicate_ids.forget(session.address);
         tracing::debug!(peer = %session.peer, address = %session.address, dialed = session.dialed, "connected");
         let _ = self.events.send(SessionEvent::Connected(session.peer.clone(), session.address)).await;
         for spare in self.registry.spares(&session.peer) {

@@ -3,6 +3,7 @@
 pub(super) mod close_code;
 mod congestion;
 mod dials;
+mod duplicate_ids;
 pub(super) mod endpoint;
 pub(super) mod hello;
 mod log_throttle;

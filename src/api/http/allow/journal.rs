@@ -13,20 +13,14 @@ const SECRET_BYTES_MIN: usize = 16;
 
 impl Visit<'_> {
     pub(super) fn record_decisions(&self, wanted: &[CheckRequest<'_>], decisions: &[Decision]) {
-        for (one, decision) in wanted.iter().zip(decisions).filter(|(_, decision)| decision.reason.is_some()) {
-            self.api.record_request(&one.check(), decision, Some(self.request(wanted)));
+        for (one, decision) in wanted.iter().zip(decisions) {
+            self.api.record_request(&one.check(), decision, decision.reason.map(|_| self.request()));
         }
     }
 
     /// All addresses of the network share one row.
-    pub(super) fn record_banned_network(
-        &self,
-        limit: &str,
-        network: &str,
-        is_dry_run: bool,
-        wanted: &[CheckRequest<'_>],
-    ) {
-        let request = Some(self.request(wanted));
+    pub(super) fn record_banned_network(&self, limit: &str, network: &str, is_dry_run: bool) {
+        let request = Some(self.request());
         self.api.record_denial(&Denial {
             limit,
             origin: Origin::Configured,
@@ -45,29 +39,33 @@ impl Visit<'_> {
             key: self.client.address_key(Prefixes::default()).as_deref().unwrap_or(UNKNOWN_ADDRESS),
             reason,
             is_dry_run: false,
-            request: Some(self.request(&[])),
+            request: Some(self.request()),
         });
     }
 
-    fn request(&self, wanted: &[CheckRequest<'_>]) -> ClientRequest<'_> {
+    fn request(&self) -> ClientRequest<'_> {
         let (method, path) = self.client.request_line();
-        ClientRequest { address: self.client.address(), method, path: self.without_secrets(path, wanted) }
+        ClientRequest { address: self.client.address(), method, path: self.without_secrets(path) }
     }
 
     /// The start of `path`, up to the first segment that may have a secret key.
-    fn without_secrets<'p>(&self, path: &'p [u8], wanted: &[CheckRequest<'_>]) -> &'p [u8] {
+    fn without_secrets<'p>(&self, path: &'p [u8]) -> &'p [u8] {
         let mut secret_entries = self.rule.limits.iter().filter(|entry| self.is_secret(&entry.limit)).peekable();
         if secret_entries.peek().is_none() {
             return path;
         }
-        if secret_entries.any(|entry| entry.key.0.iter().flatten().any(|part| *part == Part::Path)) {
+        if secret_entries.clone().any(|entry| entry.key.0.iter().flatten().any(|part| *part == Part::Path)) {
             return &[];
         }
 
-        let keys =
-            wanted.iter().filter(|one| self.is_secret(one.limit.as_ref().name())).flat_map(|one| one.key.split('|'));
+        // in a path, the other characters may be encoded, or may end a segment
+        let is_reserved = |c: char| !c.is_alphanumeric() && !"-._~".contains(c);
+        let secrets = Vec::from_iter(secret_entries.flat_map(|entry| entry.secret_values(self.client)));
+        let words = secrets.iter().flat_map(|secret| secret.split(is_reserved)).filter(|word| !word.is_empty());
+
         let segments = path.split_inclusive(|byte| *byte == b'/').take_while(|segment| {
-            segment.len() < SECRET_BYTES_MIN && !keys.clone().any(|key| String::from_utf8_lossy(segment).contains(key))
+            segment.len() < SECRET_BYTES_MIN
+                && !words.clone().any(|word| String::from_utf8_lossy(segment).contains(word))
         });
         &path[..segments.map(<[u8]>::len).sum()]
     }

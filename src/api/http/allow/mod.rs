@@ -9,8 +9,7 @@ mod visit;
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, HeaderValue, Method, Response};
 use bytes::Bytes;
-use spillgate_gateways::Forwarded;
-use spillgate_gateways::Listed;
+use spillgate_gateways::{Effect, Forwarded, Listed};
 
 use self::visit::Visit;
 use crate::api::Api;
@@ -60,8 +59,13 @@ pub async fn respond(
     let gateways = api.control.gateways();
     let rule = gateways.rules.get(name);
     // a public rule needs no token, so the client's own `Authorization` header is not a wrong one
-    if !rule.is_some_and(|rule| rule.public) {
-        api.access.require(Need::Application, remote, headers)?;
+    if !rule.is_some_and(|rule| rule.public)
+        && let Err(rejection) = api.access.require(Need::Application, remote, headers)
+    {
+        if rule.is_some() {
+            api.journal.rules.add(name, &Effect { is_error: true, ..Effect::default() });
+        }
+        return Err(rejection);
     }
     let Some(rule) = rule else {
         api.control.note_unknown_rule(&shorten(name));
@@ -71,13 +75,14 @@ pub async fn respond(
     let client = Forwarded::new(method, headers, authority, path, &rule.addressing);
     api.control.observe_client(name, rule, &client);
 
-    let listed = rule.listed(&client);
+    let mut effect = Effect { listed: rule.listed(&client), ..Effect::default() };
     let limits = api.driver.limits();
     let visit = Visit { api, name, rule, gateways: &gateways, limits: &limits, headers, client: &client };
-    let (response, is_typical) = match listed {
+    let (response, is_typical) = match effect.listed {
         Some(listed) => (visit.respond_by_list(listed), listed == Listed::Denied),
-        None => visit.respond_by_limits(eof).await,
+        None => visit.respond_by_limits(&mut effect, eof).await,
     };
+    api.journal.rules.add(name, &effect);
 
     let is_denied = !response.status().is_success();
     api.journal.clients.add(|| Visitor {

@@ -9,7 +9,7 @@ use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::Limits;
 use spillgate_core::records::{self, Subject};
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, UNKNOWN_ADDRESS, Unavailable};
+use spillgate_gateways::{Effect, Forwarded, GatewayRule, Gateways, Listed, UNKNOWN_ADDRESS, Unavailable};
 use tokio::time::timeout;
 
 use crate::api::decide::reached;
@@ -39,8 +39,6 @@ enum Denial {
 impl<'r> Visit<'r> {
     pub fn respond_by_list(&self, listed: Listed) -> Response<Bytes> {
         self.warn_if_without_address(&[]);
-        self.api.control.count_listed(self.name, listed);
-
         match listed {
             Listed::Exempt => Response::default(),
             Listed::Denied => self.deny("deny_list"),
@@ -49,17 +47,17 @@ impl<'r> Visit<'r> {
 
     /// Also returns whether the response says how the rule treats other clients. It does not if no limit counts the
     /// request, or if its network is banned.
-    pub async fn respond_by_limits(&self, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
-        let wanted = match self.checks() {
+    pub async fn respond_by_limits(&self, effect: &mut Effect, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
+        let wanted = match self.checks(effect) {
             Ok(wanted) => wanted,
-            Err(Denial::MissingLimit) => return (self.undecided(), true),
+            Err(Denial::MissingLimit) => return (self.undecided(effect), true),
             Err(Denial::TooManyKeys) => return (self.deny("too_many_keys"), true),
         };
         self.warn_if_without_address(&wanted);
 
         match self.deny_banned_network(&wanted) {
             Some(denial) => (denial, false),
-            None => (self.decide(&wanted, eof).await, !wanted.is_empty()),
+            None => (self.decide(&wanted, eof).await.unwrap_or_else(|| self.undecided(effect)), !wanted.is_empty()),
         }
     }
 
@@ -78,8 +76,8 @@ impl<'r> Visit<'r> {
         }
     }
 
-    /// The checks that the rule makes of the request.
-    fn checks(&self) -> Result<Vec<CheckRequest<'r>>, Denial> {
+    /// The checks that the rule makes of the request. An entry whose limit can't decide it leaves the others in force.
+    fn checks(&self, effect: &mut Effect) -> Result<Vec<CheckRequest<'r>>, Denial> {
         let Self { api, rule, limits, client, .. } = *self;
         let is_known = |limit: &str, key: &str| {
             let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
@@ -87,12 +85,15 @@ impl<'r> Visit<'r> {
         };
 
         let mut wanted = Vec::new();
-        for counted in rule.limits.iter().filter(|counted| counted.applies(client)) {
+        for (index, counted) in rule.limits.iter().enumerate().filter(|(_, counted)| counted.applies(client)) {
             let name = counted.limit.as_str();
-            let limit = match limits.find(name) {
+            let limit = match limits.find(name).filter(|limit| !limit.rule().is_concurrency()) {
                 Some(limit) => limit,
                 None if rule.unavailable == Unavailable::Deny => return Err(Denial::MissingLimit),
-                None => continue,
+                None => {
+                    effect.is_error = true;
+                    continue;
+                }
             };
             let keys = match rule.keys(counted, client, |key| is_known(name, key)) {
                 Ok(keys) => keys,
@@ -100,6 +101,7 @@ impl<'r> Visit<'r> {
                 Err(_) => continue,
             };
 
+            effect.entries.push(index);
             let plan = counted.plan_of(limit, client);
             let reserve = &limit.rule().spec().reserve;
             let priority = counted.priority_of(limit, client).map_or("normal", |index| &reserve[index].priority);
@@ -125,7 +127,7 @@ impl<'r> Visit<'r> {
         for check in wanted.iter().map(CheckRequest::check) {
             let Some((left, network)) = self.api.banned_network(check.limit.name(), address) else { continue };
             let is_dry_run = LimitKind::of(check.limit, self.limits) == LimitKind::DryRun;
-            self.record_banned_network(check.limit.name(), &network, is_dry_run, wanted);
+            self.record_banned_network(check.limit.name(), &network, is_dry_run);
 
             if !is_dry_run {
                 node.table().count_denial(&check, Reason::Banned, true);
@@ -137,26 +139,25 @@ impl<'r> Visit<'r> {
         None
     }
 
-    async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Response<Bytes> {
+    /// Returns `None` if no decision is possible.
+    async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Option<Response<Bytes>> {
         let Self { api, rule, headers, .. } = *self;
         let readiness = api.control.readiness();
         // a node that waits for Redis can grant, but knows only its own counts
         let awaits_store = readiness == Readiness::Joining && api.driver.store_status().is_awaited;
         if readiness == Readiness::Draining || awaits_store && rule.unavailable == Unavailable::Deny {
-            return self.undecided();
+            return None;
         }
 
         let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
         let decisions = match wanted {
-            [] => return Response::default(),
+            [] => return Some(Response::default()),
             [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
             _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
         };
         // the limit has been deleted, or the node is unavailable
-        let Some(mut decisions) = decisions else { return self.undecided() };
-        if self.api.require_decisions(&mut decisions, Mode::All).is_err() {
-            return self.undecided();
-        }
+        let mut decisions = decisions?;
+        self.api.require_decisions(&mut decisions, Mode::All).ok()?;
         self.record_decisions(wanted, &decisions);
 
         let allowed = decisions.iter().all(|decision| decision.allowed);
@@ -167,14 +168,14 @@ impl<'r> Visit<'r> {
         });
         let results: Vec<_> =
             enforced.map(|(check, decision)| Decided { limit: check.limit, key: check.key, decision }).collect();
-        let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return response };
+        let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return Some(response) };
         render::describe_all(response.headers_mut(), &results, Mode::All, |limit| self.kind_of(limit));
 
         if allowed && rule.delays && delay > Nanos::ZERO {
             // ends early if the gateway has given up
             let _ = timeout(delay.into(), reached(eof)).await;
         }
-        response
+        Some(response)
     }
 
     fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {
@@ -182,7 +183,8 @@ impl<'r> Visit<'r> {
     }
 
     /// The response that the rule has for requests that can't be decided.
-    fn undecided(&self) -> Response<Bytes> {
+    fn undecided(&self, effect: &mut Effect) -> Response<Bytes> {
+        *effect = Effect { is_error: true, ..Effect::default() };
         if self.rule.unavailable == Unavailable::Allow {
             return Response::default();
         }

@@ -6,7 +6,6 @@ use spillgate_core::limit::format_instant;
 use spillgate_core::records::{Kind, Subject};
 
 use crate::api::Api;
-use crate::config::LimitLine;
 use crate::responses::KeySettings;
 
 /// A kind of change.
@@ -40,8 +39,8 @@ impl Action {
             ("/v1/limits/{name}/keys", _) => ("key import", Target::Other),
             ("/v1/limits/{name}/keys/{*key}", false) => ("key set", Target::Settings),
             ("/v1/limits/{name}/keys/{*key}", true) => ("key delete", Target::Settings),
-            ("/v1/bans/{limit}/{*key}" | "/v1/ban", false) => ("ban set", Target::Ban),
-            ("/v1/bans/{limit}/{*key}", true) => ("ban delete", Target::Ban),
+            ("/v1/bans/{limit}/{*key}" | "/v1/bans/{limit}" | "/v1/ban", false) => ("ban set", Target::Ban),
+            ("/v1/bans/{limit}/{*key}" | "/v1/bans/{limit}", true) => ("ban delete", Target::Ban),
             ("/v1/usage/{name}", _) => ("usage import", Target::Other),
             ("/v1/usage/{name}/{*key}", _) => ("usage raise", Target::Usage),
             ("/v1/usage/{name}/{key}/extra", _) => ("usage extra", Target::Usage),
@@ -53,6 +52,11 @@ impl Action {
         Some(Self { name, target })
     }
 
+    /// A limit has no [`Self::value`], because its description depends on what has changed.
+    pub fn is_about_limit(self) -> bool {
+        self.target == Target::Limit
+    }
+
     pub fn is_about_ban(self) -> bool {
         self.target == Target::Ban
     }
@@ -60,7 +64,6 @@ impl Action {
     /// The present value of what the action changes, in words and without the key. `None` if there is none.
     pub fn value(self, api: &Api, limit: Option<&str>, key: Option<&str>) -> Option<String> {
         match self.target {
-            Target::Limit => Some(LimitLine(api.driver.limits().find(limit?)?, api.driver.on_partition()).to_string()),
             Target::Switch => Some(switch(api, limit?)),
             Target::Settings => settings(api, limit?, key?),
             Target::Ban => ban(api, limit?, key?),
@@ -69,7 +72,7 @@ impl Action {
                 Some(format!("{} used, {} extra", row.used, row.extra))
             }
             Target::Readiness => Some(api.control.readiness().as_str().to_owned()),
-            Target::Other => None,
+            Target::Limit | Target::Other => None,
         }
     }
 }

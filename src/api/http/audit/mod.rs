@@ -2,13 +2,15 @@
 
 mod action;
 
+use std::sync::Arc;
+
 use axum::RequestPartsExt as _;
 use axum::extract::{MatchedPath, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use spillgate_core::decision::{LimitRef, Refunded};
-use spillgate_core::limit::Origin;
+use spillgate_core::limit::{Limits, Origin};
 
 use self::action::Action;
 use super::parameters::{self, strip_top_up};
@@ -16,6 +18,7 @@ use crate::api::Api;
 use crate::api::incidents::network_bans;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::{Need, Rights};
+use crate::config::limit_difference;
 use crate::responses::ChangeRow;
 
 /// The routes that are logged although an application may use them.
@@ -74,6 +77,9 @@ pub struct Change<'a> {
     /// `None` if the journal gets no row from here.
     action: Option<Action>,
     row: ChangeRow,
+    /// The name that the caller has given.
+    user: Option<String>,
+    limits_before: Arc<Limits>,
 }
 
 impl<'a> Change<'a> {
@@ -90,13 +96,26 @@ impl<'a> Change<'a> {
         };
 
         let action = route.as_deref().and_then(|route| Action::of(&parts.method, route));
+        let user = parameters::user(&parts.uri);
         let row = ChangeRow {
             before: action.and_then(|action| action.value(api, subject.limit.as_deref(), subject.key.as_deref())),
-            by: caller(parts, remote, rights),
+            by: caller(user.as_deref(), remote, rights),
             routine: !rights.allow(Need::Admin) || ["/v1/ban", REFUND].contains(&parts.uri.path()),
             ..ChangeRow::default()
         };
-        Self { api, method: parts.method.clone(), route, subject, remote, rights, status: None, action, row }
+        Self {
+            api,
+            method: parts.method.clone(),
+            route,
+            subject,
+            remote,
+            rights,
+            status: None,
+            action,
+            row,
+            user,
+            limits_before: api.driver.limits(),
+        }
     }
 
     /// Takes in what the handler has noted in its `response`.
@@ -134,18 +153,33 @@ impl<'a> Change<'a> {
         Some(if is_network { key.to_owned() } else { self.api.shown_key(limit, origin, key).into_owned() })
     }
 
+    /// What the action changes, before and after it.
+    fn values(&self, action: Action) -> [Option<String>; 2] {
+        let Subject { limit, key, .. } = &self.subject;
+        if let Some(name) = limit
+            && action.is_about_limit()
+        {
+            let limits = self.api.driver.limits();
+            let both = [self.limits_before.find(name), limits.find(name)];
+            return limit_difference(both, self.api.is_marked_secret(name), self.api.driver.on_partition());
+        }
+
+        let after = self.row.after.clone().or_else(|| action.value(self.api, limit.as_deref(), key.as_deref()));
+        [self.row.before.clone(), after]
+    }
+
     /// The row for the journal, if something has changed.
     fn finished_row(&self) -> Option<ChangeRow> {
         let action = self.action?;
-        let Subject { limit, key, .. } = &self.subject;
-        let after = self.row.after.clone().or_else(|| action.value(self.api, limit.as_deref(), key.as_deref()));
+        let [before, after] = self.values(action);
 
         // a caller that has left may have made its change
-        let is_made = self.status.map_or(after != self.row.before, |status| status.is_success());
+        let is_made = self.status.map_or(after != before, |status| status.is_success());
         (is_made && self.row.keys != Some(0)).then(|| ChangeRow {
             action: action.name.to_owned(),
-            limit: limit.clone(),
+            limit: self.subject.limit.clone(),
             key: self.shown_key(),
+            before,
             after,
             ..self.row.clone()
         })
@@ -153,8 +187,8 @@ impl<'a> Change<'a> {
 }
 
 /// Describes the caller, like `alice, admin token, 10.0.0.5`.
-fn caller(parts: &Parts, remote: Remote, rights: Rights) -> String {
-    let name = parameters::author(&parts.uri).ok().flatten().map(|name| name + ", ").unwrap_or_default();
+fn caller(user: Option<&str>, remote: Remote, rights: Rights) -> String {
+    let name = user.map(|name| format!("{name}, ")).unwrap_or_default();
     let address = remote.address.map_or("unix".to_owned(), |address| address.ip().to_canonical().to_string());
 
     match rights.kind() {
@@ -195,6 +229,7 @@ impl Drop for Change<'_> {
             status = self.status.map(|status| status.as_u16()),
             address = %self.remote,
             token = self.rights.kind(),
+            by = self.user.as_deref(),
             before = row.as_ref().and_then(|row| row.before.as_deref()),
             after = row.as_ref().and_then(|row| row.after.as_deref()),
             "a change was requested"

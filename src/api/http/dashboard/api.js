@@ -38,6 +38,7 @@
 /** @typedef {{ denials: DenialRow[], most_denied: TopKey[], omitted: number, missing: string[], this_node_only: boolean }} Denials */
 /** @typedef {{ name: string, requests: number, percent: number }} BusyClient */
 /** @typedef {{ name: string, rate: string, allowed: number, denied: number, would_deny: number }} InlineLimit */
+/** @typedef {{ limits: { limit: string, counted: number }[], requests: { total: number, exempt: number, errors: number } }} Rule */
 /** @typedef {{ limit: string, inline: boolean }} OffLimit */
 /** @typedef {{ node: string, incarnation: number, recent: number, age_ms: number }} Replica */
 /**

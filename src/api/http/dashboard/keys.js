@@ -10,9 +10,6 @@ import { ANY_LIMIT } from './key.js';
 import { fill, find, list, make, more, say, table } from './page.js';
 
 const FEW = 15;
-/** Looks at the busiest keys whose mean is shown, and the rate below which a key is left out. */
-const LOOKS = 10;
-const FORGOTTEN = 0.05;
 
 /**
  * Fills a table of keys.
@@ -47,13 +44,12 @@ function showClients(id, clients) {
 }
 
 export class Keys {
-  /** Tokens asked for in each second, on average. @type {Map<string, TopKey & { demand: number }>} */
-  busy = new Map();
+  /** @type {TopKey[]} */
+  busy = [];
   /** @type {TopKey[]} */
   denied = [];
   /** @type {TopKey[]} */
   waiting = [];
-  looks = 0;
 
   constructor() {
     this.more = more('keys-more', FEW, () => this.show());
@@ -70,7 +66,8 @@ export class Keys {
       const paths = ['v1/limits', 'v1/inline-limits', `v1/top?by=demand&n=${ROWS}`];
       const [denials, configured, inline, busy] = await Promise.all([getDenials({}, 1), ...paths.map(get)]);
       this.choose([...configured.limits, ...inline.limits, { name: ANY_LIMIT }]);
-      this.add(busy.keys, denials.most_denied);
+      this.busy = busy.keys;
+      this.denied = denials.most_denied;
       say(find('denied-coverage', HTMLElement), coverage(denials));
 
       find('clients', HTMLElement).hidden = !busy.user_agents;
@@ -86,32 +83,9 @@ export class Keys {
     list(find('look-up-limit', HTMLElement), [...new Set(limits.map(({ name }) => name))], (name) => name, option, say);
   }
 
-  /**
-   * Takes in the keys that are asked for most at this moment. What is asked for in a fraction of a second says little, the mean
-   * of many such moments does.
-   * @param {TopKey[]} busy
-   * @param {TopKey[]} denied
-   */
-  add(busy, denied) {
-    this.looks += 1;
-    const weight = Math.max(1 / this.looks, 1 / LOOKS);
-    this.busy.forEach((key, name) => {
-      key.demand *= 1 - weight;
-      if (key.demand < FORGOTTEN) {
-        this.busy.delete(name);
-      }
-    });
-    busy.forEach((key) => {
-      const known = this.busy.get(fragment(key.limit, key.key)) ?? { ...key, demand: 0 };
-      known.demand += (key.demand ?? 0) * weight;
-      this.busy.set(fragment(key.limit, key.key), known);
-    });
-    this.denied = denied;
-  }
-
   show() {
     // the node also lists keys for which all requests wait
-    const busy = [...this.busy.values()].filter((key) => key.demand > 0).sort((a, b) => b.demand - a.demand).slice(0, ROWS);
+    const busy = this.busy.filter((key) => key.demand);
     const longest = [this.denied, busy, this.waiting].reduce((a, b) => (b.length > a.length ? b : a));
     const count = this.more.cut(longest, 'keys').length;
     showKeys('denied-list', this.denied.slice(0, count), (key) => [number(key.denied)]);

@@ -1,6 +1,6 @@
 /** The limits: what each has granted and denied in the last minutes. */
 
-/** @import { History, InlineLimit, Limit, LimitHistory, Update, OffLimit, Series } from './api.js' */
+/** @import { History, InlineLimit, Limit, LimitHistory, Update, OffLimit, Rule, Series } from './api.js' */
 
 import { get } from './api.js';
 import { chart, draw, drawPeaks, markMinutes } from './chart.js';
@@ -50,6 +50,16 @@ function aboutUnconfigured(name) {
   return name === '(other)' ? 'limits that callers define' : 'not configured at this node, or no longer';
 }
 
+/** @param {Record<string, Rule>} rules */
+function showRules(rules) {
+  const all = Object.entries(rules);
+  find('rules', HTMLElement).hidden = all.length === 0;
+  table('rule-list', all, ([name]) => name, (row, [name, { limits, requests }]) => {
+    const entries = limits.map(({ limit, counted }) => `${visible(limit)}: ${counted > 0 ? number(counted) : 'nothing'}`);
+    fill(row, [name, entries.join(', '), ...[requests.total, requests.exempt, requests.errors].map(number)]);
+  });
+}
+
 export class Limits {
   /** @type {History | null} */
   history = null;
@@ -80,10 +90,11 @@ export class Limits {
     [this.history, this.received] = [history, Date.now()];
     try {
       if (all) {
-        const [configured, inline] = await Promise.all(['v1/limits', 'v1/inline-limits'].map(get));
+        const [configured, inline, { rules }] = await Promise.all(['v1/limits', 'v1/inline-limits', 'v1/rules'].map(get));
         this.limits = configured.limits;
         this.off = configured.off ?? [];
         this.inline = inline.limits;
+        showRules(rules);
       }
     } finally {
       // a joining node has no list of limits, but has counted its responses

@@ -61,6 +61,9 @@ function showRequests({ limits, reporting, interval_ms: interval }) {
       element.toggleAttribute('hidden', word === 'unavailable' && sum(rates) === 0);
     }
   });
+
+  const spared = present(added(limits.map((limit) => limit.cluster.would_deny), reporting.length));
+  say(find('requests-dry', HTMLElement), spared > 0 ? `${number(spared)}/s would be denied` : '');
   markMinutes(find('requests-axis', HTMLElement), charts, Date.now() - 1.5 * interval, (PLACES - 1) * interval);
 }
 
@@ -68,7 +71,12 @@ function showRequests({ limits, reporting, interval_ms: interval }) {
 function showLimits(history) {
   const count = (/** @type {number} */ rates) => number(Math.round((rates * history.interval_ms) / 1000));
   table('top-limits', ranked(history, 'cluster').slice(0, FEW), ({ name }) => name, (row, { name, cluster }) => {
-    fill(row, [name, count(sum(cluster.allowed)), count(denied(cluster))]);
+    const spared = sum(cluster.would_deny);
+    const denials = spared > 0 && denied(cluster) === 0 ? [] : [count(denied(cluster))];
+    if (spared > 0) {
+      denials.push(`${count(spared)} (dry run)`);
+    }
+    fill(row, [name, count(sum(cluster.allowed) + spared), denials.join(' + ')]);
     row.title = name;
   });
 }

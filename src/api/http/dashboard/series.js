@@ -34,13 +34,14 @@ export function means(rates, last) {
 }
 
 /**
- * The limits that had requests. Those with the most requests that were not allowed come first.
+ * The limits that had requests. Those with the most requests that were not allowed, or only by a dry run, come first.
  * @param {import('./api.js').History} history
  * @param {'cluster' | 'node'} scope
  */
 export function ranked(history, scope) {
+  const failed = (/** @type {Series} */ series) => denied(series) + sum(series.would_deny) + sum(series.unavailable);
   return history.limits
-    .map((limit) => ({ limit, allowed: sum(limit[scope].allowed), others: denied(limit[scope]) + sum(limit[scope].unavailable) }))
+    .map((limit) => ({ limit, allowed: sum(limit[scope].allowed), others: failed(limit[scope]) }))
     .filter(({ allowed, others }) => allowed + others > 0)
     .sort((a, b) => b.others - a.others || b.allowed - a.allowed)
     .map(({ limit }) => limit);
