@@ -21,6 +21,7 @@ impl Clock {
         Self { start: since_boot() }
     }
 
+    #[inline]
     pub(super) fn at(&self) -> Instant {
         Instant::after_start(since_boot().since(self.start))
     }

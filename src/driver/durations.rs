@@ -50,6 +50,7 @@ thread_local! {
 
 impl Durations {
     /// Counts `n` decisions that took the time `took` together.
+    #[inline]
     pub(super) fn add(&self, took: Nanos, n: usize) {
         let n = n as u64;
         let each = Nanos(took.0 / n.max(1));

@@ -12,7 +12,7 @@ use spillgate_core::limit::Origin;
 use super::stripes::{STRIPES, own_stripe};
 
 /// A thread samples about this many requests a second, or all if there are fewer.
-const SAMPLES: u64 = 512;
+const SAMPLES: u64 = 64;
 /// With more keys than this, the quieter half is forgotten.
 const KEYS_MAX: usize = 4096;
 /// What is left of a request's weight after a second.

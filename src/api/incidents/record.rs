@@ -18,7 +18,7 @@ impl Api {
     }
 
     /// Records the check for a request. A gateway denies its client's request even after a peek.
-    #[inline]
+    #[inline(always)]
     pub(in crate::api) fn record_request(
         &self,
         check: &Check<'_>,

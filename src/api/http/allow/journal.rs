@@ -14,7 +14,11 @@ const SECRET_BYTES_MIN: usize = 16;
 impl Visit<'_> {
     pub(super) fn record_decisions(&self, wanted: &[CheckRequest<'_>], decisions: &[Decision]) {
         for (one, decision) in wanted.iter().zip(decisions) {
-            self.api.record_request(&one.check(), decision, decision.reason.map(|_| self.request()));
+            if decision.reason.is_some() {
+                self.api.record_request(&one.check(), decision, Some(self.request()));
+            } else {
+                self.api.journal.busy_keys.add(one.limit.as_ref(), &one.key, one.cost);
+            }
         }
     }
 
