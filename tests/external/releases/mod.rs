@@ -2,5 +2,6 @@
 
 mod ledger;
 mod load;
+mod lower_rate;
 mod redis;
 mod upgrade;

@@ -141,6 +141,10 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
 
     let key = entry.key;
     let own = entry.levels(now).own;
+    if entry.has_no_such_debt(ask.need, now) {
+        return KeyItem::Nothing { left: own.max(-DEBT_MAX) };
+    }
+
     let trip = link.trip().unwrap_or_default();
     let is_short = entry.search().is_short(own, now.at);
 

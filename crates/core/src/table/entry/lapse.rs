@@ -44,6 +44,13 @@ impl Entry {
         self.lapse().map_or(Amount::ZERO, |lapse| lapse.tokens)
     }
 
+    /// Whether a peer's `need` is for a debt that has lapsed here. A node of 0.6.0 keeps such a debt, and would pay it with
+    /// the tokens of all nodes. No request alone needs more than the whole bucket.
+    pub fn has_no_such_debt(&self, need: Amount, now: Now) -> bool {
+        let whole = self.rule.whole();
+        !self.rule.algorithm().windowed() && !whole.covers(need) && whole.covers(self.missing(now))
+    }
+
     /// The same part lapses of what each slice lacks. So it does not matter how the slices have passed the debt around.
     pub(super) fn lapsing_in_slice(&self, now: Now) -> Amount {
         let own = self.slice.capacity(&self.rule) - self.slice.level(&self.rule, now);
