@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::{GatewayRule, Gateways, Listed};
 
@@ -14,7 +15,7 @@ pub struct Effect {
     /// Whether the request was rejected, or could not be decided under some entry.
     pub is_error: bool,
     /// The indices of the entries that have counted it.
-    pub entries: Vec<usize>,
+    pub entries: SmallVec<[usize; 4]>,
 }
 
 /// How many requests of one rule were exempt, and how many were denied by its list.

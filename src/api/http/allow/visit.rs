@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, Response};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::Limits;
 use spillgate_core::records::{self, Subject};
@@ -149,7 +150,7 @@ impl<'r> Visit<'r> {
             return None;
         }
 
-        let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
+        let checks: SmallVec<[Check<'_>; 2]> = wanted.iter().map(CheckRequest::check).collect();
         let decisions = match wanted {
             [] => return Some(Response::default()),
             [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
@@ -166,7 +167,7 @@ impl<'r> Visit<'r> {
         let enforced = checks.iter().zip(&decisions).filter(|(check, decision)| {
             !decision.allowed && decision.reason.is_some() || self.kind_of(check.limit) != LimitKind::DryRun
         });
-        let results: Vec<_> =
+        let results: SmallVec<[_; 2]> =
             enforced.map(|(check, decision)| Decided { limit: check.limit, key: check.key, decision }).collect();
         let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return Some(response) };
         render::describe_all(response.headers_mut(), &results, Mode::All, |limit| self.kind_of(limit));
