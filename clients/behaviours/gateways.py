@@ -56,7 +56,7 @@ NGINX = gateway(
         "long timeout": {"_MS = 50": "_MS = 20000", "_MS = 1000": "_MS = 20000"},
         "short timeout": {"_MS = 1000": "_MS = 100"},
         "token": before("local lines", on_page("nginx", 'headers["authorization"] = "Bearer TOKEN"') + "\n"),
-        "deny": {"return -- the request passes": on_page("nginx", "return ngx.exit(503)") + " --"},
+        "deny": {"return -- the request passes": on_page("nginx", "return deny(503)") + " --"},
         "second": {"PORT = 8470": "PORT = 8469"} | before("server {", NGINX_BALANCER),
     },
     NGINX_USERS | {"nginx.conf": NGINX_LUA.replace("http {", "http { access_log off;" + NGINX_FOLDERS)},
@@ -88,7 +88,7 @@ CADDY = gateway(
         "long timeout": {"timeout 50ms": "timeout 20s", "timeout 1s": "timeout 20s"},
         "short timeout": {"timeout 1s": "timeout 100ms"},
         "token": before("lb_policy", on_page("caddy", 'header_up Authorization "Bearer TOKEN"') + "\n"),
-        "deny": {" 127.0.0.1:8469": "", "fail_duration 100ms": ""},
+        "deny": {"respond 200": on_page("caddy", "respond 502")},
         "second": {
             "127.0.0.1:8470 127.0.0.1:8469": for_second("caddy", "127.0.0.1:8470 10.0.0.2:8470 127.0.0.1:8469"),
             "lb_retries 1": "\n".join(
@@ -115,8 +115,7 @@ TRAEFIK = gateway(
         "keyed": before("providers:", "global: { checkNewVersion: false }\n"),
         "long timeout": {" 50ms": " 20s", " 1s": " 20s"},
         "short timeout": {" 1s": " 100ms"},
-        "token": {"  middlewares:\n": f"  middlewares:\n    token: {{ headers: {{ {TRAEFIK_TOKEN} }} }}\n"}
-        | before("priority:", "middlewares: [token]\n      "),
+        "token": before("customResponseHeaders", TRAEFIK_TOKEN + "\n        "),
         "protected": {"  routers:\n": f"    {TRAEFIK_PASSWORD}\n  routers:\n    {TRAEFIK_PRIVATE}\n"},
         "deny": {"service: spillgate-or-yes": on_page("traefik", "service: spillgate")},
         "second": {"8470 }]": f"8470 }}, {for_second('traefik', '{ url: http://10.0.0.2:8470 }')}]"}
@@ -141,7 +140,9 @@ HAPROXY = gateway(
         "short timeout": {"timeout = 1000": "timeout = 100"},
         "token": before('["x-forwarded-host"]', on_page("haproxy", '["authorization"] = { "Bearer TOKEN" }') + ","),
         "deny": before(
-            HAPROXY_ASKS, on_page("haproxy", "http-request deny deny_status 503 if { nbsrv(spillgate) eq 0 }") + "\n"
+            HAPROXY_ASKS,
+            on_page("haproxy", "http-request return status 503 hdr cache-control no-store if { nbsrv(spillgate) eq 0 }")
+            + "\n",
         ),
         "second": {
             "backend spillgate": on_page("haproxy", "listen spillgate")
@@ -176,7 +177,7 @@ APACHE = gateway(
         "long timeout": {"TIMEOUT = 1": "TIMEOUT = 20"},
         "short timeout": {"TIMEOUT = 1": "TIMEOUT = 0.1"},
         "token": before('["X-Forwarded-Host"]', on_page("apache", '["Authorization"] = "Bearer TOKEN"') + ","),
-        "deny": {"apache2.DECLINED -- the request passes": "503 -- the request is denied"},
+        "deny": {"return apache2.DECLINED -- the request passes": on_page("apache", "return deny(r, 503)") + " --"},
         "protected": before("</VirtualHost>", APACHE_PRIVATE),
         "proxy": RULES_TRUST,
     },

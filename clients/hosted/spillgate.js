@@ -76,7 +76,7 @@ export async function check(settings, header, address, options = {}, waitUntil =
     const allowed = JSON.parse(body)?.allowed;
     if (typeof allowed !== 'boolean') throw new Error(`the response is no decision: ${body.slice(0, 100)}`);
     const names = ['ratelimit', 'ratelimit-policy', 'retry-after'].filter((name) => field(name));
-    return { allowed, headers: Object.fromEntries(names.map((name) => [name, field(name) ?? ''])) };
+    return decision(allowed, Object.fromEntries(names.map((name) => [name, field(name) ?? ''])));
   } catch (error) {
     return undecided(settings, error);
   }
@@ -156,7 +156,12 @@ export function undecided(settings, cause) {
   // A callback that fails must not change the decision.
   new Promise((resolve) => { resolve(outages.onUnavailable?.(cause)); })
     .catch((error) => { logRarely(`onUnavailable has failed: ${error}`, 'callback'); });
-  return { allowed: settings.SPILLGATE_UNAVAILABLE?.trim().toLowerCase() !== 'deny', headers: {} };
+  return decision(settings.SPILLGATE_UNAVAILABLE?.trim().toLowerCase() !== 'deny', {});
+}
+
+/** Keeps a CDN from serving a denial to other clients. @param {boolean} allowed @param {Record<string, string>} headers */
+function decision(allowed, headers) {
+  return { allowed, headers: allowed ? headers : { ...headers, 'cache-control': 'no-store' } };
 }
 
 /** @param {string} message @param {string} subject */

@@ -95,6 +95,12 @@ local function ask(conf, path, check, wait)
   return decision, headers
 end
 
+--- Keeps a CDN from serving a denial to other clients.
+local function with_caching(decision, headers)
+  if not decision.allowed then headers["Cache-Control"] = "no-store" end
+  return headers
+end
+
 --- Returns whether to allow the request, headers for the response, and the lease if `conf.concurrency_limit` gave one.
 --- `request` has the gateway's `consumer` and a function `header`. Keep the lease in the request's context, and pass it
 --- to `release` in the log phase, also if the request is not allowed.
@@ -108,10 +114,10 @@ function M.check(conf, request)
     decision, headers = ask(conf, "/v1/leases", check, wait + CONFIRM_WAIT)
     lease = decision.lease and leases.hold(conf, decision.lease, decision.expires_in_ms / 1000)
   end
-  if not decision.allowed or not is_set(conf.limit) then return decision.allowed, headers, lease end
+  if not decision.allowed or not is_set(conf.limit) then return decision.allowed, with_caching(decision, headers), lease end
   local rate, more = ask(conf, "/v1/check", { limit = conf.limit, key = key, plan = plan })
   for name, value in pairs(more) do headers[name] = headers[name] and name ~= "Retry-After" and value .. ", " .. headers[name] or value end
-  return rate.allowed, headers, lease
+  return rate.allowed, with_caching(rate, headers), lease
 end
 
 M.release = leases.release

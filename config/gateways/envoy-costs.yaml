@@ -12,6 +12,11 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: web
                 use_remote_address: true
+                # keeps a CDN from caching a denial, also while spillgate is gone
+                local_reply_config:
+                  mappers:
+                    - filter: { response_flag_filter: { flags: [RL, RLSE, UAEX] } }
+                      headers_to_add: [{ header: { key: cache-control, value: no-store }, append_action: OVERWRITE_IF_EXISTS_OR_ADD }]
                 route_config:
                   virtual_hosts:
                     - name: app
@@ -36,6 +41,7 @@ static_resources:
                       domain: bytes
                       timeout: 1s                           # 20 ms where it is left out
                       failure_mode_deny: false              # true: deny while spillgate is gone
+                      rate_limited_as_resource_exhausted: true
                       rate_limit_service:
                         transport_api_version: V3
                         grpc_service: { envoy_grpc: { cluster_name: spillgate } }

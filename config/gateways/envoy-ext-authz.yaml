@@ -11,6 +11,11 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: web
                 use_remote_address: true
+                # keeps a CDN from caching a denial, also while spillgate is gone
+                local_reply_config:
+                  mappers:
+                    - filter: { response_flag_filter: { flags: [RL, RLSE, UAEX] } }
+                      headers_to_add: [{ header: { key: cache-control, value: no-store }, append_action: OVERWRITE_IF_EXISTS_OR_ADD }]
                 route_config:
                   virtual_hosts:
                     - name: app
@@ -24,13 +29,13 @@ static_resources:
                       failure_mode_allow: true              # false: deny while spillgate is gone
                       # only the headers that rules use: a client could write x-forwarded-uri itself
                       allowed_headers:
-                        patterns: [{ exact: x-api-key }, { exact: x-tier }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }]
+                        patterns: [{ exact: x-api-key }, { exact: x-tier }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }, { exact: cloudfront-viewer-address }, { exact: forwarded }, { exact: x-azure-socketip }]
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
                         server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 1s }
                         path_prefix: /v1/allow/web          # the client's path follows
                         authorization_response:
-                          allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }, { exact: content-type }, { exact: vary }, { prefix: access-control- }] }
+                          allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }, { exact: content-type }, { exact: cache-control }, { exact: vary }, { prefix: access-control- }] }
                           allowed_client_headers_on_success: { patterns: [{ prefix: ratelimit }] }
                   - name: envoy.filters.http.router
                     typed_config: { "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router }

@@ -6,9 +6,10 @@ local ltn12 = require "ltn12"
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
 -- The client's headers that the rule uses: for keys and conditions, for CORS, and as its client_header.
 local NAMED = {
-    "X-Api-Key", "X-Tier", "Cookie", "User-Agent",
+    "X-Api-Key", "X-Tier", "Cookie", "User-Agent", "Authorization",
     "Origin", "Access-Control-Request-Method",
     "CF-Connecting-IP", "Fastly-Client-IP", "True-Client-IP", "X-Real-IP",
+    "CloudFront-Viewer-Address", "Forwarded", "X-Azure-SocketIP",
 }
 -- The headers of a decision that the client gets.
 local RETURNED = {
@@ -16,6 +17,12 @@ local RETURNED = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
 }
 http.TIMEOUT = 1
+
+-- Keeps a CDN from serving the denial to other clients.
+local function deny(r, status)
+    r.err_headers_out["Cache-Control"] = "no-store"
+    return status
+end
 
 function allow(r)
     -- FallbackResource, DirectoryIndex, ErrorDocument and rewrites make further requests of one
@@ -31,19 +38,20 @@ function allow(r)
         ["X-Forwarded-Uri"] = r.unparsed_uri,
     }
     for _, name in ipairs(NAMED) do
-        headers[name] = r.headers_in[name]
+        -- the client must not replace an access token above
+        headers[name] = headers[name] or r.headers_in[name]
     end
 
     local body = {}
     local _, status, response = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
     if status == 408 then
-        return status -- a deny_status, of which LuaSocket reads no headers
+        return deny(r, status) -- a deny_status, of which LuaSocket reads no headers
     end
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
     local is_decision = response and (status == 200 or status == 429 or response["spillgate-denied"] or response["content-length"] == "0")
     if not is_decision then
         r:warn("spillgate did not decide: " .. tostring(status))
-        return apache2.DECLINED -- the request passes; to deny it, return 503
+        return apache2.DECLINED -- the request passes; to deny it, return deny(r, 503)
     end
 
     for _, name in ipairs(RETURNED) do
@@ -55,10 +63,10 @@ function allow(r)
         return apache2.DECLINED
     end
     if not response["content-type"] then
-        return status
+        return deny(r, status)
     end
 
-    r.status = status
+    r.status = deny(r, status)
     r.content_type = response["content-type"]
     r:write(table.concat(body))
     return apache2.DONE

@@ -50,6 +50,19 @@ local function exchange(socket, request)
     return socket:receiveuntil("\r\n\r\n")()
 end
 
+-- Keeps a CDN from serving the denial to other clients.
+local function deny(status, body)
+    ngx.header["Cache-Control"] = "no-store"
+    if not body then
+        return ngx.exit(status)
+    end
+
+    ngx.status = status
+    ngx.header["Content-Length"] = #body
+    ngx.print(body)
+    return ngx.exit(ngx.HTTP_OK) -- ends the request, with the status above
+end
+
 local rule = ngx.var.spillgate_rule
 -- try_files, index, error_page and auth_request come here again
 if rule == "off" or ngx.is_subrequest or ngx.var.spillgate_asked == "yes" then
@@ -68,7 +81,7 @@ local has_body = response["content-length"] ~= "0"
 if has_body and not response["spillgate-denied"] then
     socket:close()
     ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
-    return -- the request passes; to deny it, return ngx.exit(503)
+    return -- the request passes; to deny it, return deny(503)
 end
 
 local body = has_body and socket:receive(tonumber(response["content-length"]))
@@ -83,11 +96,8 @@ end
 
 local status = tonumber(head:match(" (%d+)"))
 if body then
-    ngx.status = status
     ngx.header["Content-Type"] = response["content-type"]
-    ngx.header["Content-Length"] = #body
-    ngx.print(body)
-    return ngx.exit(ngx.HTTP_OK) -- ends the request, with the status above
+    return deny(status, body)
 elseif status ~= 200 then
-    return ngx.exit(status)
+    return deny(status)
 end

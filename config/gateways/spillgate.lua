@@ -5,9 +5,10 @@
 local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
 local NAMED = {
-    "x-api-key", "x-tier", "user-agent",
+    "x-api-key", "x-tier", "user-agent", "authorization",
     "origin", "access-control-request-method",
     "cf-connecting-ip", "fastly-client-ip", "true-client-ip", "x-real-ip",
+    "cloudfront-viewer-address", "forwarded", "x-azure-socketip",
 }
 -- The headers of a denial that the client gets.
 local RETURNED = {
@@ -32,7 +33,8 @@ local function describe(txn)
     for _, name in ipairs(NAMED) do
         -- only the first and the last line, because HAProxy fails on more than 100
         local lines = received[name:lower()]
-        headers[name] = lines and { lines[0], #lines > 0 and lines[#lines] or nil }
+        -- the client must not replace an access token above
+        headers[name] = headers[name] or lines and { lines[0], #lines > 0 and lines[#lines] or nil }
     end
     return headers
 end
@@ -44,6 +46,7 @@ end
 
 local function deny(txn, response)
     local reply = txn:reply { status = response.status }
+    reply:add_header("cache-control", "no-store")
     for _, name in ipairs(RETURNED) do
         if header(response, name) then
             reply:add_header(name, header(response, name))

@@ -3,6 +3,9 @@ http:
     spillgate:
       forwardAuth:
         address: http://127.0.0.1:8469/v1/allow/traefik
+    spillgate-headers:
+      headers:
+        customResponseHeaders: { Cache-Control: no-store }
 
   routers:
     app:
@@ -14,6 +17,7 @@ http:
       entryPoints: [spillgate]
       rule: PathPrefix(`/v1/allow/`)
       priority: 1000000     # routers that name no entry point listen on this one, too
+      middlewares: [spillgate-headers]
       service: spillgate-or-yes
 
   services:
@@ -34,3 +38,4 @@ http:
   serversTransports:
     quick:
       forwardingTimeouts: { dialTimeout: 50ms, responseHeaderTimeout: 1s }
+      maxIdleConnsPerHost: 200

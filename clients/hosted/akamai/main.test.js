@@ -77,6 +77,7 @@ test('passes on what is allowed, and denies the rest, with one sub-request each'
     expect([first.status, second.status, third.status]).toEqual([200, 200, 429]);
     expect(first.headers.ratelimit).toMatch(/^"api";a=1/);
     expect(Number(third.headers['retry-after'])).toBeGreaterThan(0);
+    expect([first.headers['cache-control'], third.headers['cache-control']]).toEqual([undefined, 'no-store']);
   }
   expect(httpRequest.mock.calls.map(([, { timeout }]) => timeout)).toEqual(Array(3 * clients.length).fill(4000));
   expect((await get({ clientIp: '2001:db8::9' })).status).toBe(429);
@@ -90,7 +91,7 @@ test('follows SPILLGATE_UNAVAILABLE if the daemon lacks the limit or is gone, an
   Object.assign(settings, { LIMIT: 'api', UNAVAILABLE: 'deny' });
   daemon.kill('SIGKILL');
   await once(daemon, 'exit');
-  expect((await get()).status).toBe(429);
+  expect(await get()).toMatchObject({ status: 429, headers: { 'cache-control': 'no-store' } });
 });
 
 test('names a variable that it cannot read, once', async () => {

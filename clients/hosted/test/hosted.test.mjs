@@ -73,6 +73,7 @@ test('Cloudflare: passes on what is allowed, denies the rest', async (t) => {
     assert.equal(responses[0].body, 'from the origin');
     assert.match(responses[0].headers.ratelimit, /"api"/);
     assert.ok(Number(responses[2].headers['retry-after']) > 0);
+    assert.deepEqual(responses.map(({ headers }) => headers['cache-control']), [undefined, undefined, 'no-store']);
   }
   assert.equal((await get({ 'cf-connecting-ip': '2001:db8:0:0:5::9' })).status, 429, 'of the same network');
   assert.equal((await get({ 'x-api-key': 'bob', 'x-deny': 'yes' })).headers.ratelimit, '"login";a=0', 'a limit at the origin');

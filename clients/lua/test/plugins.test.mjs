@@ -24,6 +24,7 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
       assert.deepEqual(responses.map((response) => response.status), [200, 200, 429], key);
       assert.match(responses[0].headers.get('ratelimit'), /"api";.*r=1/);
       assert.ok(Number(responses[2].headers.get('retry-after')) > 0);
+      assert.deepEqual(responses.map(({ headers }) => headers.get('cache-control')), [null, null, 'no-store']);
     }
     assert.equal((await get('', gateway, '?consumer=bob')).status, 200);
     assert.equal((await get('', gateway.replace('127.0.0.1', '[::1]'))).status, 200);
@@ -85,6 +86,7 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
     assert.deepEqual(await statuses(), [200, 429], 'draining');
     await spillgate.die();
     assert.deepEqual(await statuses(), [200, 429], 'dead');
+    assert.equal((await fetch(`${gateway}/deny`)).headers.get('cache-control'), 'no-store');
   });
 }
 
