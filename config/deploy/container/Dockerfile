@@ -1,4 +1,5 @@
-# Run in the repository's root: docker build --file config/deploy/container/Dockerfile --tag spillgate .
+# Run in the repository's root: DOCKER_BUILDKIT=1 docker build --file config/deploy/container/Dockerfile --tag spillgate .
+# It needs BuildKit. Other builders may give /var/lib/spillgate to root, and the node then can't write its data.
 # On Alpine, Rust links musl statically, so the final image needs no library.
 FROM rust:1.95-alpine AS build
 # hadolint ignore=DL3018

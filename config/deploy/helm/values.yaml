@@ -81,7 +81,8 @@ terminationGracePeriodSeconds: 30
 createPriorityClass: true
 priorityClassName: ""
 
-# A table with the default max_keys takes about 200 MB, and more while a pod joins. See docs/operating/sizing.md.
+# With the default max_keys, a full table takes 290 to 330 MB in each of three pods, and 50 % more while a pod joins.
+# See docs/operating/sizing.md.
 resources:
   requests: { cpu: 50m, memory: 320Mi }
 
