@@ -27,6 +27,8 @@ class Recipe:
     integration: Integration
     # edits that put the limit `daily` around the limit `api`
     stacking: dict
+    # edits that skip the requests for /health
+    skipping: dict
 
     @classmethod
     def setUpClass(cls):
@@ -67,6 +69,16 @@ class Recipe:
                 responses = [app.get() for _ in range(3)]
         shown = [(response.status, response.headers["ratelimit"].split(";")[0]) for response in responses]
         self.assertEqual(shown, [(200, '"api"'), (429, '"api"'), (429, '"daily"')])
+
+    def test_only_an_explicit_skip_is_not_counted(self):
+        with ExitStack() as stack:
+            app = Application(self.integration, stack, "keyed", "long timeout", edits=self.skipping)
+            stack.enter_context(daemon(app.daemon_ports))
+            skipped = [app.get(path="/health") for _ in FIVE_OF_SEVEN]
+            self.assertEqual({(each.status, each.headers["ratelimit"]) for each in skipped}, {(200, None)})
+
+            for path in ("/", "/?key=someone", "/?key=SKIP"):
+                self.assertEqual([request(app.ports["8080"], path).status for _ in FIVE_OF_SEVEN], FIVE_OF_SEVEN)
 
     def test_the_unchanged_code_counts_by_address(self):
         ports = self.unchanged.daemon_ports
@@ -148,10 +160,21 @@ class Recipe:
 class Go(Recipe, unittest.TestCase):
     integration = recipes.GO
     stacking = {'RateLimit("api", ': 'RateLimit("daily", clientAddress, RateLimit("api", ', "hello)))": "hello))))"}
+    skipping = {
+        '{ return r.FormValue("key") }': """{
+\t\tif r.URL.Path == "/health" {
+\t\t\treturn SpillgateSkip
+\t\t}
+\t\treturn r.FormValue("key")
+\t}"""
+    }
 
 
 class Java(Recipe, unittest.TestCase):
     integration = recipes.JAVA
+    skipping = {
+        '"api", request ->': '"api", request -> request.getRequestURI().equals("/health") ? SpillgateFilter.SKIP :'
+    }
     stacking = {
         "var filter =": 'event.getServletContext().addFilter("daily", new SpillgateFilter("daily", request -> "all"))'
         '.addMappingForUrlPatterns(null, false, "/*"); var filter ='
@@ -160,11 +183,16 @@ class Java(Recipe, unittest.TestCase):
 
 class Ruby(Recipe, unittest.TestCase):
     integration = recipes.RUBY
+    skipping = {"request.params": 'request.path == "/health" ? Spillgate::SKIP : request.params'}
     stacking = {'use Spillgate, "api"': 'use Spillgate, "daily", ->(_) { "all" }\nuse Spillgate, "api"'}
 
 
 class Php(Recipe, unittest.TestCase):
     integration = recipes.PHP
+    skipping = {
+        "Psr17Factory()))": "Psr17Factory(), 'api', fn () => "
+        "str_starts_with($_SERVER['REQUEST_URI'], '/health') ? Spillgate::SKIP : $_GET['key'] ?? null))"
+    }
     stacking = {
         "Psr17Factory()))->process": "Psr17Factory(), 'daily', fn () => 'all'))->process",
         "return new Response(200": """static $depth = 0;
