@@ -140,7 +140,7 @@ mod tests {
         let expected = format!(
             "node     a, at most 1000000 keys\n\
              http     127.0.0.1:8470, no access token\n\
-             cluster  spillgate on 0.0.0.0:8471, seeds b:1, secret {secret}; gossip every 10ms, stale after 200ms, \
+             cluster  spillgate on [::]:8471, seeds b:1, secret {secret}; gossip every 10ms, stale after 200ms, \
              forgotten after 1m\n\
              limit    api: token-bucket 100/s, burst 100, bounded 2.5%, on partition share, 1 override\n\
              limit    daily: fixed-window 1000000/d, windows aligned to UTC, strict, on partition share, dry run\n\

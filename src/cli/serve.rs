@@ -63,7 +63,7 @@ pub struct ServeArgs {
     /// File with the access tokens that may only read: metrics, dashboard and status.
     #[arg(long, value_name = "FILE", env = "SPILLGATE_READ_TOKEN_FILE")]
     pub read_token_file: Option<PathBuf>,
-    /// UDP address for the other nodes [default: 0.0.0.0:8471].
+    /// UDP address for the other nodes [default: [::]:8471].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_CLUSTER_LISTEN", value_parser = address)]
     pub cluster_listen: Option<SocketAddr>,
     /// Address at which the other nodes reach this one [default: derived from the listening address].

@@ -1,6 +1,6 @@
 //! Reads `[cluster]`, and checks that its values fit together.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use spillgate_core::limit::OnPartition;
@@ -17,7 +17,7 @@ use spillgate_toml::Place;
 /// The default name of a cluster.
 pub const CLUSTER_NAME_DEFAULT: &str = "spillgate";
 /// The default address on which a node listens for other nodes.
-pub const CLUSTER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 8471);
+pub const CLUSTER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 8471);
 /// The default time between gossip rounds.
 pub const GOSSIP_INTERVAL_DEFAULT: Nanos = Nanos::from_millis(10);
 /// The default time after which a silent peer is stale.

@@ -38,7 +38,7 @@ pub(super) fn add_reach(cluster: &Cluster, peers: &mut [Member]) {
             Some(Err(reason)) => Some(reason.clone()),
             // the peer is not connected, so the cluster keeps dialling it
             None if !peer.is(PeerState::Alive) => match address(peer).and_then(|address| cluster.unreached(address)) {
-                Some(DialFailure::Myself) => Some("that is this node's own address".to_owned()),
+                Some(DialFailure::Myself | DialFailure::Virtual) => Some("that is this node's own address".to_owned()),
                 Some(DialFailure::Silent(reason) | DialFailure::Refused(reason)) => Some(reason),
                 None => continue,
             },
@@ -67,6 +67,7 @@ fn seed(seed: Seed) -> SeedHealth {
     let (state, reason) = match seed.unreached {
         None => ("ok", None),
         Some(DialFailure::Myself) => ("self", None),
+        Some(DialFailure::Virtual) => ("self", Some("it is a virtual address".to_owned())),
         Some(DialFailure::Silent(reason)) => ("silent", Some(reason)),
         Some(DialFailure::Refused(reason)) => ("refused", Some(reason)),
     };

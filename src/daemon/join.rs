@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use spillgate_cluster::{Cluster, SeedReach};
+use spillgate_cluster::{Cluster, DialFailure, SeedReach};
 use spillgate_core::node::{Knowledge, Suspension};
 use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
@@ -199,6 +199,11 @@ impl Join {
         if let Some((seed, reason)) = self.cluster.last_refusal() {
             tracing::error!(%seed, reason, "its seed is of another cluster, or refuses it: this node begins with the whole \
                 limit beside theirs");
+        } else if self.cluster.seeds().iter().any(|seed| seed.unreached == Some(DialFailure::Virtual)) {
+            tracing::error!(
+                "a seed is a virtual address that leads only to this node, which begins with the whole limit: seeds must \
+                 name the nodes' own addresses"
+            );
         } else {
             tracing::warn!(?waited, "no other node answered: this node begins with the whole limit");
         }

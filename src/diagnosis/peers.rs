@@ -120,12 +120,18 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
         }));
     }
 
+    let virtual_seeds = seeds.iter().filter(|seed| is_alone && seed.state == "self" && seed.reason.is_some());
+    findings.extend(virtual_seeds.map(virtual_seed));
+
     if facts.cluster.began_alone {
         findings.push(Finding::new(
             "this node began alone, because no seed responded: it grants the whole limit, without the counts of others",
             "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
         ));
-    } else if is_alone && facts.cluster.health.is_some() && seeds.iter().all(|seed| seed.state == "self") {
+    } else if is_alone
+        && facts.cluster.health.is_some()
+        && seeds.iter().all(|seed| seed.state == "self" && seed.reason.is_none())
+    {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",
@@ -134,6 +140,14 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
 
     let fine = if seeds.is_empty() { "none are configured, and other nodes are known" } else { "none has failed" };
     Check::new("seeds", fine, findings)
+}
+
+fn virtual_seed(seed: &SeedHealth) -> Finding {
+    Finding::new(
+        format!("the seed {} is a virtual address, and has led only to this node", printable(&seed.seed)),
+        "A seed must name the nodes' own addresses: `tasks.SERVICE` in Docker Swarm, or a headless Service in \
+         Kubernetes. If it is this node's address behind NAT, set it as `advertise` in [cluster].",
+    )
 }
 
 fn duplicate_id(address: &str, node: &str) -> Finding {

@@ -150,7 +150,6 @@ struct Shared {
     agreement: Arc<Agreement>,
     gateway_rules: Arc<Agreement>,
     notices: Arc<Notices>,
-    local: SocketAddr,
     port: Port,
     seeds: Vec<String>,
     resolved: Arc<SeedAddresses>,
@@ -198,12 +197,12 @@ impl Cluster {
 
         let port = Port::of(&socket);
         let tls = Tls::new(&config.credentials, &config.name, &config.node)?;
-        let towards = config.seeds.iter().find_map(|seed| seed.parse().ok());
+        let seeds = discovery::seeds::route_targets(&config.seeds);
         let hello = Hello {
             cluster: config.name,
             node: config.node.into(),
             incarnation: config.incarnation,
-            address: connections::endpoint::advertised(config.advertise, local, towards),
+            address: connections::addresses::advertised(config.advertise, local, seeds).await,
             peers: 0,
         };
         let endpoint = connections::endpoint::open(socket, &tls).map_err(bind_error)?;
@@ -221,7 +220,6 @@ impl Cluster {
                 agreement: Arc::default(),
                 gateway_rules: Arc::new(Agreement::of_gateway_rules()),
                 notices: Arc::default(),
-                local,
                 port,
                 resolved: Arc::default(),
                 reach: Arc::default(),
@@ -249,6 +247,7 @@ impl Cluster {
 
         let mut tasks = self.shared.tasks.lock();
         tasks.spawn_on(mesh.clone().accept(), runtime);
+        tasks.spawn_on(discovery::virtual_seeds::follow(mesh.clone(), self.shared.resolved.clone()), runtime);
         for seed in &self.shared.seeds {
             let untried = self.shared.untried.clone();
             let resolved = self.shared.resolved.clone();
@@ -283,7 +282,7 @@ impl Cluster {
     /// Returns the address on which this node listens. If port 0 was configured, it contains the actual port.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
-        self.shared.local
+        self.shared.mesh.local
     }
 
     /// Returns the address that this node advertises to peers.

@@ -13,14 +13,15 @@ pub(super) static CLUSTER: &[Key] = &[
     key(
         "listen",
         Kind::Address,
-        "UDP address for all traffic between nodes: membership, gossip and state transfer, all inside QUIC.",
+        "UDP address for all traffic between nodes: membership, gossip and state transfer, all inside QUIC. [::] stands \
+         for IPv4 and, if the machine has it, IPv6.",
     )
-    .defaults_to("\"0.0.0.0:8471\""),
+    .defaults_to("\"[::]:8471\""),
     key(
         "advertise",
         Kind::Address,
-        "Address at which the other nodes reach this one. Default: the address of listen, or the machine's outgoing \
-         address if listen is 0.0.0.0 or [::].",
+        "Address at which the other nodes reach this one. Default: the address of listen, or the machine's address \
+         on the route to the seeds if listen is 0.0.0.0 or [::].",
     ),
     key(
         "seeds",

@@ -24,7 +24,7 @@ fn an_empty_file_is_a_single_node_without_limits() {
 fn a_cluster_has_the_defaults_of_the_manual() {
     let cluster = read(CLUSTER).cluster.unwrap();
     assert_eq!(cluster.name, "spillgate");
-    assert_eq!(cluster.listen.to_string(), "0.0.0.0:8471");
+    assert_eq!(cluster.listen.to_string(), "[::]:8471");
     assert_eq!((cluster.advertise, cluster.seeds.len()), (None, 0));
     assert_eq!(cluster.gossip_interval, Nanos::from_millis(10));
     assert_eq!(cluster.stale_after, Nanos::from_millis(200));

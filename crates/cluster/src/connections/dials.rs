@@ -68,7 +68,7 @@ impl Dials {
                 dial.advertised = Some(advertised);
                 BACKOFF_DIALED
             }
-            Err(Refusal::Myself) => BACKOFF_SELF,
+            Err(Refusal::Myself | Refusal::Virtual) => BACKOFF_SELF,
             Err(_) => {
                 dial.failures = (dial.failures + 1).min(16);
                 let doubled = BACKOFF_MIN.saturating_mul(1 << dial.failures.min(6)).min(BACKOFF_MAX);

@@ -36,10 +36,17 @@ const RECEIVE_WINDOW_BYTES: u32 = 4 << 20;
 /// How many connection attempts can wait for their handshake. Further attempts are refused.
 const INCOMING_MAX: usize = 256;
 
+/// Binds the socket. `[::]` stands for all addresses of both IP versions, or of IPv4 on a machine without IPv6.
+///
 /// # Errors
 /// The port is taken, or this machine doesn't have the address. The error names the address.
 pub(crate) fn bind(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
-    open_socket(listen).map_err(|source| ClusterError::Bind { address: listen, source })
+    match open_socket(listen) {
+        Err(error) if listen.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+            bind((Ipv4Addr::UNSPECIFIED, listen.port()).into())
+        }
+        result => result.map_err(|source| ClusterError::Bind { address: listen, source }),
+    }
 }
 
 fn open_socket(listen: SocketAddr) -> io::Result<UdpSocket> {
@@ -127,61 +134,5 @@ impl ConnectionIdGenerator for RandomIds {
 
     fn cid_lifetime(&self) -> Option<Duration> {
         None
-    }
-}
-
-/// Returns the address that peers should use: `configured`, or else the `local` address. If that is unspecified, its IP
-/// address becomes the one from which this machine sends to `towards` (a seed), or else by the default route, or else
-/// loopback.
-pub(crate) fn advertised(configured: Option<SocketAddr>, local: SocketAddr, towards: Option<SocketAddr>) -> SocketAddr {
-    if let Some(mut address) = configured {
-        if address.port() == 0 {
-            address.set_port(local.port());
-        }
-        return address;
-    }
-    if !local.ip().is_unspecified() {
-        return local;
-    }
-    let outgoing = towards.and_then(outgoing_ip).or_else(|| outgoing_ip((TEST_NET, 9).into()));
-    let ip = outgoing.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let address = SocketAddr::new(ip, local.port());
-    tracing::info!(%address, listen = %local, "advertising this address to peers; set cluster.advertise if it is wrong");
-    address
-}
-
-/// An address that no machine has (RFC 5737), so the route to it is the default route.
-const TEST_NET: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-
-/// Returns the IP address from which this machine sends to `towards`. Connecting a UDP socket only chooses a route, and
-/// sends nothing.
-fn outgoing_ip(towards: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr = if towards.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(towards).ok()?;
-    let ip = socket.local_addr().ok()?.ip();
-    (!ip.is_unspecified()).then_some(ip)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(text: &str) -> SocketAddr {
-        text.parse().unwrap()
-    }
-
-    #[test]
-    fn a_configured_address_is_advertised_with_the_bound_port() {
-        assert_eq!(advertised(Some(at("10.0.0.3:1")), at("0.0.0.0:2"), None), at("10.0.0.3:1"));
-        assert_eq!(advertised(Some(at("10.0.0.3:0")), at("0.0.0.0:2"), None), at("10.0.0.3:2"));
-        assert_eq!(advertised(None, at("127.0.0.1:2"), None), at("127.0.0.1:2"));
-    }
-
-    #[test]
-    fn an_unspecified_address_becomes_the_one_towards_the_seed() {
-        assert_eq!(advertised(None, at("0.0.0.0:2"), Some(at("127.0.0.1:9"))), at("127.0.0.1:2"));
-        let default = advertised(None, at("0.0.0.0:2"), None);
-        assert!(!default.ip().is_unspecified() && default.port() == 2, "{default}");
     }
 }

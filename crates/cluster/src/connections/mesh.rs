@@ -1,7 +1,7 @@
 //! The mesh of connections: dials and accepts peers, authenticates both ends, and transfers bytes. Membership decides
 //! which peers to dial and to listen to.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use spillgate_core::view::ReplicaId;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
+use super::addresses::{can_send, canonical, listens_at};
 use super::close_code;
 use super::dials::Dials;
 use super::duplicate_ids::DuplicateIds;
@@ -46,6 +47,8 @@ const IN_USE: &str = "your node id is in use at ";
 pub(crate) struct Mesh {
     pub(crate) hello: Hello,
     pub(crate) endpoint: Endpoint,
+    /// The address on which the endpoint listens.
+    pub(crate) local: SocketAddr,
     pub(crate) registry: Registry,
     pub(crate) inbox: OnceLock<Arc<dyn Inbox>>,
     message_bytes_max: usize,
@@ -81,6 +84,7 @@ impl Mesh {
         Self {
             roster,
             registry: Registry::new(hello.replica()),
+            local: endpoint.local_addr().unwrap_or(hello.address),
             hello,
             endpoint,
             tls,
@@ -160,6 +164,9 @@ impl Mesh {
                         mesh.serve(session, gate).await;
                     }
                 }
+                Err(Refusal::Myself) if !listens_at(mesh.local, address) => {
+                    mesh.dials.end(address, Err(&Refusal::Virtual), Instant::now());
+                }
                 Err(refusal) => {
                     mesh.dials.end(address, Err(&refusal), Instant::now());
                     mesh.report(address, &refusal, true);
@@ -185,6 +192,10 @@ impl Mesh {
     }
 
     pub(crate) async fn call(&self, address: SocketAddr) -> Result<Session, Refusal> {
+        if !can_send(self.local, address) {
+            return Err(Refusal::Listen { local: self.local, target: address });
+        }
+
         let mut connecting = self.endpoint.connect_with(endpoint::as_client(&self.tls), address, SERVER_NAME)?;
         within(HANDSHAKE_TIMEOUT, async { Ok(connecting.handshake_data().await?) }).await?;
         within(BUSY_TIMEOUT, async { self.exchange_hellos(connecting.await?, true).await }).await
@@ -381,13 +392,14 @@ impl Mesh {
     /// Logs why there is no connection. Refusals between nodes are warnings or errors, at most one per minute and
     /// address. Other failures are only logged for debugging, because the address will be dialed again.
     pub(crate) fn report(self: &Arc<Self>, address: SocketAddr, refusal: &Refusal, dialed: bool) {
+        let address = canonical(address);
         if let Refusal::Connection(error) = refusal {
             self.report_if_duplicate(address, error);
         }
         if dialed && refusal.is_of_a_stranger() && !matches!(refusal, Refusal::DuplicateId | Refusal::Full) {
             *self.last_refusal.lock() = Some((address, refusal.to_string()));
         }
-        if !refusal.is_of_a_stranger() || !self.strangers.may(canonical(address), Instant::now()) {
+        if !refusal.is_of_a_stranger() || !self.strangers.may(address.ip(), Instant::now()) {
             tracing::debug!(%address, reason = %refusal, dialed, "no connection");
         } else if matches!(refusal, Refusal::Version) {
             tracing::error!(%address, reason = %refusal, dialed,
@@ -415,7 +427,8 @@ impl Mesh {
     }
 
     pub(crate) fn report_duplicate(&self, address: SocketAddr) {
-        if self.duplicates.may(canonical(address), Instant::now()) {
+        let address = canonical(address);
+        if self.duplicates.may(address.ip(), Instant::now()) {
             tracing::error!(node = %self.hello.node, incarnation = self.hello.incarnation, told_by = %address,
                 "another process uses this node's id: give each node its own");
         }
@@ -424,8 +437,4 @@ impl Mesh {
 
 pub(crate) async fn within<T>(limit: Duration, what: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     timeout(limit, what).await.unwrap_or(Err(Refusal::Late))
-}
-
-fn canonical(address: SocketAddr) -> IpAddr {
-    address.ip().to_canonical()
 }

@@ -1,5 +1,6 @@
 //! The QUIC connections to peers: the socket, dialing and accepting, and the messages on each connection.
 
+pub(super) mod addresses;
 pub(super) mod close_code;
 mod congestion;
 mod dials;

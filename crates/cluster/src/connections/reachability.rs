@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use spillgate_core::view::ReplicaId;
 use tokio::runtime::Handle;
 
+use super::addresses::canonical;
 use super::close_code;
 use super::endpoint;
 use super::mesh::{Mesh, within};
@@ -49,7 +50,8 @@ impl Reachability {
                 continue;
             }
 
-            let is_proof = session.dialed && is_same(session.connection.remote_address(), session.address);
+            let is_proof =
+                session.dialed && canonical(session.connection.remote_address()) == canonical(session.address);
             tries.insert(session.peer.clone(), Attempt { since: Instant::now(), outcome: is_proof.then_some(Ok(())) });
             if !is_proof {
                 let reach = self.clone();
@@ -65,11 +67,6 @@ impl Reachability {
 
         tries.iter().filter_map(|(peer, last)| Some((peer.clone(), last.outcome.clone()?))).collect()
     }
-}
-
-/// Compares two addresses. A socket for both IP versions reports IPv4 addresses in IPv6 form, which count as equal.
-fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
-    (one.ip().to_canonical(), one.port()) == (other.ip().to_canonical(), other.port())
 }
 
 /// Connects only as far as the handshake, in which the other end proves with its certificate that it belongs to the

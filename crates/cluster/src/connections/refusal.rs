@@ -1,5 +1,6 @@
 //! The reasons why two nodes don't connect.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use quinn::ConnectionError;
@@ -34,6 +35,12 @@ pub(crate) enum Refusal {
     Hello(String),
     #[error("this node itself")]
     Myself,
+    #[error("this node itself, behind a virtual address")]
+    Virtual,
+    #[error(
+        "this node listens on {local}, and can't send from there to {target}: leave out `listen` in [cluster], or change it"
+    )]
+    Listen { local: SocketAddr, target: SocketAddr },
     #[error("it uses this node's id")]
     DuplicateId,
     #[error("too many connections")]
@@ -47,6 +54,8 @@ pub(crate) enum Refusal {
 pub enum DialFailure {
     /// The address belongs to this node.
     Myself,
+    /// The address is none of this node's, but leads to it. It may lead to other nodes too.
+    Virtual,
     /// No node responds.
     Silent(String),
     /// A node responds, but one of the two nodes doesn't accept the other as a member of its cluster.
@@ -57,6 +66,7 @@ impl From<&Refusal> for DialFailure {
     fn from(refusal: &Refusal) -> Self {
         match refusal {
             Refusal::Myself => Self::Myself,
+            Refusal::Virtual => Self::Virtual,
             _ if refusal.is_of_a_stranger() => Self::Refused(refusal.to_string()),
             _ => Self::Silent(refusal.to_string()),
         }
@@ -123,7 +133,7 @@ impl Refusal {
             | Self::Hello(_)
             | Self::DuplicateId
             | Self::Full => true,
-            Self::Dial(_) | Self::Stream(_) | Self::Myself | Self::Late => false,
+            Self::Dial(_) | Self::Stream(_) | Self::Myself | Self::Virtual | Self::Listen { .. } | Self::Late => false,
         }
     }
 }

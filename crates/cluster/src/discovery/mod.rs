@@ -6,3 +6,4 @@ pub(super) mod membership;
 pub(super) mod notice;
 pub(super) mod seeds;
 mod transport;
+pub(super) mod virtual_seeds;

@@ -1,6 +1,6 @@
 //! Finds the cluster through its seeds: resolves their names, and dials them repeatedly.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::connections::addresses::can_send;
 use crate::connections::mesh::Mesh;
-use crate::connections::refusal::DialFailure;
+use crate::connections::refusal::{DialFailure, Refusal};
 use crate::roster::Roster;
 
 /// The time between dials of seeds that aren't connected. Each address also has its own backoff.
@@ -44,7 +46,7 @@ pub enum SeedReach {
     Connected,
     /// All seeds have responded, but one of them is of another cluster, or refuses this node.
     Refusing,
-    /// A seed names a node that hasn't responded, or its name has no address.
+    /// A seed names a node that hasn't responded, has no address, or is a virtual address that has led to no peer.
     Missing,
 }
 
@@ -60,7 +62,7 @@ type Outcome = Result<Vec<SocketAddr>, String>;
 
 impl SeedAddresses {
     /// The addresses of all seeds, as last resolved.
-    pub(crate) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
+    pub(crate) fn addresses(&self) -> BTreeSet<SocketAddr> {
         self.outcomes.lock().values().flatten().flatten().copied().collect()
     }
 
@@ -70,10 +72,10 @@ impl SeedAddresses {
             None => None,
             Some(Err(error)) => Some(DialFailure::Silent(error.clone())),
             Some(Ok(addresses)) => {
-                let tried: Option<Vec<DialFailure>> =
-                    addresses.iter().map(|address| mesh.unreached(*address)).collect();
+                let have_all_failed = addresses.iter().all(|address| mesh.unreached(*address).is_some());
+                let failures = of_family(addresses, mesh.hello.address).filter_map(|address| mesh.unreached(address));
                 // the name may also stand for this node, so any other reason is preferred
-                tried.and_then(|tried| tried.into_iter().max_by_key(|unreached| *unreached != DialFailure::Myself))
+                failures.max_by_key(|failure| *failure != DialFailure::Myself).filter(|_| have_all_failed)
             }
         };
         let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
@@ -101,6 +103,7 @@ fn other_at(address: SocketAddr, mesh: &Mesh) -> SeedReach {
     let is_connected = |advertised| mesh.registry.session_at(advertised).is_some();
     match mesh.unreached(address) {
         Some(DialFailure::Myself) => SeedReach::None,
+        Some(DialFailure::Virtual) if mesh.peers_up() > 0 => SeedReach::Connected,
         _ if is_connected(address) || mesh.dials.advertised_at(address).is_some_and(is_connected) => {
             SeedReach::Connected
         }
@@ -128,7 +131,7 @@ pub(crate) async fn follow(
         let is_searching = alone || resolved.others(&seed, &mesh) == SeedReach::Missing;
         let pace = if is_searching { RESOLVE_SEARCHING } else { RESOLVE_TOGETHER };
         if resolved_at.is_none_or(|at| at.elapsed() >= pace) {
-            let outcome = resolve(&seed).await;
+            let outcome = resolve(&seed).await.and_then(|all| dialable(&all, mesh.local));
             resolved_at = Some(Instant::now());
             log_change(&seed, &outcome, &mut logged);
             resolved.outcomes.lock().insert(seed.clone(), outcome.clone());
@@ -154,6 +157,25 @@ pub(crate) async fn follow(
     }
 }
 
+/// The addresses to which a socket at `local` can send. Fails if there are only others.
+fn dialable(all: &[SocketAddr], local: SocketAddr) -> Outcome {
+    let (dialable, others): (Vec<_>, Vec<_>) = all.iter().partition(|address| can_send(local, **address));
+    match others.first() {
+        Some(&target) if dialable.is_empty() => Err(Refusal::Listen { local, target }.to_string()),
+        _ => Ok(dialable),
+    }
+}
+
+/// The addresses of all seeds, for choosing a route to them. Those of names come last, and have no loopback address:
+/// Debian gives a machine's own name the address 127.0.1.1.
+pub(crate) async fn route_targets(seeds: &[String]) -> Vec<SocketAddr> {
+    let literal = seeds.iter().filter_map(|seed| seed.parse().ok());
+    let lookups: JoinSet<_> = seeds.iter().cloned().map(|seed| async move { resolve(&seed).await }).collect();
+
+    let resolved = BTreeSet::from_iter(lookups.join_all().await.into_iter().flatten().flatten());
+    literal.chain(resolved.into_iter().filter(|address| !address.ip().is_loopback())).collect()
+}
+
 async fn resolve(seed: &str) -> Outcome {
     let found = timeout(LOOKUP, lookup_host(seed)).await.map_err(|_| format!("no answer in {LOOKUP:?}"))?;
     let mut addresses: Vec<_> = found.map_err(|error| error.to_string())?.collect();
@@ -170,7 +192,7 @@ fn log_change(seed: &str, outcome: &Outcome, logged: &mut Option<Outcome>) {
     }
     match outcome {
         Ok(addresses) => tracing::info!(seed, ?addresses, "seed resolved"),
-        Err(error) => tracing::warn!(seed, error, "seed cannot be resolved; trying repeatedly"),
+        Err(error) => tracing::warn!(seed, error, "seed cannot be resolved or dialed; trying repeatedly"),
     }
     *logged = Some(outcome.clone());
 }
