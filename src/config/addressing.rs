@@ -28,9 +28,7 @@ fn read_client_header(rule: &Section<'_>) -> Option<HeaderName> {
     let text = rule.text("client_header")?;
     let error = match text.value.trim().trim_start_matches("header:").parse::<HeaderName>() {
         Err(_) => "must be the name of a header, like \"cf-connecting-ip\"",
-        Ok(name) if name == "x-forwarded-for" || name == "forwarded" => {
-            "names a list of proxies: leave it out, and set trusted_proxies"
-        }
+        Ok(name) if name == "x-forwarded-for" => "names a list of proxies: leave it out, and set trusted_proxies",
         Ok(_) if !rule.has("trusted_proxies") || rule.is_empty("trusted_proxies") => {
             "counts only from a trusted proxy: set trusted_proxies too"
         }

@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::section::Section;
 
-const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", address, path, method or host";
+const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", bearer, address, path, method or host";
 
 /// What is wrong with rules, but does not stop a node.
 #[derive(Default)]

@@ -239,6 +239,10 @@ impl Config {
         gateways.dead_patterns = lines(notes.dead);
         gateways.warnings.append(&mut lines(notes.warnings));
         gateways.warnings.extend(rules::missed_overrides(&gateways, &limits));
+        if http.token_file.is_some() {
+            let hidden = Vec::from_iter(rules::hidden_client_tokens(&gateways));
+            gateways.warnings.extend(hidden);
+        }
 
         for file in &files {
             if let Err(error) = probe(file) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use axum::http::header::AUTHORIZATION;
 use spillgate_core::limit::{Algorithm, Limits, NAME_BYTES_MAX};
 use spillgate_gateways::{
     AddressLists, GatewayRule, Gateways, Key, KeyForm, ListError, Listed, PARTS, Part, Prefixes, RuleLimit,
@@ -69,9 +70,11 @@ fn read_rule(section: &Section<'_>, limits: &Limits, notes: &mut Notes) -> Gatew
         let Some(entry) = read_counted(section, limits, prefixes, notes) else { continue };
         let undelayed = if delays.is_none() { undelayed(&entry, limits) } else { None };
         let warnings =
-            charged_twice(&entry, &entries).into_iter().chain(undelayed).chain(unused_priority(&entry, limits));
-        notes.warnings.extend(warnings.map(|text| Problem::new(section.place(known!("limit")), text)));
-        entries.push(RuleLimit { is_secret: is_secret || entry.is_secret, ..entry });
+            [charged_twice(&entry, &entries), undelayed, unused_priority(&entry, limits), whole_authorization(&entry)];
+        notes
+            .warnings
+            .extend(warnings.into_iter().flatten().map(|text| Problem::new(section.place(known!("limit")), text)));
+        entries.push(RuleLimit { is_secret: is_secret || entry.is_secret || entry.key.has(&Part::Bearer), ..entry });
     }
 
     let denial = read_denial(section, &mut notes.warnings);
@@ -119,6 +122,24 @@ fn unused_priority(entry: &RuleLimit, limits: &Limits) -> Option<String> {
     let is_unknown = matches!(entry.priority.as_ref()?, Part::Text(name) if rule.reserved(name).is_none());
     (is_unknown || rule.spec().reserve.is_empty())
         .then(|| format!("priority has no effect: name it in the reserve of limit {:?}", entry.limit))
+}
+
+/// Warns of a key that a client can vary without changing its token.
+fn whole_authorization(entry: &RuleLimit) -> Option<String> {
+    (entry.key.has(&Part::Header(AUTHORIZATION)) && !entry.key.has(&Part::Bearer)).then(|| {
+        "under \"header:authorization\", each spelling of `Bearer TOKEN` has a count of its own: put the key \"bearer\" \
+         before it. That key is the token alone, so rename the keys that have plans or bans"
+            .to_owned()
+    })
+}
+
+/// Warns of rules that read a client's token from the header in which the gateway must send its own.
+pub(super) fn hidden_client_tokens(gateways: &Gateways) -> impl Iterator<Item = String> {
+    let reads_token = |part: &Part| [Part::Bearer, Part::Header(AUTHORIZATION)].contains(part);
+    let rules = gateways.rules.iter().filter(move |(_, rule)| !rule.public && rule.parts().any(reads_token));
+    rules.map(|(name, _)| {
+        format!("rule {name:?} would take the gateway's access token for that of each client: give it public = true")
+    })
 }
 
 /// Warns of overrides for an address or a network that the rules count under another key.

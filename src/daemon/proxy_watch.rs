@@ -28,6 +28,7 @@ pub(super) struct ProxyWatch {
 struct WatchedRule {
     sample: Senders,
     proxy: Option<(IpAddr, Instant)>,
+    has_trusted_proxies: bool,
 }
 
 impl ProxyWatch {
@@ -43,6 +44,8 @@ impl ProxyWatch {
 
         let mut rules = self.rules.lock();
         let watched = rules.entry(name.to_owned()).or_default();
+        watched.has_trusted_proxies = !rule.addressing.trusted_proxies.is_empty();
+
         let is_shared = watched.sample.add(sender);
         if is_shared && is_private(sender.address) {
             watched.proxy = Some((sender.address, Instant::now()));
@@ -69,7 +72,11 @@ impl ProxyWatch {
             if let Some((address, seen)) = watched.proxy
                 && seen.elapsed() < REPORTED_FOR
             {
-                findings.push(SharedAddress { rule: rule.clone(), address: address.to_canonical().to_string() });
+                findings.push(SharedAddress {
+                    rule: rule.clone(),
+                    address: address.to_canonical().to_string(),
+                    has_trusted_proxies: watched.has_trusted_proxies,
+                });
             }
         }
         findings

@@ -30,9 +30,13 @@ fn shared_address(shared: &SharedAddress) -> Finding {
             "If that is your load balancer, add it or its network to the rule: `trusted_proxies = [\"{address}\"]`. The \
              gateway must pass X-Forwarded-For on, for which Caddy and Traefik need a setting too."
         )
+    } else if shared.has_trusted_proxies {
+        "If that is your own load balancer's public address, add it to the rule's `trusted_proxies` too: Google's appends \
+         it to X-Forwarded-For. For a CDN, add its published networks. Any other address may only pose as a proxy."
+            .to_owned()
     } else {
-        "Any client can pose as a proxy, so don't trust this public address for what it sends. If you use a CDN or a \
-         load balancer, take its networks from your provider's list."
+        "Any client can pose as a proxy, so trust this public address only if it is yours, or on the list of your CDN or \
+         load balancer."
             .to_owned()
     };
 

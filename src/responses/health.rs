@@ -148,6 +148,8 @@ pub struct SharedAddress {
     pub rule: String,
     /// The address. There may be others like it.
     pub address: String,
+    /// Whether the rule has `trusted_proxies` already.
+    pub has_trusted_proxies: bool,
 }
 
 /// A configured address through which the node joins the cluster.
@@ -160,7 +162,7 @@ pub struct SeedHealth {
     /// other).
     #[schema(schema_with = schemas::seed_state)]
     pub state: String,
-    /// Why the state is `silent` or `refused`.
+    /// Why the state is `silent` or `refused`, or why it is `self` although the address is none of this node's.
     pub reason: Option<String>,
 }
 

@@ -49,8 +49,7 @@ impl Addressing {
             return Some(address);
         }
 
-        let named = self.client_header.as_ref().and_then(|name| entries(headers, name.as_str()).next());
-        if let Some(client) = named.and_then(parse_bytes) {
+        if let Some(client) = self.named_client(headers) {
             return Some(client);
         }
 
@@ -61,6 +60,18 @@ impl Addressing {
             }
         }
         Some(address)
+    }
+
+    /// The address in the last entry of the `client_header`.
+    fn named_client(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        let name = self.client_header.as_ref()?.as_str();
+        let entry = entries(headers, name).next()?;
+        match name {
+            "forwarded" => parse_forwarded(entry),
+            // it always has a port, although `2001:db8::1:5000` is an address too
+            "cloudfront-viewer-address" => parse_before_port(entry).or_else(|| parse_bytes(entry)),
+            _ => parse_bytes(entry),
+        }
     }
 
     fn trusts(&self, address: IpAddr) -> bool {
@@ -80,7 +91,14 @@ fn parse_forwarded(entry: &[u8]) -> Option<IpAddr> {
 }
 
 pub(super) fn parse_bytes(text: &[u8]) -> Option<IpAddr> {
-    parse(str::from_utf8(text).ok()?)
+    parse(str::from_utf8(text).ok()?).or_else(|| parse_before_port(text))
+}
+
+/// Parses an address that has a port, but no brackets.
+fn parse_before_port(text: &[u8]) -> Option<IpAddr> {
+    let (address, port) = str::from_utf8(text).ok()?.trim().rsplit_once(':')?;
+    port.parse::<u16>().ok()?;
+    address.parse().ok()
 }
 
 /// Parses an address with or without quotes, brackets, a zone and a port.

@@ -4,8 +4,8 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use http::header::{
-    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CONTENT_TYPE, ORIGIN,
-    VARY,
+    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL,
+    CONTENT_TYPE, ORIGIN, VARY,
 };
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
@@ -46,6 +46,8 @@ impl Denial {
 
         let headers = response.headers_mut();
         headers.insert(MARK, HeaderValue::from_static("1"));
+        // a CDN would cache a 404 or a 503 for all visitors
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if !self.body.is_empty() {
             headers.insert(CONTENT_TYPE, self.content_type.clone());
         }

@@ -61,6 +61,15 @@ impl<'r> Forwarded<'r> {
         self.headers.get_all(name).into_iter().map(|value| text_of(value.as_bytes()))
     }
 
+    /// The bearer tokens in `Authorization`. Many servers ignore any words after the token.
+    pub fn bearer_tokens(&self) -> impl Iterator<Item = Cow<'r, str>> + use<'r> {
+        address::entries(self.headers, "authorization").filter_map(|entry| {
+            let mut words = entry.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+            let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
+            words.next().filter(|_| is_bearer).map(text_of)
+        })
+    }
+
     /// The readings of a parameter in the query. The empty text means that a server may find no value.
     #[must_use]
     pub fn parameter(&self, name: &str) -> Vec<String> {

@@ -71,6 +71,12 @@ impl Key {
         self.0.iter().map(Vec::as_slice).chain([BY_ADDRESS]).take(last + 1).collect()
     }
 
+    /// Whether any of the ways has this part.
+    #[must_use]
+    pub fn has(&self, part: &Part) -> bool {
+        self.0.iter().any(|parts| parts.contains(part))
+    }
+
     /// Whether any of the ways joins several values.
     #[must_use]
     pub fn joins(&self) -> bool {
@@ -186,6 +192,14 @@ mod tests {
         assert_eq!(key(&[&["header:x-api-key"]], &[from]), "192.0.2.7");
         assert_eq!(key(&[&["address"]], &[]), "unknown");
         assert_eq!(key(&[&["text:all", "method", "host"]], &[("host", "Api.Example:443")]), "all|GET|api.example");
+    }
+
+    #[test]
+    fn all_spellings_of_a_bearer_token_have_one_key() {
+        let of = |value| key(&[&["bearer"]], &[("authorization", value), ("x-forwarded-for", "192.0.2.7")]);
+        assert_eq!(["Bearer k1", "bEARER  k1 ", "Bearer\tk1 x", "Basic eA==, Bearer k1"].map(of), ["k1"; 4]);
+        assert_eq!(["Basic k1", "Bearer ", "Bearerk1", "k1"].map(of), ["192.0.2.7"; 4]);
+        assert_eq!(of("Bearer K1, Bearer k1"), "K1 k1");
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub enum Part {
     Query(String),
     /// The decoded value of a cookie.
     Cookie(String),
+    /// The token in `Authorization: Bearer TOKEN`.
+    Bearer,
     /// The client's address. For IPv6, a key has only its prefix, because one client has a whole network.
     Address,
     /// The path in lower case, without the query.
@@ -31,7 +33,7 @@ pub enum Part {
 }
 
 /// The valid forms of a part, for error messages.
-pub const PARTS: &str = "one of \"header:NAME\", \"address\", \"path\", \"method\", \"host\", \"query:NAME\", \"cookie:NAME\", \"text:...\"";
+pub const PARTS: &str = "one of \"header:NAME\", \"address\", \"path\", \"method\", \"host\", \"query:NAME\", \"cookie:NAME\", \"bearer\", \"text:...\"";
 
 /// The text is not a valid part of a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +51,7 @@ impl FromStr for Part {
             Some(("cookie", name)) if is_name(name) => Ok(Self::Cookie(name.to_owned())),
             Some(("text", text)) if !text.is_empty() => Ok(Self::Text(text.to_owned())),
             _ => match text {
+                "bearer" => Ok(Self::Bearer),
                 "address" => Ok(Self::Address),
                 "path" => Ok(Self::Path),
                 "method" => Ok(Self::Method),
@@ -67,6 +70,7 @@ impl fmt::Display for Part {
             Self::Query(name) => write!(f, "query:{name}"),
             Self::Cookie(name) => write!(f, "cookie:{name}"),
             Self::Text(text) => write!(f, "text:{text}"),
+            Self::Bearer => f.write_str("bearer"),
             Self::Address => f.write_str("address"),
             Self::Path => f.write_str("path"),
             Self::Method => f.write_str("method"),
@@ -92,6 +96,7 @@ impl Part {
             Self::Header(name) => client.header_lines(name).collect(),
             Self::Query(name) => owned(client.parameter(name)),
             Self::Cookie(name) => owned(client.cookie(name)),
+            Self::Bearer => client.bearer_tokens().collect(),
             Self::Address => client.address_key(Prefixes::default()).into_iter().map(Cow::Owned).collect(),
             Self::Path => client.paths().iter().map(|path| path.as_str().into()).collect(),
             Self::Method => {
@@ -104,7 +109,7 @@ impl Part {
 
     /// Whether a client can leave the part out.
     pub(super) const fn is_optional(&self) -> bool {
-        matches!(self, Self::Header(_) | Self::Query(_) | Self::Cookie(_))
+        matches!(self, Self::Header(_) | Self::Query(_) | Self::Cookie(_) | Self::Bearer)
     }
 }
 
@@ -120,7 +125,9 @@ mod tests {
             assert_eq!(wrong.parse::<Part>(), Err(PartError), "{wrong}");
         }
         assert_eq!("header:X-Api-Key".parse::<Part>(), Ok(Part::Header(HeaderName::from_static("x-api-key"))));
-        for right in ["header:a", "query:user[email]", "cookie:SID", "text:a", "address", "path", "method", "host"] {
+        for right in
+            ["header:a", "query:user[email]", "cookie:SID", "text:a", "bearer", "address", "path", "method", "host"]
+        {
             assert_eq!(right.parse::<Part>().unwrap().to_string(), right);
         }
     }

@@ -47,6 +47,11 @@ pub(super) fn policy(
     headers.iter().filter_map(|(key, value)| Some(Header { key: key.to_string(), value: text(value)? })).collect()
 }
 
+/// Keeps a CDN from caching a denial, to which Envoy can give any status.
+pub(super) fn no_store() -> Header {
+    Header { key: "cache-control".to_owned(), value: "no-store".to_owned() }
+}
+
 /// The headers of envoyproxy/ratelimit, which describe the descriptor that is closest to its limit, and `Retry-After`.
 pub(super) fn numbers(statuses: &[DescriptorStatus], is_over: bool) -> Vec<Header> {
     let described = statuses.iter().filter_map(|status| {

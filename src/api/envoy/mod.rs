@@ -82,11 +82,15 @@ pub async fn should_rate_limit(
     }
     record(api, &asked, &decisions, is_over, gateways.shadow_mode);
 
-    let headers = match gateways.headers {
+    let mut headers = match gateways.headers {
         EnvoyHeaders::Policy if !gateways.shadow_mode => headers::policy(api, &asked, &decisions, is_over),
         EnvoyHeaders::Numbers => headers::numbers(&statuses, is_over),
         EnvoyHeaders::Policy | EnvoyHeaders::None => Vec::new(),
     };
+    if is_over && gateways.headers != EnvoyHeaders::None {
+        headers.push(headers::no_store());
+    }
+
     Ok(RateLimitResponse {
         overall_code: if is_over { OVER_LIMIT } else { OK },
         response_headers_to_add: headers,

@@ -29,13 +29,15 @@ pub(in crate::cli) enum Field {
     Query,
     Host,
     UserAgent,
+    /// Whether a CDN has responded from its cache.
+    CacheResult,
     /// One of the headers that the caller wants, by its index.
     Header(usize),
 }
 
 /// The usual names of each field. If a line has several, the first in this list counts. Case and punctuation don't
 /// matter, so `client_ip` is also Cloudflare's `ClientIP`.
-const NAMES: [(Field, &str); 15] = [
+const NAMES: [(Field, &str); 16] = [
     (
         Field::Time,
         "StartUTC EdgeStartTimestamp start_time timestamp ts msec time_iso8601 time_local datetime time time_utc \
@@ -64,6 +66,7 @@ const NAMES: [(Field, &str); 15] = [
     (Field::Query, "cs-uri-query"),
     (Field::Host, "request.host ClientRequestHost http_host x-host-header cs-host authority host"),
     (Field::UserAgent, ""),
+    (Field::CacheResult, "x-edge-response-result-type x-edge-result-type CacheCacheStatus"),
 ];
 /// What logs write before the name of a request's header.
 const HEADER_PREFIXES: [&str; 9] =
@@ -248,6 +251,13 @@ impl Values {
     pub fn join_query(&mut self) {
         if let Some(query) = self.get(Field::Query).map(str::to_owned) {
             self.all[Field::Uri.index()].text.extend(["?", &query]);
+        }
+    }
+
+    /// Takes an address that is a list, like Traefik's `ClientHost`, for `X-Forwarded-For` too.
+    pub fn copy_chain(&mut self) {
+        if let Some(chain) = self.get(Field::Address).filter(|text| text.contains(',')).map(str::to_owned) {
+            self.set(&[Meaning::assumed(Field::ForwardedFor)], &chain);
         }
     }
 

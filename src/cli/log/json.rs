@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 
 use super::fields::{Field, Meaning, Names, Values};
+use super::w3c::{cloudfront_header, is_cloudfront_header};
 
 /// Fields that are nested more deeply are ignored.
 const DEPTH_MAX: usize = 8;
@@ -99,9 +100,13 @@ impl Object<'_> {
             Some(meanings) => meanings,
             None => known.entry(path.clone()).or_insert(self.names.meanings(path)),
         };
-        if !meanings.is_empty() {
-            self.values.set(meanings, &text_of(value)?);
+        if meanings.is_empty() {
+            return Ok(());
         }
+
+        let text = text_of(value)?;
+        let text = if is_cloudfront_header(&path[1..]) { cloudfront_header(&text).into() } else { text };
+        self.values.set(meanings, &text);
         Ok(())
     }
 }

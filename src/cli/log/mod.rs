@@ -98,6 +98,12 @@ impl<'r> Request<'r> {
         Some(Sender { address, forwards_for, user_agent: self.get(Field::UserAgent).unwrap_or_default().as_bytes() })
     }
 
+    /// Whether a CDN has responded without asking the origin.
+    pub fn is_cache_hit(&self) -> bool {
+        let result = self.get(Field::CacheResult).unwrap_or_default();
+        ["Hit", "OriginShieldHit"].iter().any(|hit| hit.eq_ignore_ascii_case(result))
+    }
+
     /// The last address in `X-Forwarded-For`.
     pub fn last_hop(&self) -> Option<&'r str> {
         self.get(Field::ForwardedFor)?.rsplit(',').next().map(str::trim).filter(|hop| !hop.is_empty())
@@ -144,6 +150,8 @@ pub(super) struct Reader<'o> {
     pub has_fractions: bool,
     /// Whether any file is CSV or TSV.
     pub has_table: bool,
+    /// Whether any line has an `X-Forwarded-For` that does not end with the client.
+    pub has_other_last_hop: bool,
 }
 
 impl<'o> Reader<'o> {
@@ -161,6 +169,7 @@ impl<'o> Reader<'o> {
             first_skipped: None,
             has_fractions: false,
             has_table: false,
+            has_other_last_hop: false,
         }
     }
 
@@ -254,6 +263,7 @@ impl<'o> Reader<'o> {
     fn pass_on(&mut self, take: &mut Take<'_>) -> Result<(), String> {
         self.values.split_request_line();
         self.values.join_query();
+        self.values.copy_chain();
         let values = &self.values;
         if sources::is_other_message(values) {
             return Err("it is no access line".to_owned());
@@ -282,6 +292,7 @@ impl<'o> Reader<'o> {
 
         take(&request)?;
         self.sources.add(&request, &self.names, duration.is_some());
+        self.has_other_last_hop |= request.last_hop().is_some_and(|hop| Some(hop) != request.client());
         self.has_fractions |= !time.0.is_multiple_of(Nanos::SECOND.0);
         Ok(())
     }

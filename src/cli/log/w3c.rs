@@ -6,6 +6,16 @@ use percent_encoding::percent_decode_str;
 
 use super::fields::{Columns, Names, Values};
 
+/// Decodes the value of a header in any of CloudFront's logs.
+pub(super) fn cloudfront_header(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().replace("\\x20", " ")
+}
+
+/// Whether CloudFront's JSON has an escaped header under this name. A raw `X-Forwarded-For` has no escapes either way.
+pub(super) fn is_cloudfront_header(name: &str) -> bool {
+    name.starts_with("cs(") || ["cs-user-agent", "cs-referer", "cs-cookie", "x-forwarded-for"].contains(&name)
+}
+
 /// The columns of the lines that follow a line `#Fields:`.
 pub(super) struct W3c {
     columns: Columns,
@@ -30,7 +40,7 @@ impl W3c {
         }
 
         let unescaped = cells.zip(&self.is_header).map(|(cell, is_header)| match is_header {
-            true if is_cloudfront => percent_decode_str(cell).decode_utf8_lossy().replace("\\x20", " ").into(),
+            true if is_cloudfront => cloudfront_header(cell).into(),
             true => cell.replace('+', " ").into(),
             false => Cow::Borrowed(cell),
         });

@@ -37,8 +37,10 @@ impl Clients {
         let has_most = 2 * requests > self.senders.requests();
         let is_suspect = self.senders.are_proxied(50) || has_most && is_private(address);
 
-        let remedy = if reader.has_seen(Field::ForwardedFor) {
+        let remedy = if reader.has_other_last_hop {
             "name it in a rule's trusted_proxies, or add --address x_forwarded_for"
+        } else if reader.has_seen(Field::ForwardedFor) {
+            "name it in a rule's trusted_proxies"
         } else {
             "replay its own log, or name the field with the client's address with --address"
         };

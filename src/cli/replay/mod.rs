@@ -140,16 +140,25 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     let bytes = args.logs.iter().filter_map(|log| log.metadata().ok()).map(|file| file.len()).sum();
     let progress =
         bar(if bytes == 0 { "reading {bytes}" } else { "reading {wide_bar} {bytes} of {total_bytes}" }, bytes);
+    let mut cache_hits = 0;
     for log in &args.logs {
-        reader.read(log, &progress, &mut |request| router.route(request))?;
+        reader.read(log, &progress, &mut |request| {
+            cache_hits += u64::from(request.is_cache_hit());
+            if request.is_cache_hit() { Ok(()) } else { router.route(request) }
+        })?;
     }
     reader.require_usable()?;
     ensure!(reader.requests > 0, "the log has no request");
+    ensure!(reader.requests > cache_hits, "the log has only a CDN's cache hits, which no gateway sees");
 
-    results.requests = reader.requests;
+    results.requests = reader.requests - cache_hits;
     results.fields = reader.sources.clone();
     results.skipped = reader.skipped;
     results.notes.extend(reader.skipped_note());
+    if cache_hits > 0 {
+        let hits = counted(usize::try_from(cache_hits).unwrap_or(usize::MAX), "cache hit");
+        results.notes.push(format!("Left out {hits} of the CDN, which no gateway sees."));
+    }
     if !reader.has_fractions {
         let text = "The log has whole seconds, so the requests of one second arrive together, at its start.";
         results.notes.push(text.to_owned());

@@ -125,6 +125,7 @@ fn header_of(part: &Part) -> Option<HeaderName> {
     match part {
         Part::Header(name) => Some(name.clone()),
         Part::Cookie(_) => Some(HeaderName::from_static("cookie")),
+        Part::Bearer => Some(HeaderName::from_static("authorization")),
         _ => None,
     }
 }

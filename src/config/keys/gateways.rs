@@ -56,7 +56,7 @@ pub(super) static RULE: &[Key] = &[
         "client_header",
         Kind::Text,
         "A header with the client's address, like cf-connecting-ip. It counts only in requests from trusted_proxies, \
-         which must overwrite it. Default: none.",
+         which must overwrite it. Of forwarded, the last entry counts. Default: none.",
     ),
     key(
         "ipv4_prefix",
@@ -137,8 +137,8 @@ static COUNTED: &[Key] = &[
         "key",
         Kind::Parts,
         "Where the key comes from, like `[\"header:x-api-key\", \"address\"]`. The first entry that the request has is \
-         used, or the client's address if it has none. An entry is header:NAME, query:NAME, cookie:NAME, address, \
-         path, method, host or text:TEXT. An IPv6 address stands for its network, see ipv6_prefix. An entry that is \
+         used, or the client's address if it has none. An entry is header:NAME, query:NAME, cookie:NAME, bearer, \
+         address, path, method, host or text:TEXT. An IPv6 address stands for its network, see ipv6_prefix. An entry that is \
          itself a list joins its parts into one key. Default: the address.",
     ),
     key("secret", Kind::Flag, "true: the keys of this limit are secrets. Default: as the rule says."),

@@ -279,6 +279,53 @@ async fn clients_behind_a_balancer_are_found_or_the_balancer_is_named() {
 }
 
 #[tokio::test]
+async fn a_proxy_at_the_end_of_a_chain_of_addresses_is_named_in_each_format() {
+    let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";
+    for (head, line) in [
+        ("", r#"{"StartUTC":"2026-03-03T09:00:01Z","ClientHost":"CHAIN","ClientAddr":"10.0.0.5:1"}"#),
+        ("", r#"CHAIN - - [03/Mar/2026:09:00:01 +0000] "GET / HTTP/1.1" 200 5 "-" "-" 1 "web@file" "-" 0ms"#),
+        ("time,ip\n", r#"1,"CHAIN""#),
+    ] {
+        let lines = (0..20).map(|n| line.replace("CHAIN", &format!("192.0.2.{n}, 198.51.100.9")) + "\n");
+        let folder = Folder::with(&[
+            ("log", &(head.to_owned() + &lines.collect::<String>())),
+            ("plain.toml", rule),
+            ("chain.toml", &format!("{rule}trusted_proxies = ['198.51.100.9']")),
+        ]);
+
+        for (flags, keys) in [("--limit api=1/h", 1), ("--config plain.toml", 1), ("--config chain.toml", 20)] {
+            let results = folder.replay(&format!("log {flags}")).await;
+            let notes = results["notes"].to_string();
+            assert_eq!(results["limits"][0]["keys"], keys, "{line} {flags}");
+            assert_eq!(notes.contains("198.51.100.9 looks like a proxy"), keys == 1, "{line} {flags}");
+            assert!(!notes.contains("lacks"), "{line} {flags}: {notes}");
+
+            if notes.contains("--address x_forwarded_for") {
+                let advised = folder.replay(&format!("log {flags} --address x_forwarded_for")).await;
+                assert_eq!(advised["limits"][0]["keys"], 20, "{line} {flags}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn cloudfronts_cache_hits_are_left_out_and_its_user_agents_are_decoded() {
+    let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\n\
+                limits = [{ limit = 'api', when = { 'header:user-agent' = 'Alpha Bot' } }]\n";
+    for (head, line) in [
+        ("#Fields: time c-ip cs(User-Agent) x-edge-result-type\n", "1\t192.0.2.1\tAlpha%20Bot\tKIND"),
+        ("", r#"{"time":"1","c-ip":"192.0.2.1","cs(User-Agent)":"Alpha%20Bot","x-edge-result-type":"KIND"}"#),
+    ] {
+        let lines = ["Miss", "Hit", "Hit", "RefreshHit", "Error"].map(|kind| line.replace("KIND", kind) + "\n");
+        let folder = Folder::with(&[("log", &(head.to_owned() + &lines.concat())), ("rule.toml", rule)]);
+
+        let results = folder.replay("log --config rule.toml").await;
+        assert_eq!([&results["requests"], &results["limits"][0]["denied"]], [3, 2], "{line}");
+        assert!(results["notes"].to_string().contains("2 cache hits"), "{line}");
+    }
+}
+
+#[tokio::test]
 async fn a_scraper_is_reported_but_left_out_of_the_suggested_burst() {
     let scraper = format!("{},192.0.2.66,/prices?key=s3cret,Mozilla/5.0 (compatible; AlphaBot/1)\n", START + 7);
     let visitors: String = (0..60).map(|n| format!("{},192.0.2.{},/,browser\n", START + 3500, n / 2)).collect();

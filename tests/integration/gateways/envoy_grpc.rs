@@ -245,6 +245,7 @@ async fn dry_runs_never_deny_and_quotas_deny_only_when_all_are_used_up() {
     let response = hit(&daemon, &quotas).await;
     assert_eq!((response.code, response.codes()), (OVER, vec![OVER, OVER]));
     assert!(response.header("retry-after").is_some());
+    assert_eq!(response.header("cache-control"), Some("no-store"));
 }
 
 #[tokio::test]

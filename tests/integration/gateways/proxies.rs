@@ -1,5 +1,7 @@
 //! Rules behind load balancers and CDNs: the client's address, its network, its priority and its denial.
 
+use std::net::SocketAddr;
+
 use serde_json::json;
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
@@ -56,6 +58,59 @@ async fn a_client_header_is_an_address_and_counts_only_from_a_trusted_proxy() {
     }
 }
 
+/// The rows of the manual's table, each with the headers that a gateway passes on. `FORGED` stands for the entries that
+/// the visitor has sent, `IP` for its address, and `SOCKET` for that with brackets and a port.
+const CLOUDS: [(&str, &[(&str, &str)]); 10] = [
+    ("Cloudflare", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("cf-connecting-ip", "IP")]),
+    ("CloudFront", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("cloudfront-viewer-address", "IP:46532")]),
+    ("CloudFront", &[(CHAIN, "198.51.100.9"), ("cloudfront-viewer-address", "IP:5000")]),
+    ("Fastly", &[(CHAIN, "FORGEDIP, 198.51.100.8, 198.51.100.9"), ("fastly-client-ip", "203.0.113.66")]),
+    ("Amazon's Application Load Balancer", &[(CHAIN, "FORGEDSOCKET, 10.0.0.5")]),
+    ("Amazon's Network Load Balancer", &[(CHAIN, "FORGEDIP")]),
+    (
+        "Amazon's API Gateway",
+        &[(CHAIN, "10.0.0.7, 10.0.0.5"), ("forwarded", "for=203.0.113.66,by=198.51.100.9;for=IP;host=a;proto=https")],
+    ),
+    ("Google's", &[(CHAIN, "FORGEDIP,198.51.100.7, 35.191.3.4")]),
+    ("Azure Application Gateway", &[(CHAIN, "FORGEDIP:46532, 10.0.0.5")]),
+    ("Azure Front Door", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("x-azure-clientip", "203.0.113.66")]),
+];
+
+#[tokio::test]
+async fn the_manuals_lines_for_each_cloud_find_the_client_despite_forged_headers() {
+    let page = include_str!("../../../docs/integrations/proxies.md");
+    for (cloud, headers) in CLOUDS {
+        let row = page.lines().find(|line| line.starts_with(&format!("| {cloud}"))).unwrap();
+        let lines = Vec::from_iter(row.split('|').nth(2).unwrap().split('`').skip(1).step_by(2));
+        let daemon = start("", &lines.join("\n")).await;
+
+        for (ip, key) in [("192.0.2.1", "192.0.2.1"), ("2001:db8::3:4:5:6", "2001:db8::/64")] {
+            let socket = SocketAddr::new(ip.parse().unwrap(), 4711).to_string();
+            for forged in ["", "203.0.113.66, 10.0.0.9, "] {
+                let fill = |text: &str| text.replace("FORGED", forged).replace("SOCKET", &socket).replace("IP", ip);
+                let filled = Vec::from_iter(headers.iter().map(|(name, value)| (*name, fill(value))));
+                let mut sent = Vec::from_iter(filled.iter().map(|(name, value)| (*name, value.as_str())));
+                assert_counts_under(&daemon, &sent, key).await;
+
+                // a visitor who reaches the gateway directly can send all of these
+                sent.push((CHAIN, "203.0.113.5"));
+                assert_counts_under(&daemon, &sent, "203.0.113.5").await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_bearer_token_is_always_a_secret() {
+    let daemon = start(", key = ['bearer'], cost = 10, secret = false", "").await;
+    for (value, status) in [("Bearer a-long-secret-token", 200), ("bearer  a-long-secret-token", 429)] {
+        assert_eq!(daemon.allowed("web", &[(CHAIN, "192.0.2.1"), ("authorization", value)]).await, status);
+    }
+
+    let denials = daemon.get("/v1/denials").await.to_string();
+    assert!(denials.contains("192.0.2.1") && !denials.contains("long-secret"), "{denials}");
+}
+
 #[tokio::test]
 async fn a_header_value_cannot_spoof_the_key_of_a_network() {
     let imitation = [("x-api-key", "203.0.113.0/24")];
@@ -105,6 +160,7 @@ async fn each_kind_of_denial_has_the_mark_the_body_and_the_cors_headers() {
     denials.push(visit("192.0.2.2").await);
     for denial in denials {
         assert_eq!((denial.status, denial.header("spillgate-denied"), denial.text()), (503, Some("1"), "no"));
+        assert_eq!(denial.header("cache-control"), Some("no-store"));
         assert_eq!(denial.header("access-control-allow-origin"), Some("https://app.example"));
     }
     assert!(doctor(&daemon).await.contains("the rule web has a `deny_status` of 500 or more"));
@@ -131,6 +187,14 @@ async fn doctor_names_a_proxy_but_advises_trust_only_in_a_private_one() {
         let said = doctor(&daemon).await;
         assert_eq!([said.contains("trusted_proxies"), said.contains("10.0.0.7")], [is_private; 2], "{said}");
     }
+}
+
+#[tokio::test]
+async fn doctor_advises_to_trust_the_address_that_googles_balancer_appends() {
+    let daemon = start("", "trusted_proxies = ['35.191.0.0/16']").await;
+    send_visitors(&daemon, "192.0.2.N,198.51.100.7, 35.191.0.N").await;
+    until("doctor names it", async || doctor(&daemon).await.contains("takes 198.51.100.7 for one client")).await;
+    assert!(doctor(&daemon).await.contains("add it to the rule's `trusted_proxies`"));
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ impl Visit<'_> {
         if secret_entries.peek().is_none() {
             return path;
         }
-        if secret_entries.clone().any(|entry| entry.key.0.iter().flatten().any(|part| *part == Part::Path)) {
+        if secret_entries.clone().any(|entry| entry.key.has(&Part::Path)) {
             return &[];
         }
 
