@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use spillgate_core::decision::LimitRef;
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Limit, Limits, Origin};
 use spillgate_gateways::Gateways;
 use spillgate_toml::nearest;

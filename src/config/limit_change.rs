@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use spillgate_core::internals::records::{LIMIT_BYTES_MAX, LimitChange, Record};
 use spillgate_core::limit::Limit;
-use spillgate_core::records::{LIMIT_BYTES_MAX, LimitChange, Record};
 use spillgate_core::time::Nanos;
 
 use super::limit_json::limit_of_json;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Limit, OnPartition};
 
 use super::summary::LimitLine;

@@ -193,6 +193,6 @@ fn cluster_config(node: &str, incarnation: u64, section: &ClusterSection, creden
         seeds: section.seeds.clone(),
         credentials,
         gossip_interval: section.gossip_interval.into(),
-        message_bytes_max: spillgate_core::wire::MESSAGE_BYTES_MAX,
+        message_bytes_max: spillgate_core::internals::wire::MESSAGE_BYTES_MAX,
     }
 }

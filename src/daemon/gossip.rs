@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use spillgate_cluster::{Cluster, Inbox};
+use spillgate_core::internals::wire::{DecodeError, Outdated};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
-use spillgate_core::wire::{DecodeError, Outdated};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 

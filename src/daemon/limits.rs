@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use spillgate_cluster::{Cluster, Definitions};
+use spillgate_core::internals::records::{LimitChange, Source, SwitchedOff};
 use spillgate_core::limit::{Limit, Limits, format_instant};
-use spillgate_core::records::{LimitChange, Source, SwitchedOff};
 use spillgate_gateways::Gateways;
 
 use super::definitions::{definition, definitions};

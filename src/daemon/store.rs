@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use spillgate_core::store::When;
+use spillgate_core::internals::store::When;
 use tokio::sync::watch;
 
 use crate::api::{DeciderView, Redis};

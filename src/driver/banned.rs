@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, Reason};
-use spillgate_core::key::KeyId;
-use spillgate_core::records::{Kind, Subject};
+use spillgate_core::internals::key::KeyId;
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::view::{TopBy, TopKey};
 
 use super::Driver;

@@ -8,9 +8,9 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
+use spillgate_core::internals::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Node, RefundCall};
-use spillgate_core::store::{Settlement, StoreOp, StoreResult};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -22,12 +22,12 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
+use spillgate_core::internals::store::{Status, When};
+use spillgate_core::internals::wire::DecodeError;
 use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
-use spillgate_core::store::{Status, When};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId};
-use spillgate_core::wire::DecodeError;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use clock::Clock;

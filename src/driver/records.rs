@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::records::{Kind, Merged, Record, RecordError, Source, Subject};
+use spillgate_core::internals::records::{Kind, Merged, Record, RecordError, Source, Subject};
 use spillgate_core::view::ReplicaId;
 use tokio::sync::Notify;
 
@@ -152,7 +152,7 @@ impl Driver {
 
 #[cfg(test)]
 mod tests {
-    use spillgate_core::records::LimitChange;
+    use spillgate_core::internals::records::LimitChange;
 
     use super::*;
 

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
-use spillgate_core::key::KeyId;
+use spillgate_core::internals::deadlines::hold_time;
+use spillgate_core::internals::key::KeyId;
+use spillgate_core::internals::pool::has_room;
 use spillgate_core::limit::Origin;
-use spillgate_core::pool::has_room;
 use spillgate_core::time::{Instant, Nanos};
-use spillgate_core::waiting::hold_time;
 
 use super::Driver;
 

@@ -3,8 +3,8 @@
 use std::pin::Pin;
 
 use spillgate_core::decision::{Check, CheckError, Decision, Reason};
+use spillgate_core::internals::store::{StoreOp, StoreResult};
 use spillgate_core::node::Attempt;
-use spillgate_core::store::{StoreOp, StoreResult};
 
 use super::{BatchError, Driver};
 

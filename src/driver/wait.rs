@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
+use spillgate_core::internals::deadlines::{PAUSE_MAX, hold_time, next};
 use spillgate_core::limit::CONFIRM_WAIT_MAX;
 use spillgate_core::node::Attempt;
 use spillgate_core::time::{Instant, Nanos};
-use spillgate_core::waiting::{PAUSE_MAX, hold_time, next};
 use tokio::sync::oneshot;
 
 use super::{BatchError, Driver};

@@ -1,6 +1,6 @@
 //! Bounds the rows that one shard of the journal opens in each minute, and counts the denials that get none.
 //!
-//! The limits share each minute's memory as a [pool](spillgate_core::pool). So a flood neither erases earlier minutes
+//! The limits share each minute's memory as a [pool](spillgate_core::internals::pool). So a flood neither erases earlier minutes
 //! nor hides another limit. The second half of a limit's part is for keys that are denied repeatedly.
 
 use std::collections::{BTreeMap, VecDeque};

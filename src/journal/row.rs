@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Origin, format_instant};
 use spillgate_core::time::{Instant, Nanos, Now};
 

@@ -6,10 +6,10 @@
 use futures_util::future::join_all;
 use indexmap::IndexMap;
 use spillgate_core::decision::{Check, Decision};
-use spillgate_core::key::KeyId;
+use spillgate_core::internals::key::KeyId;
+use spillgate_core::internals::requests::SharedRequest;
+use spillgate_core::internals::store::StoreOp;
 use spillgate_core::node::Attempt;
-use spillgate_core::requests::SharedRequest;
-use spillgate_core::store::StoreOp;
 
 use super::Memcached;
 use super::job::Reply;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use spillgate_core::store::ValueError;
+use spillgate_core::internals::store::ValueError;
 use spillgate_core::time::{Nanos, Now};
 
 /// How long a claim lasts at least and at most.

@@ -1,7 +1,7 @@
 //! Requests on their way to a server, and their results on the way back.
 
-use spillgate_core::requests::SharedRequest;
-use spillgate_core::store::{SharedCount, StoreResult};
+use spillgate_core::internals::requests::SharedRequest;
+use spillgate_core::internals::store::{SharedCount, StoreResult};
 use tokio::sync::{mpsc, oneshot};
 
 /// Requests for one count, which are carried out all or none. Dropping a job lets the node decide them.

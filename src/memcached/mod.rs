@@ -21,10 +21,10 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use ring::digest::{SHA256, digest};
 use spillgate_core::decision::{Check, CheckError, Decision};
+use spillgate_core::internals::requests::SharedRequest;
+use spillgate_core::internals::store::{StoreOp, StoreResult};
 use spillgate_core::limit::Origin;
 use spillgate_core::node::Attempt;
-use spillgate_core::requests::SharedRequest;
-use spillgate_core::store::{StoreOp, StoreResult};
 use tokio::sync::watch;
 
 use self::job::Reply;

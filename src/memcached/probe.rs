@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spillgate_core::internals::wire::Revision;
 use spillgate_core::view::PeerState;
-use spillgate_core::wire::Revision;
 
 use super::connection::{Connection, Write, Written};
 use crate::driver::Driver;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use spillgate_core::internals::store::{SharedCount, StoreOp, ValueError};
 use spillgate_core::node::Limiter;
-use spillgate_core::store::{SharedCount, StoreOp, ValueError};
 use spillgate_core::time::Now;
 use tokio::sync::mpsc;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
 use parking_lot::Mutex;
-use spillgate_core::requests::SharedRequest;
+use spillgate_core::internals::requests::SharedRequest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 

@@ -1,8 +1,8 @@
 //! Runs beside the checks: sends heartbeats, and lets the node switch between Redis and its peers.
 
 use futures_util::FutureExt as _;
+use spillgate_core::internals::store::{Decider, Presences, TICK_EVERY};
 use spillgate_core::node::Heartbeats;
-use spillgate_core::store::{Decider, Presences, TICK_EVERY};
 use spillgate_redis::presences;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

@@ -8,7 +8,7 @@ use redis::cluster_async::ClusterConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ErrorKind, InfoDict, RedisConnectionInfo, RedisResult, ServerErrorKind, Value,
 };
-use spillgate_core::store::queries_in_time;
+use spillgate_core::internals::store::queries_in_time;
 use spillgate_redis::Call;
 
 use super::RedisError;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use spillgate_core::store::Load;
+use spillgate_core::internals::store::Load;
 use tokio::time::Instant;
 
 use super::{Outcome, RedisError, Session};

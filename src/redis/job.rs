@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use spillgate_core::store::{StoreQuery, StoreReply};
+use spillgate_core::internals::store::{StoreQuery, StoreReply};
 use spillgate_redis::{FOREIGN, replies};
 use tokio::sync::oneshot;
 

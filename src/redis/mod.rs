@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError};
+use spillgate_core::internals::store::{StoreOp, StoreResult, When};
 use spillgate_core::node::{Attempt, Store};
-use spillgate_core::store::{StoreOp, StoreResult, When};
 use spillgate_core::time::Now;
 use spillgate_redis::Caller;
 use tokio::sync::{Notify, watch};

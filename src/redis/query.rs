@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
+use spillgate_core::internals::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt as _;
-use spillgate_core::store::StoreQuery;
+use spillgate_core::internals::store::StoreQuery;
 use spillgate_redis::Call;
 use tokio::sync::oneshot;
 use tokio::task::{unconstrained, yield_now};

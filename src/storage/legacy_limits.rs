@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use spillgate_core::records::Record;
+use spillgate_core::internals::records::Record;
 
 use super::aside::{UNUSABLE, path_aside};
 use super::check_owner;

@@ -8,8 +8,8 @@ use std::fs::OpenOptions;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+use spillgate_core::internals::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::node::Node;
-use spillgate_core::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::time::Now;
 
 use super::aside::{UNUSABLE, copy_aside};
@@ -239,9 +239,9 @@ mod tests {
     use std::fs;
 
     use serde_json::json;
-    use spillgate_core::bans;
     use spillgate_core::decision::LimitRef;
     use spillgate_core::gossip::Pace;
+    use spillgate_core::internals::bans;
     use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
     use spillgate_core::node::NodeConfig;
     use spillgate_core::time::Nanos;

@@ -15,10 +15,10 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use spillgate_cluster::Validity;
 use spillgate_core::decision::Reason;
+use spillgate_core::internals::records::Counts;
 use spillgate_core::lease::LeaseTally;
 use spillgate_core::limit::{Origin, TALLY_OTHER_NAME};
 use spillgate_core::node::Tally;
-use spillgate_core::records::Counts;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, PeerView};
 use spillgate_gateways::{Gateways, RuleCounts};

@@ -1,16 +1,16 @@
 //! Inputs that the binary itself encodes. The mutations of binary formats start from them.
 
-use spillgate_core::algorithm::Span;
-use spillgate_core::amount::Amount;
-use spillgate_core::counts::{Cell, CellUpdate, Counted, Lineage, Progress, RunId, RunIndex};
 use spillgate_core::decision::LimitRef;
-use spillgate_core::lease::{Booking, End, LeaseId, LeaseState, Want};
-use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
-use spillgate_core::time::{Nanos, Now};
-use spillgate_core::wire::saved::{Part, SavedKey, SavedLease, encode_leases, encode_part};
-use spillgate_core::wire::{
+use spillgate_core::internals::algorithm::Span;
+use spillgate_core::internals::amount::Amount;
+use spillgate_core::internals::crdt::{Cell, CellUpdate, Counted, Lineage, Progress, RunId, RunIndex};
+use spillgate_core::internals::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
+use spillgate_core::internals::wire::saved::{Part, SavedKey, SavedLease, encode_leases, encode_part};
+use spillgate_core::internals::wire::{
     self, Copied, CopyHead, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used, WireRule,
 };
+use spillgate_core::lease::{Booking, End, LeaseId, LeaseState, Want};
+use spillgate_core::time::{Nanos, Now};
 
 use crate::targets::node;
 

@@ -29,8 +29,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use spillgate_core::internals::wire::Outdated;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::Outdated;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

@@ -46,3 +46,24 @@
 //! | row | What a metered key has used in one period, as it is listed for billing. |
 //! | move | A note that the tokens of one row are listed in another, because the key's calendar has changed. |
 //! | stay | A metered key's time in one period. A reset begins a new stay, and so does a return after a move. |
+
+pub use crate::cluster::{membership, wire};
+pub use crate::model::{algorithm, amount, key, records};
+pub use crate::requests::queues::deadlines;
+pub use crate::requests::{bans, key_changes, pool};
+
+pub mod crdt {
+    pub use crate::crdt::*;
+}
+
+pub mod escrow {
+    pub use crate::escrow::*;
+}
+
+pub mod requests {
+    pub use crate::requests::*;
+}
+
+pub mod store {
+    pub use crate::store::*;
+}

@@ -24,54 +24,30 @@
 //! To read the source, begin with `src/internals.rs`.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod algorithm;
-#[doc(hidden)]
-pub mod amount;
-#[doc(hidden)]
-pub mod bans;
-mod clock;
-#[doc(hidden)]
-pub mod counts;
-pub mod decision;
-pub mod gossip;
-mod internals;
-#[doc(hidden)]
-pub mod key;
-pub mod lease;
-mod leasing;
-pub mod limit;
-#[doc(hidden)]
-pub mod membership;
-pub mod metering;
-pub mod node;
-mod outbox;
-mod peers;
-#[doc(hidden)]
-pub mod pool;
-mod protocol;
-mod queues;
-mod rate_limiter;
-#[doc(hidden)]
-pub mod records;
-mod replication;
-#[doc(hidden)]
-pub mod requests;
-mod reset;
-#[doc(hidden)]
-pub mod settings;
-#[doc(hidden)]
-pub mod slice;
-#[doc(hidden)]
-pub mod store;
-mod summary;
-mod table;
-pub mod time;
-pub mod view;
-#[doc(hidden)]
-pub mod waiting;
-#[doc(hidden)]
-pub mod wire;
+// From the bottom up. A module imports only those before it.
+mod model;
 
-pub use self::limit::rate;
-pub use self::rate_limiter::RateLimiter;
+mod crdt;
+mod escrow;
+
+mod cluster;
+
+pub mod metering;
+mod store;
+
+mod table;
+
+pub mod gossip;
+
+mod requests;
+
+pub mod node;
+
+#[doc(hidden)]
+pub mod internals;
+
+pub use self::cluster::view;
+pub use self::crdt::lease_state as lease;
+pub use self::model::limit::rate;
+pub use self::model::{decision, limit, time};
+pub use self::node::rate_limiter::RateLimiter;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 
 use super::{Condition, GatewayRule, Listed, Part, RuleLimit};
 

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use spillgate_core::internals::store::{Agreement, Compare, Decider, Heartbeat, StoreOp, StoreQuery, StoreUsage};
 use spillgate_core::limit::{Algorithm, Origin};
-use spillgate_core::store::{Agreement, Compare, Decider, Heartbeat, StoreOp, StoreQuery, StoreUsage};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
 

@@ -252,7 +252,7 @@ impl Data {
 
 #[cfg(test)]
 mod tests {
-    use spillgate_core::store::{Decider, Heartbeat};
+    use spillgate_core::internals::store::{Decider, Heartbeat};
     use spillgate_core::view::ReplicaId;
 
     use super::*;

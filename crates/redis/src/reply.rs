@@ -1,6 +1,6 @@
 //! Reads the replies of the scripts. That of a heartbeat is a list of words, and any other has a text for each batch.
 
-use spillgate_core::store::{Decider, PARTS, Presences, StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::internals::store::{Decider, PARTS, Presences, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::Nanos;
 
 use crate::call::BY_REDIS;

@@ -1,7 +1,7 @@
 //! The texts of the scripts.
 
+use spillgate_core::internals::store::StoreQuery;
 use spillgate_core::limit::Algorithm;
-use spillgate_core::store::StoreQuery;
 
 /// A script that runs in Redis. Requests under one algorithm have a script with only that algorithm, which is faster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! One central bucket for each limit and key, decided with the core's own arithmetic.
 
-use spillgate_core::algorithm::Meter;
-use spillgate_core::amount::Amount;
+use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::{Nanos, Now};
 

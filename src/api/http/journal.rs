@@ -7,7 +7,7 @@ use axum::extract::{self, State};
 use axum::http::Uri;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::parse_instant;
 use spillgate_core::rate::parse_duration;
 use utoipa::IntoParams;

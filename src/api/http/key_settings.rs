@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::key_changes::{self, KeyChange, KeysError, Prepared};
+use spillgate_core::internals::records::{self, Kind as RecordKind, Record, Setting, Source, Subject};
 use spillgate_core::limit::{
     Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant,
 };
 use spillgate_core::rate::Rate;
-use spillgate_core::records::{self, Kind as RecordKind, Record, Setting, Source, Subject};
-use spillgate_core::settings::{self, KeyChange, KeysError, Prepared};
 use utoipa::ToSchema;
 use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
@@ -205,7 +205,7 @@ fn set_one(
         let all = api.driver.node().records();
         let now = api.driver.now();
         // a peer may have the setting that the patch removes
-        let whole = records.pop().unwrap_or_else(|| settings::removal(all, limit, &key, now));
+        let whole = records.pop().unwrap_or_else(|| key_changes::removal(all, limit, &key, now));
         records.push(all.narrow(&whole, named));
     }
 
@@ -328,7 +328,7 @@ fn prepare(
     remove_empty: bool,
 ) -> Result<Prepared, (Problem, Option<usize>)> {
     let node = api.driver.node();
-    let prepare = if remove_empty { settings::prepare_or_remove } else { settings::prepare };
+    let prepare = if remove_empty { key_changes::prepare_or_remove } else { key_changes::prepare };
     prepare(&node.limits(), node.records(), limit, changes, api.driver.now()).map_err(|error| match error {
         KeysError::Limit(error) => (api.operator_problem(&error), None),
         KeysError::Full { .. } => (invalid(error.to_string()), None),
@@ -377,7 +377,7 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> H
         api.reject_unknown(&limit)?;
     }
     // also without settings here, because a peer that is cut off may have some
-    let record = settings::removal(api.driver.node().records(), &limit, &key, api.driver.now());
+    let record = key_changes::removal(api.driver.node().records(), &limit, &key, api.driver.now());
     run_blocking(move || apply(&api, vec![record])).await??;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -4,7 +4,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Query};
 use axum::http::Uri;
 use serde::Deserialize;
-use spillgate_core::records::AUTHOR_BYTES_MAX;
+use spillgate_core::internals::records::AUTHOR_BYTES_MAX;
 use utoipa::IntoParams;
 
 use super::view::{Order, TOP_MAX};

@@ -6,7 +6,7 @@ use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use utoipa::IntoParams;
 
 use super::audit::Subject;

@@ -7,8 +7,8 @@ use axum::extract::State;
 use axum::http::{Request, Uri};
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::limit::format_instant;
-use spillgate_core::records::{Record, Source};
 use utoipa::ToSchema;
 
 use super::parameters::{self, ByQuery, PathResult};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use axum::extract::{Extension, Query, State};
 use axum::http::Uri;
 use serde::Deserialize;
-use spillgate_core::key::KeyId;
+use spillgate_core::internals::key::KeyId;
+use spillgate_core::internals::records::{decode, encode};
 use spillgate_core::limit::{Origin, parse_instant};
 use spillgate_core::metering::{Age, Row};
-use spillgate_core::records::{decode, encode};
 use spillgate_core::time::Nanos;
 use utoipa::IntoParams;
 

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use spillgate_core::bans::Author;
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::bans::Author;
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{KEY_BYTES_MAX, Origin};
-use spillgate_core::records::{Kind, Subject};
 use spillgate_gateways::{IpNet, canonical_network, network_in};
 
 use super::network_bans;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::Origin;
-use spillgate_core::records::{Kind, Subject};
 
 use super::{Freshness, Query};
 use crate::api::Api;

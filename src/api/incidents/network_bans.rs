@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use spillgate_core::records::{Kind, Subject};
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{IpNet, canonical_address, canonical_network, network_in};
 

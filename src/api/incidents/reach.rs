@@ -1,9 +1,9 @@
 //! Warns an operator of the nodes and the requests that a command does not reach.
 
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::wire::Revision;
 use spillgate_core::limit::Origin;
 use spillgate_core::view::{PeerState, PeerView};
-use spillgate_core::wire::Revision;
 use spillgate_gateways::is_mistyped_network;
 
 use super::queries::Freshness;

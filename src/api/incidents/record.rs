@@ -1,8 +1,8 @@
 //! Adds decisions and automatic bans to the journal. Each protocol calls this once it knows a request's outcome.
 
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{Origin, format_instant};
-use spillgate_core::records::{Kind, Subject};
 
 use crate::api::Api;
 use crate::journal::{ClientRequest, Denial, KeyFacts, NETWORK_BANNED};

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use spillgate_core::bans::Author;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
+use spillgate_core::internals::bans::Author;
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
-use spillgate_core::records::{Kind, Subject};
 use spillgate_core::time::Nanos;
 
 use crate::api::Api;

@@ -3,7 +3,7 @@
 pub(super) mod args;
 
 use serde_json::{Map, Value, json};
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Algorithm;
 use spillgate_core::rate::Rate;
 

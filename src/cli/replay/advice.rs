@@ -3,8 +3,8 @@
 //! Each request is charged to a meter, even if that goes into debt. The most tokens that the meter ever lacks of being
 //! full is the capacity that would have granted all of the key's requests.
 
-use spillgate_core::algorithm::Meter;
-use spillgate_core::amount::Amount;
+use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::Rule;
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Now;

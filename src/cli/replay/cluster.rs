@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use indicatif::ProgressBar;
-use spillgate_core::algorithm::Meter;
-use spillgate_core::amount::Amount;
+use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{COST_MAX, OverrideSpec};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_sim::observe::Reason;

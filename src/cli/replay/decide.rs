@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use indicatif::ProgressBar;
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Rule;
 use spillgate_core::node::{Attempt, Node, Outbox};
 use spillgate_core::time::{Instant, Now};

@@ -24,9 +24,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::records::{Kind, Record, Source};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Node, NodeConfig};
-use spillgate_core::records::{Kind, Record, Source};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
 
 use spillgate_cluster::{Cluster, MemberState};
+use spillgate_core::internals::wire::Revision;
 use spillgate_core::view::{PeerState, ReplicaId};
-use spillgate_core::wire::Revision;
 
 use super::DaemonControl;
 use crate::api::{

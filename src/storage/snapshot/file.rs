@@ -6,7 +6,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
 use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN};
-use spillgate_core::wire::saved::PART_BYTES_MAX;
+use spillgate_core::internals::wire::saved::PART_BYTES_MAX;
 
 use super::head::Identity;
 use crate::storage::aside::UNREADABLE;

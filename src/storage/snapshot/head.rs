@@ -1,7 +1,7 @@
 //! The line of JSON at the start of a snapshot.
 
 use serde::{Deserialize, Serialize};
-use spillgate_core::counts::Lineage;
+use spillgate_core::internals::crdt::Lineage;
 use spillgate_core::node::TableOrigin;
 
 use super::key::{KeptKey, Keyring, fingerprint, parse_key};

@@ -1,6 +1,6 @@
 use std::os::unix::fs::PermissionsExt as _;
 
-use spillgate_core::counts::{ANCESTORS_MAX, Lineage};
+use spillgate_core::internals::crdt::{ANCESTORS_MAX, Lineage};
 use spillgate_core::node::TableOrigin;
 
 use super::*;

@@ -3,9 +3,9 @@
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use spillgate_core::internals::requests::StoreResponse;
+use spillgate_core::internals::store::{Compare, StoreOp, StoreQuery};
 use spillgate_core::node::Attempt;
-use spillgate_core::requests::StoreResponse;
-use spillgate_core::store::{Compare, StoreOp, StoreQuery};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_redis::{Call, Caller, Model, replies};
 

@@ -2,8 +2,8 @@
 //! run in the model, so that hours can pass.
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::store::{Compare, Episode, StoreOp, StoreUsage};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::store::{Compare, Episode, StoreOp, StoreUsage};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_redis::{Caller, Model, replies};
 

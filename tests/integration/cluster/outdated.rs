@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
-use spillgate_core::membership::{Listed, Listing, Run, Status, first_run};
-use spillgate_core::records::{LimitChange, encode};
+use spillgate_core::internals::membership::{Listed, Listing, Run, Status, first_run};
+use spillgate_core::internals::records::{LimitChange, encode};
+use spillgate_core::internals::wire::{self, Header, Item, Outdated, Revision};
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Header, Item, Outdated, Revision};
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until};
 use spillgate_harness::nodes::member;

@@ -26,7 +26,7 @@ use crate::private_file::warn_if_public;
 
 /// The name and version of the protocol between nodes. A node with another version is refused in the handshake.
 pub(crate) fn alpn() -> String {
-    format!("spillgate/{}", spillgate_core::wire::VERSION)
+    format!("spillgate/{}", spillgate_core::internals::wire::VERSION)
 }
 
 /// The TLS configuration for handshakes, and what is needed to check a peer's name.

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use spillgate_core::internals::wire::Outdated;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::Outdated;
 use tokio::runtime::Runtime;
 
 use crate::{Cluster, ClusterConfig, ClusterError, ClusterSecret, Credentials, Inbox};

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use crdts::{CmRDT as _, CvRDT as _};
 
-use crate::amount::Amount;
-use crate::counts::{Cell, Counted, Counter, Pending, Reporter};
-use crate::limit::{Period, Rule};
-use crate::wire::CopiedPeriod;
+use crate::cluster::wire::CopiedPeriod;
+use crate::crdt::{Cell, Counted, Counter, Pending, Reporter};
+use crate::model::amount::Amount;
+use crate::model::limit::{Period, Rule};
 
 /// A key's usage in a period that has ended, or that the key has left early.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Metered usage: what each key has used in each period, kept for billing. [`crate::node::Metering`] has the calls.
 //!
-//! A configured limit is *metered* if it keeps ended periods, see [`crate::limit::RuleSpec::history`]. Every node knows
+//! A configured limit is *metered* if it keeps ended periods, see [`crate::model::limit::RuleSpec::history`]. Every node knows
 //! the text of each metered key, and the usage of its running and its ended periods.
 //!
 //! - A key's *calendar* says when its periods begin and end. It changes, for example, with a new billing day, or with a
@@ -17,7 +17,7 @@
 //! - A *top-up* is extra tokens for one key in one period. An *import* raises a key's usage to what another system has
 //!   counted.
 //!
-//! [`crate::counts`] defines *run*, *cell*, *update* and *base usage*.
+//! [`crate::crdt`] defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;
 mod periods;
@@ -28,8 +28,8 @@ use bincode::{Decode, Encode};
 
 pub(crate) use self::ended::Ended;
 pub(crate) use self::periods::{Move, Numbered, Periods};
-use crate::decision::CheckError;
-use crate::limit::{CAPACITY_MAX, Period, Rule};
+use crate::model::decision::CheckError;
+use crate::model::limit::{CAPACITY_MAX, Period, Rule};
 
 /// The largest usage of a period that stays exact in a 64-bit float, as JSON and Redis use it. An import can't set
 /// more.
@@ -99,7 +99,7 @@ pub(crate) struct TopUp {
 
 impl TopUp {
     pub fn decode(content: &[u8]) -> Option<Self> {
-        crate::records::decode(content).ok()
+        crate::model::records::decode(content).ok()
     }
 }
 

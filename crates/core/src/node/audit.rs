@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Node;
-use crate::amount::Amount;
-use crate::counts::{Cell, Counted, RunId};
-use crate::decision::{CheckError, LimitRef};
-use crate::key::KeyId;
-use crate::membership::{List, process_of};
-use crate::slice::share::Share;
-use crate::time::Now;
+use crate::cluster::membership::{List, process_of};
+use crate::crdt::{Cell, Counted, RunId};
+use crate::escrow::share::Share;
+use crate::model::amount::Amount;
+use crate::model::decision::{CheckError, LimitRef};
+use crate::model::key::KeyId;
+use crate::model::time::Now;
 
 /// What a node holds of a limit under one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use super::NodeConfig;
 use super::startup::Startup;
 use super::suspension::Suspensions;
-use crate::clock::Clock;
-use crate::leasing::{Context, Leases, Outcomes};
-use crate::limit::OnPartition;
-use crate::outbox::Outbox;
-use crate::peers::Peers;
-use crate::queues::Queues;
-use crate::replication::Replication;
+use crate::cluster::clock::Clock;
+use crate::cluster::summary::{ClusterSummary, Knowledge};
+use crate::gossip::peers::Peers;
+use crate::gossip::replication::Replication;
+use crate::model::limit::OnPartition;
+use crate::model::time::{Instant, Nanos, Now, WallClock};
+use crate::node::outbox::Outbox;
+use crate::requests::leases::{Context, Leases, Outcomes};
+use crate::requests::queues::Queues;
 use crate::requests::{Limiter, Refunds, SmallLimits};
-use crate::summary::{ClusterSummary, Knowledge};
 use crate::table::{Sweeper, Table};
-use crate::time::{Instant, Nanos, Now, WallClock};
 
 /// The parts of a node that checks don't need. Each part keeps its own fields private.
 #[derive(Debug)]

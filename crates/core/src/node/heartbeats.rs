@@ -1,8 +1,8 @@
 //! The sequence of heartbeats to a central store. The daemon and the simulator both follow it.
 
 use super::Store;
+use crate::model::time::{Nanos, Now};
 use crate::store::{BEAT_EVERY, PROBE_EVERY, Presences};
-use crate::time::{Nanos, Now};
 
 /// After this many late replies in a row, a starting node no longer waits for the store before it grants.
 const LATE_MAX: u32 = 3;

@@ -2,9 +2,9 @@
 
 use super::Node;
 use super::cluster::Cluster;
-use crate::gossip::REPORT_SLOW_WITHIN;
+use crate::model::pace::REPORT_SLOW_WITHIN;
+use crate::model::time::{Nanos, Now};
 use crate::table::Urgency;
-use crate::time::{Nanos, Now};
 
 /// The longest time between two ticks of a node that sleeps.
 const SLEEP_MAX: Nanos = Nanos::from_millis(500);

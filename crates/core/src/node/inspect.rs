@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 use super::{Node, Tally};
-use crate::counts::Counted;
-use crate::decision::validate;
-use crate::decision::{CheckError, LimitRef};
-use crate::slice::share::{Share, WHOLE, part_of};
+use crate::cluster::view::{BrokenLink, Explanation, PeerView, ReplicaCount, ReplicaId, TopBy, TopKey};
+use crate::crdt::Counted;
+use crate::escrow::share::{Share, WHOLE, part_of};
+use crate::model::decision::validate;
+use crate::model::decision::{CheckError, LimitRef};
+use crate::model::time::{Instant, Nanos, Now, WallClock};
 use crate::table::{Denial, Entry};
-use crate::time::{Instant, Nanos, Now, WallClock};
-use crate::view::{BrokenLink, Explanation, PeerView, ReplicaCount, ReplicaId, TopBy, TopKey};
 
 impl Node {
     /// The state of a key. `None` if it has no entry and therefore is full.

@@ -1,18 +1,18 @@
-//! The calls that take, change and list leases. [`crate::leasing`] does the work.
+//! The calls that take, change and list leases. [`crate::requests::leases`] does the work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Node, Outbox};
-use crate::decision::{CheckError, Decision};
-use crate::gossip::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
-use crate::lease::{
+use crate::crdt::lease_state::{
     Acquired, Change, IdempotencyError, IdempotentRequest, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView,
     State,
 };
-use crate::leasing::{Context, Lease, Leases};
+use crate::model::decision::{CheckError, Decision};
+use crate::model::pace::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
+use crate::model::time::{Instant, Now};
+use crate::requests::leases::{Context, Lease, Leases};
 use crate::store::{REPORTED_WITHIN, Settlement, StoreResult};
-use crate::time::{Instant, Now};
 
 /// A list of leases locks the cluster for this many leases at a time.
 const LISTED_PER_LOCK: usize = 4096;

@@ -4,12 +4,12 @@ use parking_lot::MutexGuard;
 
 use super::cluster::Cluster;
 use super::{Knowledge, Node, Outbox, Suspension};
-use crate::leasing::Outcomes;
-use crate::limit::OnPartition;
-use crate::records::PulledFrom;
+use crate::cluster::view::ReplicaId;
+use crate::model::limit::OnPartition;
+use crate::model::records::PulledFrom;
+use crate::model::time::{Instant, Now};
+use crate::requests::leases::Outcomes;
 use crate::table::Urgency;
-use crate::time::{Instant, Now};
-use crate::view::ReplicaId;
 
 impl Node {
     /// Notes that a peer is alive and has a new connection.
@@ -86,7 +86,7 @@ impl Node {
         cluster.publish(&self.limiter, now.at);
     }
 
-    /// Sets the cluster's default, see [`Rule::on_partition`](crate::limit::Rule::on_partition).
+    /// Sets the cluster's default, see [`Rule::on_partition`](crate::model::limit::Rule::on_partition).
     pub fn set_on_partition(&self, default: OnPartition, now: Now) {
         let mut cluster = self.lock();
         cluster.on_partition = default;

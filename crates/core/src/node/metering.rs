@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Node;
-use crate::decision::{LimitRef, validate};
-use crate::key::KeyId;
-use crate::lease::State;
-use crate::limit::{CAPACITY_MAX, Rule};
+use crate::crdt::lease_state::State;
 use crate::metering::{Age, Import, Numbered, Row, TopUp, USAGE_MAX, UsageError};
-use crate::records::{Kind, Record, Subject, encode};
+use crate::model::decision::{LimitRef, validate};
+use crate::model::key::KeyId;
+use crate::model::limit::{CAPACITY_MAX, Rule};
+use crate::model::records::{Kind, Record, Subject, encode};
+use crate::model::time::{Nanos, Now};
 use crate::store::limit_of;
 use crate::table::Entry;
-use crate::time::{Nanos, Now};
 
 /// The cluster is locked for this many imported keys at a time.
 const IMPORTED_PER_LOCK: usize = 128;

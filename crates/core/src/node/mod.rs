@@ -14,6 +14,7 @@
 //! 4. the catalog of limits; the keys that need a search
 //! 5. a bucket of records; the link to a central store; its used-up keys
 
+mod after_store;
 mod audit;
 mod cluster;
 mod heartbeats;
@@ -22,6 +23,8 @@ mod inspect;
 mod leases;
 mod members;
 mod metering;
+mod outbox;
+pub(crate) mod rate_limiter;
 mod receive;
 mod records;
 mod recount;
@@ -30,7 +33,6 @@ mod saved_usage;
 mod snapshots;
 mod startup;
 mod store;
-mod stored;
 mod suspension;
 mod tick;
 
@@ -40,6 +42,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, MutexGuard};
 
 #[doc(hidden)]
+pub use self::after_store::RefundCall;
+#[doc(hidden)]
 pub use self::audit::{Audit, SliceView};
 use self::cluster::Cluster;
 #[doc(hidden)]
@@ -47,33 +51,31 @@ pub use self::heartbeats::Heartbeats;
 #[doc(hidden)]
 pub use self::idle::Idle;
 pub use self::metering::Metering;
+pub use self::outbox::Outbox;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
 #[doc(hidden)]
 pub use self::store::{Backlog, Store};
 #[doc(hidden)]
-pub use self::stored::RefundCall;
-#[doc(hidden)]
 pub use self::suspension::Suspension;
-use crate::decision::LimitRef;
-use crate::gossip::Pace;
-use crate::key::KeyId;
-use crate::limit::Limits;
-pub use crate::outbox::Outbox;
-use crate::records::{Exchange, Records};
+pub use crate::cluster::summary::{ClusterSummary, Knowledge};
+use crate::cluster::view::ReplicaId;
+pub use crate::cluster::wire::Forgotten;
+use crate::model::decision::LimitRef;
+use crate::model::key::KeyId;
+use crate::model::limit::Limits;
+use crate::model::pace::Pace;
+use crate::model::records::{Exchange, Records};
+use crate::model::time::{Instant, Now, WallClock};
 #[doc(inline)]
 pub use crate::requests::Attempt;
 #[doc(hidden)]
 pub use crate::requests::Limiter;
 use crate::requests::UsedUp;
 use crate::store::Link;
-pub use crate::summary::{ClusterSummary, Knowledge};
 #[doc(hidden)]
 pub use crate::table::Table;
 pub use crate::table::Tally;
-use crate::time::{Instant, Now, WallClock};
-use crate::view::ReplicaId;
-pub use crate::wire::Forgotten;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]

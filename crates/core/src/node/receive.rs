@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::amount::Amount;
-use crate::key::{KeyHash, KeyId};
-use crate::limit::Rule;
-use crate::membership::{Listing, Status, Verdict};
+use crate::cluster::membership::{Listing, Status, Verdict};
+use crate::cluster::view::ReplicaId;
+use crate::cluster::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
+use crate::escrow::policy::Ask;
+use crate::gossip::peers::{Gap, PeerIndex};
 use crate::metering::{Move, Numbered};
-use crate::peers::{Gap, PeerIndex};
+use crate::model::amount::Amount;
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 use crate::requests::{Limiter, PendingRefund, Searcher, lend};
-use crate::slice::policy::Ask;
-use crate::time::{Nanos, Now};
-use crate::view::ReplicaId;
-use crate::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 
 impl Node {
     /// Processes a message from a peer.

@@ -1,13 +1,13 @@
-//! Connects the [`records`](crate::records) with the peers and with the table.
+//! Connects the [`records`](crate::model::records) with the peers and with the table.
 
 use super::{Node, Outbox};
-use crate::bans::{self, DenialCounter, denials_of};
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
-use crate::limit::Origin;
+use crate::cluster::view::{KeyUsage, ReplicaId};
 use crate::metering::TopUp;
-use crate::records::{Kind, Merged, Record, Records, Source, Subject};
-use crate::time::{Nanos, Now};
-use crate::view::{KeyUsage, ReplicaId};
+use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
+use crate::model::limit::Origin;
+use crate::model::records::{Kind, Merged, Record, Records, Source, Subject};
+use crate::model::time::{Nanos, Now};
+use crate::requests::bans::{self, DenialCounter, denials_of};
 
 impl Node {
     /// The limits that callers have set, and the settings and bans of all keys.

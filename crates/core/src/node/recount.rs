@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::cluster::Cluster;
-use crate::membership::{Action, List};
-use crate::peers::PeerIndex;
-use crate::replication::Replication;
+use crate::cluster::membership::{Action, List};
+use crate::escrow::{Step, StepKind};
+use crate::gossip::peers::PeerIndex;
+use crate::gossip::replication::Replication;
+use crate::model::time::{Instant, Now};
 use crate::requests::{Limiter, Refunds};
-use crate::slice::{Step, StepKind};
 use crate::table::{Table, Urgency};
-use crate::time::{Instant, Now};
 
 impl Cluster {
     /// Takes all steps of joining, recounting and leaving that are due.

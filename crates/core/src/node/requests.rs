@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::cluster::Cluster;
 use super::{Attempt, Node, Outbox};
-use crate::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
-use crate::queues::Queues;
-use crate::replication::reset_stage;
+use crate::gossip::replication::reset_stage;
+use crate::model::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
+use crate::model::time::{Instant, Nanos, Now};
+use crate::requests::queues::Queues;
 use crate::requests::{PendingRefund, Searcher};
-use crate::time::{Instant, Nanos, Now};
 
 impl Node {
     /// Decides a request, and takes its tokens if it is granted.

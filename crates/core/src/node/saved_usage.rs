@@ -1,20 +1,20 @@
 //! The calls that save metered usage and restore it.
 //!
-//! The usage is saved in *parts*, each with a limited number of keys or leases. [`crate::wire::usage`] has their
+//! The usage is saved in *parts*, each with a limited number of keys or leases. [`crate::cluster::wire::usage`] has their
 //! format.
 
 use std::sync::Arc;
 
 use super::Metering;
 use super::snapshots::saved_lease;
-use crate::counts::{Counted, Progress};
-use crate::key::KeyId;
-use crate::lease::LeaseId;
+use crate::cluster::wire::DecodeError;
+use crate::cluster::wire::saved::KEYS_MAX;
+use crate::cluster::wire::usage::{UsageBuilder, decode_usage};
+use crate::crdt::lease_state::LeaseId;
+use crate::crdt::{Counted, Progress};
+use crate::model::key::KeyId;
+use crate::model::time::Now;
 use crate::table::{Cursor, Entry, Urgency};
-use crate::time::Now;
-use crate::wire::DecodeError;
-use crate::wire::saved::KEYS_MAX;
-use crate::wire::usage::{UsageBuilder, decode_usage};
 
 /// How far [`Metering::save`] has come.
 #[derive(Clone, Debug)]

@@ -2,22 +2,22 @@
 //!
 //! A snapshot has the level of each key, the leases, the members, and the [`TableOrigin`] of the table. It is written in
 //! *parts*, so that no lock is held for long. A single node continues from its snapshot, and so does a node that begins
-//! a cluster. A node that joins a cluster adds only what the cluster lacks, see [`crate::replication`].
+//! a cluster. A node that joins a cluster adds only what the cluster lacks, see [`crate::gossip::replication`].
 
 use std::sync::Arc;
 
 use super::Node;
 use super::cluster::Cluster;
-use crate::counts::Lineage;
-use crate::key::KeyHash;
-use crate::lease::{LeaseId, REMEMBERED};
-use crate::leasing::Lease;
-use crate::limit::Rule;
-use crate::replication::Replication;
+use crate::cluster::wire::DecodeError;
+use crate::cluster::wire::saved::{self, KEYS_MAX, PartBuilder, SavedLease};
+use crate::crdt::Lineage;
+use crate::crdt::lease_state::{LeaseId, REMEMBERED};
+use crate::gossip::replication::Replication;
+use crate::model::key::KeyHash;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
+use crate::requests::leases::Lease;
 use crate::table::Cursor;
-use crate::time::{Nanos, Now};
-use crate::wire::DecodeError;
-use crate::wire::saved::{self, KEYS_MAX, PartBuilder, SavedLease};
 
 /// The result of [`Node::restore`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::peers::Peers;
-use crate::records::PulledFrom;
-use crate::summary::Knowledge;
-use crate::time::Instant;
+use crate::cluster::summary::Knowledge;
+use crate::gossip::peers::Peers;
+use crate::model::records::PulledFrom;
+use crate::model::time::Instant;
 
 /// The progress of a process since its start. It never goes back: a node that rejoins still has what it knew.
 #[derive(Debug)]

@@ -7,15 +7,15 @@ use arcstr::ArcStr;
 use parking_lot::Mutex;
 
 use super::{Attempt, Node, Suspension};
-use crate::decision::{Check, CheckError, Decision};
-use crate::limit::Rule;
+use crate::model::decision::{Check, CheckError, Decision};
+use crate::model::limit::Rule;
+use crate::model::time::Now;
 use crate::requests::StoreResponse;
 use crate::store::{
     Changes, Debt, Decider, Episode, Heartbeat, Link, Load, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
     StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
-use crate::time::Now;
 
 /// A node's interface to its central store.
 ///

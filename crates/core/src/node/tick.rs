@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::replication::Replication;
+use crate::gossip::replication::Replication;
+use crate::model::time::{Nanos, Now};
 use crate::requests::{Limiter, Searcher, lend};
 use crate::table::{Entry, Sweep, Urgency};
-use crate::time::{Nanos, Now};
 
 /// How often a node looks for borrowed shares to return.
 const RETURN_EVERY: Nanos = Nanos::from_millis(50);
 
 impl Node {
-    /// Does the periodic work. Must be called about every [`crate::gossip::Pace::interval`], but see
+    /// Does the periodic work. Must be called about every [`crate::model::pace::Pace::interval`], but see
     /// [`Self::may_idle`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
         self.tick_records(now, outbox);

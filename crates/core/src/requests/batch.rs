@@ -7,12 +7,12 @@ use parking_lot::MutexGuard;
 use super::Limiter;
 use super::check::{Attempt, Plan, Request, count, plan, reserved};
 use super::response::Outcome;
-use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, Reason, validate};
-use crate::key::KeyId;
-use crate::limit::Origin;
+use crate::model::amount::Amount;
+use crate::model::decision::{Check, CheckError, Decision, Reason, validate};
+use crate::model::key::KeyId;
+use crate::model::limit::Origin;
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, EntryIndex, Shard, ShardIndex};
-use crate::time::{Nanos, Now};
 
 /// The planned outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
 #[derive(Clone, Copy, Debug)]

@@ -1,4 +1,4 @@
-//! Decides checks and charges from this node's slice alone. Missing tokens are requested from peers, see `search.rs`.
+//! Decides checks and charges from this node's slice alone. Missing tokens are requested from peers, see `borrow.rs`.
 //!
 //! The functions that a grant passes through are always inlined. That saves a tenth of a grant's time in
 //! `benches/check.rs`.
@@ -11,15 +11,15 @@ use super::decide::needed;
 use super::decide::{decide, decide_behind, delay};
 use super::response::{Outcome, banned, fixed, refilled_in, undecided};
 use super::throttle;
-use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate, validate_change};
-use crate::key::KeyId;
-use crate::limit::{Origin, Rule};
-use crate::slice::policy;
-use crate::slice::portion::is_small;
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::escrow::policy;
+use crate::escrow::portion::is_small;
+use crate::model::amount::Amount;
+use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate, validate_change};
+use crate::model::key::KeyId;
+use crate::model::limit::{Origin, Rule};
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, EntryIndex, Levels, QueuedTokens, Shard};
-use crate::time::{Nanos, Now};
 
 /// Whether a request is new or a retry of one that waited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

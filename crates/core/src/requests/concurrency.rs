@@ -1,12 +1,12 @@
 //! What a decision under a concurrency limit tells the caller.
 
-use crate::amount::Amount;
-use crate::decision::{CheckError, Decision, Reason};
-use crate::key::KeyId;
-use crate::limit::Rule;
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::model::amount::Amount;
+use crate::model::decision::{CheckError, Decision, Reason};
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 use crate::table::Shard;
-use crate::time::{Nanos, Now};
 
 /// The `retry_after` of a denied request. It is a fixed guess, because nobody knows when a holder will release its
 /// lease.

@@ -4,15 +4,15 @@
 //! To *overdraw* is to grant more than the slice holds, which the accuracy `bounded` allows within a bound. The parent
 //! module defines the other terms.
 
-use crate::amount::Amount;
-use crate::decision::Reason;
-use crate::limit::{Algorithm, OnPartition, Rule};
-use crate::slice::policy;
-use crate::slice::portion::is_small;
-use crate::slice::share::part_of;
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::escrow::policy;
+use crate::escrow::portion::is_small;
+use crate::escrow::share::part_of;
+use crate::model::amount::Amount;
+use crate::model::decision::Reason;
+use crate::model::limit::{Algorithm, OnPartition, Rule};
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Levels};
-use crate::time::{Nanos, Now};
 
 /// The most millionths of a token that one member's slice and its pieces lose to rounding.
 const ROUNDING_MAX: i64 = 2;

@@ -5,16 +5,16 @@ use super::check::{Attempt, Plan, Request};
 use super::decide::needed_level;
 use super::response::{Outcome, refilled_in};
 use super::throttle;
-use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, Reason};
-use crate::key::KeyId;
-use crate::slice::central::{CentralLevel, DenialClass};
-use crate::slice::policy::overshoot_max;
-use crate::slice::share::WHOLE;
-use crate::slice::throttle::{POSTPONED_MAX, SPREAD_WITHIN};
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::escrow::denial_class::{CentralLevel, DenialClass};
+use crate::escrow::policy::overshoot_max;
+use crate::escrow::share::WHOLE;
+use crate::escrow::throttle::{POSTPONED_MAX, SPREAD_WITHIN};
+use crate::model::amount::Amount;
+use crate::model::decision::{Check, CheckError, Decision, Reason};
+use crate::model::key::KeyId;
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Shard};
-use crate::time::{Nanos, Now};
 
 impl Limiter {
     /// Makes the decision for a request that its `plan` denies for that `reason`.

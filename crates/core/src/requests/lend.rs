@@ -5,23 +5,23 @@
 
 use std::sync::Arc;
 
-use crate::algorithm::{DEBT_MAX, Span};
-use crate::amount::Amount;
-use crate::key::KeyId;
-use crate::limit::Rule;
-use crate::peers::{Link, PeerIndex, Peers};
-use crate::replication::Replication;
-use crate::slice::policy::{self, Ask, Giver};
-use crate::slice::share::{Share, WHOLE, part_of, share_for};
+use crate::cluster::wire::{KeyItem, Piece};
+use crate::escrow::policy::{self, Ask, Giver};
+use crate::escrow::share::{Share, WHOLE, part_of, share_for};
+use crate::gossip::peers::{Link, PeerIndex, Peers};
+use crate::gossip::replication::Replication;
+use crate::model::algorithm::{DEBT_MAX, Span};
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Shard, Table};
-use crate::time::{Nanos, Now};
-use crate::wire::{KeyItem, Piece};
 
 /// Responds to a peer that asks for tokens of a key. `rule` is the key's rule at the peer, and `shard` is the key's
 /// shard.
 ///
 /// `has_turns` says whether requests wait for the key and the nodes serve them in order of arrival, see
-/// `queues/turns.rs`. If so, the peer gets nothing while a request that need not leave a reserve waits.
+/// `requests/queues/turns.rs`. If so, the peer gets nothing while a request that need not leave a reserve waits.
 ///
 /// If the two nodes can exchange pieces, the key gets an entry if it has none. Its unreported grants are then reported
 /// before the response.

@@ -15,53 +15,56 @@
 //! | `throttle.rs` | when a request for an empty bucket is denied without a search |
 //! | `denial.rs` | whether a key's counts justify a denial |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
-//! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
-//! | `used_up.rs` | which checks of a flood a central store would deny |
-//! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
+//! | `bans.rs`, `key_changes.rs` | turns a ban or the settings of a key into a record |
+//! | `stores` | requests that a central store decides |
+//! | `queues`, `leases` | requests that wait; grants that the cluster remembers |
+//! | `borrow.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
 //! | `refund.rs` | refunds and resets |
-//! | `small.rs` | which limits have fewer tokens than the cluster has nodes |
+//! | `small_limits.rs` | which limits have fewer tokens than the cluster has nodes |
 //!
-//! The last four files also use the peers, so the node calls them under the cluster's lock.
+//! The modules in the last four rows also use the peers, so the node calls them under the cluster's lock.
 
-mod backlog;
+pub mod bans;
 mod batch;
+mod borrow;
 mod check;
 pub(crate) mod concurrency;
 mod decide;
 mod denial;
+pub mod key_changes;
+pub(crate) mod leases;
 pub(crate) mod lend;
+pub mod pool;
+pub(crate) mod queues;
 mod refund;
 mod response;
-mod search;
-mod shared;
-mod small;
-mod store;
+mod small_limits;
+mod stores;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttle;
-mod used_up;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+pub(crate) use self::borrow::Searcher;
 pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
 pub(crate) use self::decide::needed;
 pub(crate) use self::refund::{PendingRefund, Refunds};
 pub(crate) use self::response::{banned, undecided};
-pub(crate) use self::search::Searcher;
-pub use self::shared::SharedRequest;
-pub(crate) use self::small::SmallLimits;
-pub use self::store::StoreResponse;
-pub(crate) use self::used_up::UsedUp;
-use crate::amount::Amount;
-use crate::key::KeyId;
-use crate::limit::{Accuracy, Rule};
-use crate::slice::policy;
-use crate::summary::SharedSummary;
+pub(crate) use self::small_limits::SmallLimits;
+pub use self::stores::memcached::SharedRequest;
+pub use self::stores::redis::StoreResponse;
+pub(crate) use self::stores::used_up::UsedUp;
+use crate::cluster::summary::SharedSummary;
+use crate::escrow::policy;
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{Accuracy, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::table::{Entry, Table};
-use crate::time::{Instant, Nanos, Now};
 
 /// Decides requests from this node's slices.
 #[derive(Debug)]

@@ -10,15 +10,15 @@
 use std::sync::Arc;
 
 use super::Limiter;
-use crate::amount::Amount;
-use crate::decision::{CheckError, LimitRef, Refunded, validate_change};
-use crate::key::KeyId;
-use crate::limit::{COST_MAX, Rule};
-use crate::peers::Peers;
-use crate::replication::Replication;
+use crate::cluster::wire::{KeyItem, MEMBERS_MAX, Refund};
+use crate::gossip::peers::Peers;
+use crate::gossip::replication::Replication;
+use crate::model::amount::Amount;
+use crate::model::decision::{CheckError, LimitRef, Refunded, validate_change};
+use crate::model::key::KeyId;
+use crate::model::limit::{COST_MAX, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::table::{EntryIndex, Shard};
-use crate::time::{Instant, Nanos, Now};
-use crate::wire::{KeyItem, MEMBERS_MAX, Refund};
 
 /// How long a refund waits for a recount to finish before it is passed on anyway.
 ///

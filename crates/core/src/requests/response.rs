@@ -2,12 +2,12 @@
 
 use super::Limiter;
 use super::decide::needed;
-use crate::amount::Amount;
-use crate::decision::{Decision, Reason};
-use crate::limit::Rule;
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::model::amount::Amount;
+use crate::model::decision::{Decision, Reason};
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Levels};
-use crate::time::{Nanos, Now};
 
 /// What a request has asked for, and why it was denied.
 #[derive(Clone, Copy, Debug)]

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::decision::{Check, LimitRef, Reason};
-use crate::limit::{Algorithm, Limit, Limits, RuleSpec};
-use crate::peers::tests::{PACE, alone, at};
-use crate::replication::Replication;
-use crate::slice::portion::Portion;
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::escrow::portion::Portion;
+use crate::gossip::peers::tests::{PACE, alone, at};
+use crate::gossip::replication::Replication;
+use crate::model::decision::{Check, LimitRef, Reason};
+use crate::model::limit::{Algorithm, Limit, Limits, RuleSpec};
 
 /// A limiter whose only limit, `api`, has that rate.
 pub fn limiter(rate: &str, clustered: bool) -> Limiter {
@@ -47,7 +47,7 @@ fn a_refund_that_finds_no_slice_under_a_slow_limit_asks_for_a_recount() {
 fn a_limit_that_comes_with_a_request_is_announced_once_it_is_found_to_be_small() {
     let (limiter, mut peers, mut small) = (limiter("100/s", true), alone(), SmallLimits::default());
     let spec = RuleSpec::new(Algorithm::TokenBucket, "2/m".parse().unwrap());
-    let rule = Rule::new("login", crate::limit::Origin::Inline, spec).unwrap();
+    let rule = Rule::new("login", crate::model::limit::Origin::Inline, spec).unwrap();
     let portion = Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, Default::default());
     assert_eq!(small.announced(&limiter.table.catalog(), 3), []);
     small.notice(&rule, &portion, &limiter.table.catalog(), peers.membership_mut());

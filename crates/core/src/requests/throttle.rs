@@ -1,15 +1,15 @@
 //! Denies the requests for an empty bucket without asking peers for tokens.
 //!
-//! A key's *throttle* is an estimate of the tokens in all its slices. [`crate::slice::throttle`] explains it, and
+//! A key's *throttle* is an estimate of the tokens in all its slices. [`crate::escrow::throttle`] explains it, and
 //! defines *pause* and *margin*.
 
-use crate::amount::Amount;
-use crate::decision::Decision;
-use crate::slice::share::WHOLE;
-use crate::slice::throttle::{Throttle, margin};
-use crate::summary::ClusterSummary;
+use crate::cluster::summary::ClusterSummary;
+use crate::escrow::share::WHOLE;
+use crate::escrow::throttle::{Throttle, margin};
+use crate::model::amount::Amount;
+use crate::model::decision::Decision;
+use crate::model::time::{Nanos, Now};
 use crate::table::Entry;
-use crate::time::{Nanos, Now};
 
 /// The key's estimate of the tokens in all slices, if it can be trusted.
 ///

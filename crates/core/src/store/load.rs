@@ -1,6 +1,6 @@
 //! How busy a node keeps the store.
 
-use crate::time::Nanos;
+use crate::model::time::Nanos;
 
 /// The part of the timeout for each open query. Redis runs one script after another, each in up to 100 µs, and the rest is
 /// for the network and for other nodes.

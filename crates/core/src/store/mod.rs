@@ -27,7 +27,7 @@
 //! Memcached needs none of this, but only a [`SharedCount`] for each key.
 
 mod account;
-mod link;
+mod connection;
 mod load;
 mod usage;
 mod value;
@@ -35,19 +35,19 @@ mod value;
 use std::sync::Arc;
 
 pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
-pub use self::link::{Changes, Decider, Heartbeat, Presences, Status, When};
-pub(crate) use self::link::{Link, Report, Surroundings};
+pub use self::connection::{Changes, Decider, Heartbeat, Presences, Status, When};
+pub(crate) use self::connection::{Link, Report, Surroundings};
 pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
-use crate::algorithm::Meter;
-use crate::counts::Counted;
-use crate::decision::{Check, Decision, LimitRef, Reason};
-use crate::key::KeyId;
-use crate::lease::LeaseId;
-use crate::limit::{Origin, Period, Rule};
-use crate::time::{Instant, Nanos, Now};
-pub use crate::wire::debt::Debt;
+pub use crate::cluster::wire::debt::Debt;
+use crate::crdt::Counted;
+use crate::crdt::lease_state::LeaseId;
+use crate::model::algorithm::Meter;
+use crate::model::decision::{Check, Decision, LimitRef, Reason};
+use crate::model::key::KeyId;
+use crate::model::limit::{Origin, Period, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 
 /// The time between two heartbeats while the store is up.
 pub const BEAT_EVERY: Nanos = Nanos::from_millis(250);

@@ -1,9 +1,9 @@
 //! The usage of a key in the terms of a central store, and its conversion from and to a meter.
 
-use crate::algorithm::{Meter, Span};
-use crate::amount::Amount;
-use crate::limit::{Algorithm, Rule};
-use crate::time::Now;
+use crate::model::algorithm::{Meter, Span};
+use crate::model::amount::Amount;
+use crate::model::limit::{Algorithm, Rule};
+use crate::model::time::Now;
 
 /// The parts that a sliding window counts: the current tenth, and the ten before it.
 pub const PARTS: usize = 11;

@@ -5,10 +5,10 @@
 
 use bincode::{Decode, Encode};
 
-use crate::algorithm::{CLOCK_TOLERANCE, Meter, Span};
-use crate::amount::Amount;
-use crate::limit::Rule;
-use crate::time::{Instant, Nanos, Now};
+use crate::model::algorithm::{CLOCK_TOLERANCE, Meter, Span};
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Nanos, Now};
 
 /// The start of every value. Its format's version follows.
 const MAGIC: &[u8] = b"spillgate";
@@ -50,7 +50,7 @@ impl SharedCount {
     /// The bytes to store.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        [MAGIC, &[VERSION], &crate::records::encode(self)].concat()
+        [MAGIC, &[VERSION], &crate::model::records::encode(self)].concat()
     }
 
     /// Reads a count, and returns the bytes that follow it.

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{EntryIndex, Flag, Shard};
-use crate::algorithm::{CLOCK_TOLERANCE, Meter};
-use crate::amount::Amount;
-use crate::clock::Jump;
-use crate::key::KeyId;
-use crate::limit::{self, Rule};
-use crate::time::{Instant, Nanos, Now};
+use crate::cluster::clock::Jump;
+use crate::model::algorithm::{CLOCK_TOLERANCE, Meter};
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{self, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 
 /// The most periods that are kept for one key.
 const PERIODS_MAX: usize = 4;

@@ -2,9 +2,9 @@
 
 use std::num::NonZeroU32;
 
-use crate::decision::{Decision, Reason};
-use crate::limit::Rule;
-use crate::time::{Instant, Nanos};
+use crate::model::decision::{Decision, Reason};
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Nanos};
 
 /// Why and when a request was denied. The low two bits hold the reason. The other bits hold the seconds since the
 /// node's start plus one, which is enough for 34 years.

@@ -1,7 +1,7 @@
 //! The keys of a shard with grants or refunds that this node has yet to report to its peers.
 
-use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
 
 /// How soon a key's counts are reported. A report of one urgency also includes the more urgent keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,8 +4,8 @@ use std::ops;
 
 use super::entry::Entry;
 use super::index::Index;
-use crate::key::KeyId;
-use crate::time::{Instant, Nanos};
+use crate::model::key::KeyId;
+use crate::model::time::{Instant, Nanos};
 
 /// The position of an entry in its shard. It is valid until an entry is added or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

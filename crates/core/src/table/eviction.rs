@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use super::entry::Entry;
 use super::queued::QueuedTokens;
-use crate::amount::Amount;
-use crate::key::KeyId;
-use crate::limit::{LimitId, Rule};
 use crate::metering::Ended;
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{LimitId, Rule};
+use crate::model::time::Now;
 
 /// Sampling stops once it has compared this many keys of a limit that has more than half of the keys.
 const CANDIDATES: usize = 8;

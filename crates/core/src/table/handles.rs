@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Table;
-use crate::key::KeyId;
-use crate::limit::Origin;
-use crate::view::TopKey;
+use crate::cluster::view::TopKey;
+use crate::model::key::KeyId;
+use crate::model::limit::Origin;
 
 /// All counts of a key share the upper half of their ids.
 const fn handle_of(id: KeyId) -> u64 {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use crate::key::KeyHash;
-use crate::limit::Origin;
+use crate::model::key::KeyHash;
+use crate::model::limit::Origin;
 
 /// The size of the stack buffer in which the input of the hash is assembled, in bytes. Most pairs of limit name and key
 /// fit into it.

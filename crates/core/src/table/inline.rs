@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Entry, Table};
-use crate::limit::{Algorithm, Origin, Rule};
+use crate::model::limit::{Algorithm, Origin, Rule};
 
 impl Table {
     /// The rule under which `key` was last counted at any node, as long as the key has an entry.

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use super::eviction::billed_tokens;
 use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
-use crate::amount::Amount;
-use crate::decision::LimitRef;
-use crate::key::{KeyHash, KeyId};
-use crate::limit::{Origin, Rule};
+use crate::cluster::wire::{Forgotten, Name};
 use crate::metering::{Row, TopUp};
-use crate::records::{Kind, Subject};
-use crate::time::{Nanos, Now};
-use crate::wire::{Forgotten, Name};
+use crate::model::amount::Amount;
+use crate::model::decision::LimitRef;
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::{Origin, Rule};
+use crate::model::records::{Kind, Subject};
+use crate::model::time::{Nanos, Now};
 
 /// How long an entry is kept after a peer has sent the key's text, if no usage follows.
 const COUNT_AWAITED: Nanos = Nanos::from_secs(60);

@@ -6,10 +6,10 @@
 //! that are nearly full.
 //!
 //! Strictly, an entry holds one *count*: the tokens that a key has used under one rule. Most keys have only one, see
-//! [`crate::key`]. Other terms are defined where they belong:
+//! [`crate::model::key`]. Other terms are defined where they belong:
 //!
-//! - *share*, *slice*, *piece*, *recount* and *division* in [`crate::slice`];
-//! - *run*, *cell*, *update*, *report*, *level* and *fold* in [`crate::counts`];
+//! - *share*, *slice*, *piece*, *recount* and *division* in [`crate::escrow`];
+//! - *run*, *cell*, *update*, *report*, *level* and *fold* in [`crate::crdt`];
 //! - *stay*, *row* and *move* in [`crate::metering`].
 
 mod clock_jumps;
@@ -57,14 +57,14 @@ pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
 use self::unsaved::Unsaved;
-use crate::amount::Amount;
-use crate::key::KeyId;
-use crate::limit::{Catalog, Rule};
-use crate::slice::portion::Portion;
-use crate::slice::share::{Share, WHOLE};
-use crate::slice::{Step, StepKind, Steps};
-use crate::time::Now;
-use crate::wire::Forgotten;
+use crate::cluster::wire::Forgotten;
+use crate::escrow::portion::Portion;
+use crate::escrow::share::{Share, WHOLE};
+use crate::escrow::{Step, StepKind, Steps};
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{Catalog, Rule};
+use crate::model::time::Now;
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 ///
@@ -96,7 +96,7 @@ pub struct Shard {
     /// The metered usage that evictions have dropped, by limit.
     forgotten: Vec<Forgotten>,
     hasher: Arc<Hasher>,
-    /// The value of [`crate::counts::Runs::folds`] at the last sweep. If it has changed, there are cells of ended runs
+    /// The value of [`crate::crdt::Runs::folds`] at the last sweep. If it has changed, there are cells of ended runs
     /// to drop.
     folds: u32,
     /// Whether the current sweep drops the PN-counter cells of folded runs, that is, of ended runs whose cells no node

@@ -1,9 +1,9 @@
 //! Corrects the statistics where the driver knows more about a request's outcome than its check shows.
 
 use super::Table;
-use crate::decision::{Check, Decision, Reason};
-use crate::limit::TALLY_OTHER;
-use crate::time::Now;
+use crate::model::decision::{Check, Decision, Reason};
+use crate::model::limit::TALLY_OTHER;
+use crate::model::time::Now;
 
 impl Table {
     /// Counts a denial that no check has counted: one by the ban of a network, or after a peek.

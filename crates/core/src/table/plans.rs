@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{EntryIndex, Flag, Shard, Table};
-use crate::amount::Amount;
-use crate::decision::LimitRef;
-use crate::key::{KeyHash, KeyId};
-use crate::limit::{Origin, Rule};
-use crate::time::{Instant, Nanos, Now};
+use crate::model::amount::Amount;
+use crate::model::decision::LimitRef;
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::{Origin, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 
 /// For how long the plan of a peek is remembered.
 const PEEK_REMEMBERED: Nanos = Nanos::from_secs(3600);

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{Entry, EntryIndex, Shard};
-use crate::key::KeyId;
-use crate::time::Now;
+use crate::model::key::KeyId;
+use crate::model::time::Now;
 
 /// The tokens that waiting requests want of each key.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{EntryIndex, Shard};
-use crate::key::KeyId;
-use crate::limit::Rule;
-use crate::time::{Nanos, Now};
-use crate::wire::Cancellation;
+use crate::cluster::wire::Cancellation;
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 impl Shard {
     /// Resets the count at `index` under that `mark`. `stage` is as for [`super::Entry::make_reset`].

@@ -10,12 +10,12 @@
 use std::sync::Arc;
 
 use super::{Entry, EntryIndex, Flag, Shard};
-use crate::amount::Amount;
-use crate::counts::{Cell, Counted, Pending};
-use crate::key::KeyId;
-use crate::limit::{Period, Rule};
+use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Move, Numbered};
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{Period, Rule};
+use crate::model::time::Now;
 
 impl Shard {
     /// Corrects the plan and the rate in ended rows, because a change from the wall-clock time `changed` has arrived late.

@@ -5,16 +5,16 @@
 //! plan. If it lacks the key's text, it also takes the override or the settings that the peer has applied.
 //!
 //! A key has one entry for each of its *counts*. It has several if requests name plans with different periods, and a
-//! *count tag* tells them apart. See [`crate::key`]. An *inline* rule is one that the request itself defines.
+//! *count tag* tells them apart. See [`crate::model::key`]. An *inline* rule is one that the request itself defines.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{Entry, EntryIndex, Flag, Shard, Urgency};
-use crate::decision::{CheckError, LimitRef};
-use crate::key::{KeyHash, KeyId};
-use crate::limit::{Catalog, Limit, Origin, Rule};
-use crate::time::Now;
+use crate::model::decision::{CheckError, LimitRef};
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::{Catalog, Limit, Origin, Rule};
+use crate::model::time::Now;
 
 impl Shard {
     /// Whether the entry at `index` is known to have the rule that `limit` asks for, so that a check need not look the

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Cursor, Entry, Flag, Shard, Table};
-use crate::algorithm::usage::{self, Reading, Used};
-use crate::amount::Amount;
-use crate::counts::{Counter, Runs};
-use crate::key::{KeyHash, KeyId};
-use crate::limit::Rule;
-use crate::metering::{Ended, Move, Numbered, Periods};
-use crate::time::{Nanos, Now};
-use crate::wire::saved::{KEYS_MAX, PERIODS_MAX, SavedKey, SavedLapse};
-use crate::wire::usage::{
+use crate::cluster::wire::saved::{KEYS_MAX, PERIODS_MAX, SavedKey, SavedLapse};
+use crate::cluster::wire::usage::{
     Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
 };
-use crate::wire::{Cancellation, LastReset, Name};
+use crate::cluster::wire::{Cancellation, LastReset, Name};
+use crate::crdt::{Counter, Runs};
+use crate::metering::{Ended, Move, Numbered, Periods};
+use crate::model::algorithm::usage::{self, Reading, Used};
+use crate::model::amount::Amount;
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 impl Table {
     /// Passes the usage of the next keys from `cursor` on, at most `most` of them, to `save`. Returns false at the end

@@ -7,12 +7,12 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::hasher::Hasher;
 use super::{Entry, Shard, ShardIndex, Tally, Urgency};
-use crate::decision::LimitRef;
-use crate::key::{KeyHash, KeyId};
-use crate::limit::{Catalog, Limits, Origin, Rule};
-use crate::records::SwitchedOff;
-use crate::time::{Instant, Now};
-use crate::view::{TopBy, TopKey};
+use crate::cluster::view::{TopBy, TopKey};
+use crate::model::decision::LimitRef;
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::{Catalog, Limits, Origin, Rule};
+use crate::model::records::SwitchedOff;
+use crate::model::time::{Instant, Now};
 
 /// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
 /// table is full.

@@ -5,12 +5,12 @@
 //! unchanged. Any other change of a key makes its entry due at once.
 
 use super::{Entry, Shard, ShardIndex, Table};
-use crate::algorithm::Meter;
-use crate::amount::Amount;
-use crate::counts::Runs;
-use crate::slice::policy::return_after;
-use crate::slice::share::Share;
-use crate::time::{Instant, Nanos, Now};
+use crate::crdt::Runs;
+use crate::escrow::policy::return_after;
+use crate::escrow::share::Share;
+use crate::model::algorithm::Meter;
+use crate::model::amount::Amount;
+use crate::model::time::{Instant, Nanos, Now};
 
 /// A node without peers keeps a full key for this long after its last request, so that operators can see it.
 const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
@@ -225,10 +225,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::decision::LimitRef;
-    use crate::key::KeyId;
-    use crate::limit::{Algorithm, Catalog, Limit, Limits, Origin, Rule, RuleSpec};
-    use crate::wire::Name;
+    use crate::cluster::wire::Name;
+    use crate::model::decision::LimitRef;
+    use crate::model::key::KeyId;
+    use crate::model::limit::{Algorithm, Catalog, Limit, Limits, Origin, Rule, RuleSpec};
 
     /// Sweeps the shard at the given second, and returns the number of visits.
     fn visits(shard: &mut Shard, second: u64) -> usize {

@@ -2,8 +2,8 @@
 //!
 //! The statistics of one limit are its *tally*.
 
-use crate::amount::Amount;
-use crate::decision::Reason;
+use crate::model::amount::Amount;
+use crate::model::decision::Reason;
 
 /// The statistics of one limit's decisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -1,7 +1,7 @@
 //! Tracks which metered keys have changed, so that a node can save these alone.
 
 use super::{EntryIndex, Flag, Shard};
-use crate::key::KeyId;
+use crate::model::key::KeyId;
 
 /// The metered keys of a shard that have changed since they were last saved.
 #[derive(Debug, Default)]

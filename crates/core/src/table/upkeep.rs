@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Entry, Shard};
-use crate::key::KeyId;
-use crate::limit::{Origin, Rule};
-use crate::slice::portion::Portion;
-use crate::time::{Instant, Now};
-use crate::view::{TopBy, TopKey};
+use crate::cluster::view::{TopBy, TopKey};
+use crate::escrow::portion::Portion;
+use crate::model::key::KeyId;
+use crate::model::limit::{Origin, Rule};
+use crate::model::time::{Instant, Now};
 
 impl Shard {
     /// Calls `give_back` for each entry that has borrowed a share from peers. The second argument says which share of

@@ -1,9 +1,9 @@
 //! Reads what a key has used.
 
 use super::{Entry, Table};
-use crate::decision::{CheckError, LimitRef};
-use crate::time::Now;
-use crate::view::KeyUsage;
+use crate::cluster::view::KeyUsage;
+use crate::model::decision::{CheckError, LimitRef};
+use crate::model::time::Now;
 
 impl Table {
     /// What a key has used, and under which rule. If `limit` names no plan, the plan of the key's last check applies.

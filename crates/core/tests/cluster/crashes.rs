@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::limit::{Accuracy, Algorithm, Origin, Rule};
-use spillgate_core::slice::share::WHOLE;
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 

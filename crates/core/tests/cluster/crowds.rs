@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use spillgate_core::bans::{Author, BanError, prepare};
 use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::internals::bans::{Author, BanError, prepare};
+use spillgate_core::internals::records::BANS_MAX;
 use spillgate_core::lease::{Change, ENDED_MAX, LEASES_MAX, LeaseError, LeaseId};
 use spillgate_core::limit::{Accuracy, Algorithm, Ban, Limit, Limits, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
-use spillgate_core::records::BANS_MAX;
 use spillgate_core::time::Nanos;
 
 use crate::holders::wanted;

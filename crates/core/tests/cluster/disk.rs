@@ -1,7 +1,7 @@
 //! What a node keeps in its data directory.
 
+use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::node::{Node, TableOrigin, UsageCursor};
-use spillgate_core::records::{Record, Source};
 use spillgate_core::time::Now;
 
 use crate::network::Cluster;

@@ -1,7 +1,7 @@
 //! A central store gives back fewer tokens than a node of a cluster knows to be used.
 
 use spillgate_core::decision::{Check, LimitRef};
-use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreReply, StoreUsage, When};
+use spillgate_core::internals::store::{REPORTED_WITHIN, StoreOp, StoreReply, StoreUsage, When};
 use spillgate_core::time::Nanos;
 
 use crate::metering::monthly;

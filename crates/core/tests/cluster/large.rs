@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::limit::{Accuracy, Algorithm, OnPartition, Origin, Rule, RuleSpec};
 use spillgate_core::node::Idle;
-use spillgate_core::slice::share::WHOLE;
 use spillgate_core::view::PeerState;
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};

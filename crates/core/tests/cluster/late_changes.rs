@@ -1,7 +1,7 @@
 //! The plan and the rate of an ended row, when changes reach a node late.
 
+use spillgate_core::internals::records::{Kind, Record, Subject};
 use spillgate_core::limit::{KeySettings, Limit, Limits};
-use spillgate_core::records::{Kind, Record, Subject};
 
 use crate::metering::monthly;
 use crate::network::{Cluster, EPOCH, SECOND, Snapshot, limits};

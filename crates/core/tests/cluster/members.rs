@@ -1,7 +1,7 @@
 //! Tests that nodes that join and leave lose no tokens, even while requests move tokens between them.
 
-use spillgate_core::amount::Amount;
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{Accuracy, Algorithm};
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use spillgate_core::decision::Decision;
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Idle, Node, NodeConfig, Outbox};
-use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 

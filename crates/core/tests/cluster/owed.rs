@@ -1,9 +1,9 @@
 //! A node of a cluster grants by itself while its central store is down, and owes the store those tokens.
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::store::{StoreOp, When};
 use spillgate_core::limit::{Accuracy, Algorithm};
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::{StoreOp, When};
 use spillgate_core::time::{Nanos, Now};
 
 use crate::network::{Cluster, MS, SECOND, limit, limits};

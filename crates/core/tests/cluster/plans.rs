@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use spillgate_core::bans::{self, BanError};
 use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::internals::bans::{self, BanError};
+use spillgate_core::internals::key_changes::{self, KeyChange};
+use spillgate_core::internals::records::{BANS_MAX, Source};
 use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, Origin, OverrideSpec, PlanSpec, Rule};
-use spillgate_core::records::{BANS_MAX, Source};
-use spillgate_core::settings::{self, KeyChange};
 use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
@@ -38,7 +38,7 @@ fn request(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost:
 fn set(cluster: &mut Cluster, key: &str, settings: KeySettings, expires_at: Option<u64>) {
     let change = KeyChange { key: key.into(), settings, expires_at };
     let prepared =
-        cluster.call(0, |node, now, _| settings::prepare(&node.limits(), node.records(), "api", &[change], now));
+        cluster.call(0, |node, now, _| key_changes::prepare(&node.limits(), node.records(), "api", &[change], now));
     cluster.publish(prepared.unwrap().records);
 }
 

@@ -1,8 +1,8 @@
 //! Tests of nodes that come back after the others have ended their run, and of those that never do.
 
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::limit::{Accuracy, Algorithm};
-use spillgate_core::slice::share::WHOLE;
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 

@@ -1,9 +1,9 @@
 //! A key's period becomes shorter, or its limit stops metering. The longer period keeps its usage.
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::key_changes::{KeyChange, prepare_or_remove};
 use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, PlanSpec, RuleSpec};
 use spillgate_core::metering::{Age, Import};
-use spillgate_core::settings::{KeyChange, prepare_or_remove};
 
 use crate::metering::{monthly, rows};
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit, limits};

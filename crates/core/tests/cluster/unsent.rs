@@ -1,8 +1,8 @@
 //! Tests the grants and resets that a node could not send, and brings along when it joins.
 
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::wire::saved::decode_all;
 use spillgate_core::limit::{Accuracy, Algorithm};
-use spillgate_core::wire::saved::decode_all;
 
 use crate::network::{Cluster, FORGET, SECOND, limit, limits};
 

@@ -8,9 +8,9 @@ mod retry;
 mod store;
 
 use spillgate_core::decision::{Check, CheckError, LimitRef};
+use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::limit::{Algorithm, Limits};
 use spillgate_core::node::Attempt;
-use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::Nanos;
 
 use nodes::{Cluster, FORGET, MACHINES, limits, node, replica};

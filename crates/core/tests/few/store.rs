@@ -1,11 +1,11 @@
 //! Tests of what a node and a central store report to each other about a key.
 
 use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::internals::requests::StoreResponse;
+use spillgate_core::internals::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Attempt, Node, NodeConfig};
-use spillgate_core::requests::StoreResponse;
-use spillgate_core::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::{Nanos, Now};
 
 use crate::nodes::{Cluster, config, limits};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use spillgate_core::slice::policy::return_after;
+use spillgate_core::internals::escrow::policy::return_after;
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ClusterState, named};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use spillgate_core::internals::escrow::policy::overshoot_max;
 use spillgate_core::limit::OnPartition;
-use spillgate_core::slice::policy::overshoot_max;
 
 use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use spillgate_core::internals::escrow::share::{Share, WHOLE};
 use spillgate_core::node::SliceView;
-use spillgate_core::slice::share::{Share, WHOLE};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ClusterState, named};

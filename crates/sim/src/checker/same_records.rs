@@ -1,6 +1,6 @@
 //! `same-records`: after the last change and the last fault, all nodes have the same limits, settings and bans.
 
-use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
+use spillgate_core::internals::records::{COMPARE_EVERY, PULL_TIMEOUT};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::ClusterState;

@@ -1,8 +1,8 @@
 //! Tests the checkers with made-up observations and with sound runs.
 
-use spillgate_core::amount::Amount;
+use spillgate_core::internals::amount::Amount;
+use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::node::SliceView;
-use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::Explanation;
 

@@ -31,7 +31,7 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spillgate_core::key::masked;
+use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Rule;
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Table, shorten, suggestion};

@@ -1,7 +1,7 @@
 //! Finds the grants that die with a node.
 
-use spillgate_core::amount::Amount;
 use spillgate_core::decision::LimitRef;
+use spillgate_core::internals::amount::Amount;
 use spillgate_core::node::Node;
 use spillgate_core::time::Now;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spillgate_core::membership::{List, Run, RunState};
+use spillgate_core::internals::membership::{List, Run, RunState};
 
 use crate::scenario::Endpoint;
 

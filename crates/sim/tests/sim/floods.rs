@@ -1,9 +1,9 @@
 //! A node denies a flood of a used-up key by itself. Redis, as the central limiter, must agree with each denial.
 
 use spillgate_core::decision::Reason;
+use spillgate_core::internals::store::Load;
+use spillgate_core::internals::store::StoreOp::{Charge, Check, Refund, Reset};
 use spillgate_core::limit::{Algorithm, RuleSpec};
-use spillgate_core::store::Load;
-use spillgate_core::store::StoreOp::{Charge, Check, Refund, Reset};
 use spillgate_core::time::Nanos;
 use spillgate_sim::random::{Purpose, Random};
 

@@ -1,7 +1,7 @@
 //! Redis loses its keys while the connections stay open. Nodes without peers must restore each token once.
 
+use spillgate_core::internals::store::StoreOp::{Charge, Refund};
 use spillgate_core::limit::Algorithm;
-use spillgate_core::store::StoreOp::{Charge, Refund};
 use spillgate_core::time::Nanos;
 use spillgate_sim::random::{Purpose, Random};
 

@@ -1,8 +1,8 @@
 //! In Redis too, the usage from before a lower rate lapses when the old bucket would have been full.
 
+use spillgate_core::internals::store::Load;
+use spillgate_core::internals::store::StoreOp::{Charge, Check, Read};
 use spillgate_core::limit::{Algorithm, RuleSpec};
-use spillgate_core::store::Load;
-use spillgate_core::store::StoreOp::{Charge, Check, Read};
 use spillgate_core::time::Nanos;
 
 use crate::redis_nodes::{NODES, Nodes};

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::store::{Load, StoreOp, StoreQuery, When};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Store};
-use spillgate_core::store::{Load, StoreOp, StoreQuery, When};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_redis::{Call, Caller, Model, presences, replies};

@@ -2,8 +2,8 @@
 
 use axum::http::Method;
 use serde_json::json;
+use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::format_instant;
-use spillgate_core::records::{Kind, Subject};
 
 use crate::api::Api;
 use crate::responses::KeySettings;

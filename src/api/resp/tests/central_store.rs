@@ -4,8 +4,8 @@ use std::pin::Pin;
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, Reason};
+use spillgate_core::internals::store::When;
 use spillgate_core::node::Attempt;
-use spillgate_core::store::When;
 use tokio::sync::Notify;
 
 use super::*;

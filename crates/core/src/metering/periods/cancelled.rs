@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use super::{Numbered, Periods};
-use crate::limit::{Period, Rule};
+use crate::cluster::wire::{CANCELLATIONS_MAX, Cancellation};
 use crate::metering::Ended;
-use crate::time::{Nanos, Now};
-use crate::wire::{CANCELLATIONS_MAX, Cancellation};
+use crate::model::limit::{Period, Rule};
+use crate::model::time::{Nanos, Now};
 
 impl Cancellation {
     /// Whether the stays of both are in one period, without a gap between them.

@@ -12,10 +12,10 @@
 //! Stays of the last two kinds are *foreign*: they count against the running quota, but are billed in another row.
 
 use super::{Numbered, Periods};
-use crate::amount::Amount;
-use crate::limit::Period;
 use crate::metering::Ended;
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::limit::Period;
+use crate::model::time::Now;
 
 impl Periods {
     /// The tokens of ended stays that the level includes.

@@ -20,11 +20,11 @@ use std::sync::Arc;
 
 pub use self::moves::Move;
 use super::Ended;
-use crate::amount::Amount;
-use crate::counts::{Cell, Counted, Pending, Reporter};
-use crate::limit::{Period, Rule};
-use crate::time::Now;
-use crate::wire::{Cancellation, CopiedPeriod, MOVES_KEPT};
+use crate::cluster::wire::{Cancellation, CopiedPeriod, MOVES_KEPT};
+use crate::crdt::{Cell, Counted, Pending, Reporter};
+use crate::model::amount::Amount;
+use crate::model::limit::{Period, Rule};
+use crate::model::time::Now;
 
 /// The ended stays of one count of a key, and the moves that say in which period's row each stay is billed.
 ///

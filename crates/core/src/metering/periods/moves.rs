@@ -16,11 +16,11 @@
 use std::sync::Arc;
 
 use super::{Numbered, Periods};
-use crate::amount::Amount;
-use crate::limit::{Period, Rule};
+use crate::cluster::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
 use crate::metering::Ended;
-use crate::time::Now;
-use crate::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
+use crate::model::amount::Amount;
+use crate::model::limit::{Period, Rule};
+use crate::model::time::Now;
 
 impl Rule {
     /// Whether usage under this rule remains in its own row when the key gets the rule `other`, instead of moving into

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::{Numbered, Periods};
-use crate::amount::Amount;
-use crate::counts::Runs;
-use crate::limit::{HISTORY_MAX, Period};
+use crate::crdt::Runs;
 use crate::metering::{Age, Ended, Row};
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::limit::{HISTORY_MAX, Period};
+use crate::model::time::Now;
 
 impl Periods {
     /// Adds the stay `ended`, which was the running one until its period ended. May drop the oldest row to make room.

@@ -2,10 +2,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::counts::{RunIndex, Runs};
-use crate::limit::{Algorithm, Anchor, Origin, RuleSpec};
+use crate::crdt::{RunIndex, Runs};
 use crate::metering::Age;
-use crate::time::{Instant, Nanos, Now};
+use crate::model::limit::{Algorithm, Anchor, Origin, RuleSpec};
+use crate::model::time::{Instant, Nanos, Now};
 
 /// A rule whose periods last that many seconds, and that keeps two of them.
 fn rule(seconds: u64) -> Arc<Rule> {

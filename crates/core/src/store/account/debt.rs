@@ -1,8 +1,8 @@
 //! Passes the refunds and resets that a node owes the store on to its next process.
 
 use super::Account;
+use crate::model::time::Now;
 use crate::store::{Debt, Episode, Receipt};
-use crate::time::Now;
 
 impl Account {
     /// What a snapshot has to keep if this node owes the store a refund or a reset. `owner` names this

@@ -1,7 +1,7 @@
 //! The usage to which the store has to raise its count, because the node's count has risen without a grant.
 
 use super::Account;
-use crate::amount::Amount;
+use crate::model::amount::Amount;
 
 /// The imports that the store has yet to hear of. They are forgotten once it has them, or a reset cancels them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

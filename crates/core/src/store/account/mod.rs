@@ -19,8 +19,8 @@ use self::receipt::OwnReceipt;
 pub use self::receipt::receipt_part;
 use self::response::Response;
 use super::{Episode, StoreQuery, StoreUsage};
-use crate::algorithm::Meter;
-use crate::time::Now;
+use crate::model::algorithm::Meter;
+use crate::model::time::Now;
 
 /// What a central store has counted of this node's requests for a key.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -150,7 +150,7 @@ impl Account {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Nanos;
+    use crate::model::time::Nanos;
 
     const NOW: Now = Now::at(Nanos::SECOND);
 

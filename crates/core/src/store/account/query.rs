@@ -3,10 +3,10 @@
 use super::Account;
 use super::imports::ReportAs;
 use super::receipt::receipt_part;
-use crate::limit::Rule;
-use crate::reset::Reset;
+use crate::crdt::reset::Reset;
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Now};
 use crate::store::{Agreement, Compare, Debt, Episode, Receipt, StoreOp, StoreQuery, StoreUsage};
-use crate::time::{Instant, Now};
 
 /// The queries that an account has sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct KeyCounts {
     pub is_stored: bool,
     /// The tokens that are missing from the whole limit, according to the counts.
     pub missing: u64,
-    /// See [`crate::counts::CellUpdate::missing`].
+    /// See [`crate::crdt::CellUpdate::missing`].
     pub missing_before_refunds: u64,
     /// Whether a peer may have refunded tokens that this node still owes the store.
     pub has_refunds: bool,

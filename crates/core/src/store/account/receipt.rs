@@ -1,9 +1,9 @@
 //! The node's copy of a key's [`Receipt`].
 
 use super::Account;
-use crate::limit::{Algorithm, Rule};
+use crate::model::limit::{Algorithm, Rule};
+use crate::model::time::{Instant, Nanos};
 use crate::store::{Episode, Receipt, StoreReply};
-use crate::time::{Instant, Nanos};
 
 /// A node begins a new receipt this long before the store's copy of the old one expires. The store keeps a receipt for
 /// a minute longer than its count.

@@ -2,10 +2,10 @@
 
 use super::Account;
 use super::imports::Imports;
-use crate::algorithm::CLOCK_TOLERANCE;
-use crate::limit::{Algorithm, Rule};
+use crate::model::algorithm::CLOCK_TOLERANCE;
+use crate::model::limit::{Algorithm, Rule};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::store::{Episode, StoreQuery, StoreReply, StoreUsage};
-use crate::time::{Instant, Nanos, Now};
 
 /// What an account remembers of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

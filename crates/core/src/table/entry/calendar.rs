@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use super::{Entry, Flag};
-use crate::amount::Amount;
-use crate::limit::Rule;
 use crate::metering::Numbered;
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::Now;
 
 impl Entry {
     /// Shows the plan and the rate of `rule` in the rows that have ended after the wall-clock time `since`.

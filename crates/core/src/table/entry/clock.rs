@@ -5,9 +5,9 @@
 //! the past, their row could be dropped for its age. So tokens only move once the node knows which time is right.
 
 use super::{Entry, Flag};
-use crate::algorithm::Meter;
-use crate::limit::Period;
-use crate::time::Now;
+use crate::model::algorithm::Meter;
+use crate::model::limit::Period;
+use crate::model::time::Now;
 
 impl Entry {
     /// Ends the running stay after the clock was set back, and begins one in the earlier period that the clock now

@@ -1,7 +1,7 @@
 //! A key's PN-counter: reports this node's grants and refunds, and takes in those of other runs.
 //!
 //! A *cell* holds the totals of one run, and an *update* (`CellUpdate`) carries a cell to a peer. *Base usage* is
-//! the usage that comes from snapshots, imports and dropped cells. [`crate::counts`] defines these terms.
+//! the usage that comes from snapshots, imports and dropped cells. [`crate::crdt`] defines these terms.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use crdts::CmRDT as _;
 
 use super::level::{Use, error_max};
 use super::{Entry, Flag, Timing};
-use crate::amount::Amount;
-use crate::counts::{Cell, CellUpdate, Counted, Counter, Pending, Reporter, Runs};
-use crate::limit::Rule;
+use crate::crdt::{Cell, CellUpdate, Counted, Counter, Pending, Reporter, Runs};
 use crate::metering::Numbered;
-use crate::time::{Nanos, Now};
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 /// An update is ignored if its part of the window is more than this many parts in the future, because the sender's
 /// clock must be wrong.

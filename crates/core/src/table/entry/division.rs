@@ -5,11 +5,11 @@
 //! level that is divided.
 
 use super::level::{Timing, Use};
-use crate::algorithm::Meter;
-use crate::amount::Amount;
-use crate::limit::Rule;
-use crate::slice::share::WHOLE;
-use crate::time::Now;
+use crate::escrow::share::WHOLE;
+use crate::model::algorithm::Meter;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::Now;
 
 /// The bookkeeping for a key's grants that were made during a recount, after some member had closed its slices.
 #[derive(Clone, Debug, Default)]

@@ -8,10 +8,10 @@
 
 use super::level::error_max;
 use super::{Entry, Flag};
-use crate::amount::Amount;
-use crate::counts::CellUpdate;
-use crate::limit::Rule;
-use crate::time::{Instant, Nanos, Now};
+use crate::crdt::CellUpdate;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Nanos, Now};
 
 /// Tokens that a bucket gets back all at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

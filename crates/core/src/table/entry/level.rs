@@ -1,21 +1,21 @@
 //! Applies grants and refunds to a key's level, which is the tokens that are left of the whole limit.
 //!
 //! This node's own grants are applied at once. Those of a peer are applied when its *update* arrives, see
-//! [`crate::counts`]. For a window, that delay makes no difference in the end. For a bucket, it can leave the level
+//! [`crate::crdt`]. For a window, that delay makes no difference in the end. For a bucket, it can leave the level
 //! slightly too low, see `Use::apply`.
 
 use std::sync::Arc;
 
 use super::{Entry, Flag, Levels};
-use crate::algorithm::Meter;
-use crate::amount::Amount;
-use crate::counts::{CellUpdate, Counted};
-use crate::limit::Rule;
+use crate::crdt::{CellUpdate, Counted};
+use crate::escrow::Step;
+use crate::escrow::policy::overshoot_max;
+use crate::escrow::share::Share;
 use crate::metering::Numbered;
-use crate::slice::Step;
-use crate::slice::policy::overshoot_max;
-use crate::slice::share::Share;
-use crate::time::{Nanos, Now};
+use crate::model::algorithm::Meter;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 /// A peer's update is assumed to arrive within this time. So a bucket's level is too low by at most the refill of this
 /// time.
@@ -24,7 +24,7 @@ const DELAY_MAX: Nanos = Nanos::from_secs(60);
 /// Whether a grant or refund belongs before or after the recount that is under way.
 ///
 /// A node *closes* for a recount when it cuts its slices down and reports all its grants so far. Once all members have
-/// closed, they divide the tokens that are left into new slices. See `membership/recount.rs`.
+/// closed, they divide the tokens that are left into new slices. See `cluster/membership/recount.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
     /// The node that granted or refunded had not closed. The tokens change the level that all members will divide.

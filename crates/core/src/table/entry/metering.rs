@@ -5,12 +5,12 @@
 //! terms.
 
 use super::{Entry, Flag};
-use crate::amount::Amount;
-use crate::counts::Counted;
-use crate::limit::Period;
+use crate::cluster::wire::Name;
+use crate::crdt::Counted;
 use crate::metering::Row;
-use crate::time::Now;
-use crate::wire::Name;
+use crate::model::amount::Amount;
+use crate::model::limit::Period;
+use crate::model::time::Now;
 
 impl Entry {
     /// Whether the entry's usage is kept for billing: its rule is metered, or it still has ended stays. True for a

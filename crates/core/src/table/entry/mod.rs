@@ -30,17 +30,17 @@ pub use self::lapse::Lapse;
 pub use self::level::Timing;
 pub use self::store::AtStore;
 use super::Denials;
-use crate::algorithm::Meter;
-use crate::amount::Amount;
-use crate::counts::{Counter, Pending};
-use crate::key::KeyId;
-use crate::limit::{Rule, TallyId};
+use crate::crdt::reset::Reset;
+use crate::crdt::{Counter, Pending};
+use crate::escrow::share::Share;
+use crate::escrow::{Search, Slice, Steps};
 use crate::metering::Periods;
-use crate::reset::Reset;
-use crate::slice::share::Share;
-use crate::slice::{Search, Slice, Steps};
+use crate::model::algorithm::Meter;
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::{Rule, TallyId};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::store::Account;
-use crate::time::{Instant, Nanos, Now};
 
 /// A key's state. It fills exactly two cache lines, because cache misses take most of a check's time in a large table.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ struct ColdState {
     pending: Vec<Pending>,
     reset: Reset,
     /// The wall-clock time at which a request last switched this metered key to another plan. See
-    /// [`crate::wire::Name::named_at`].
+    /// [`crate::cluster::wire::Name::named_at`].
     named_at: u64,
     division: Division,
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.

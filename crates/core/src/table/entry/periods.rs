@@ -9,12 +9,12 @@ use crdts::CvRDT as _;
 
 use super::level::Use;
 use super::{Entry, Flag, Timing};
-use crate::amount::Amount;
-use crate::counts::Cell;
-use crate::counts::Counter;
-use crate::limit::{Period, Rule};
+use crate::crdt::Cell;
+use crate::crdt::Counter;
 use crate::metering::{Ended, Numbered, Periods};
-use crate::time::Now;
+use crate::model::amount::Amount;
+use crate::model::limit::{Period, Rule};
+use crate::model::time::Now;
 
 impl Entry {
     /// Identifies the running period and stay: the entry's rule, with the number of the period that the level is in.
@@ -182,12 +182,12 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::counts::{CellUpdate, Counted, Reporter, RunIndex};
-    use crate::key::KeyId;
-    use crate::limit::{Algorithm, Origin, RuleSpec};
-    use crate::slice::Steps;
-    use crate::slice::share::WHOLE;
-    use crate::time::Instant;
+    use crate::crdt::{CellUpdate, Counted, Reporter, RunIndex};
+    use crate::escrow::Steps;
+    use crate::escrow::share::WHOLE;
+    use crate::model::key::KeyId;
+    use crate::model::limit::{Algorithm, Origin, RuleSpec};
+    use crate::model::time::Instant;
 
     const NOW: Now = Now { at: Instant::START, wall: 1_000_000 };
 

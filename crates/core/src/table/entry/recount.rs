@@ -1,15 +1,15 @@
 //! Brings an entry up to date before it is used: with the steps of recounts, and with the wall clock.
 //!
-//! A *recount* makes all slices anew when the members change. Entries apply its steps lazily, see `slice/steps.rs`.
+//! A *recount* makes all slices anew when the members change. Entries apply its steps lazily, see `escrow/steps.rs`.
 
 use super::level::Use;
 use super::{Entry, Flag};
-use crate::algorithm::{Meter, is_far_ahead};
-use crate::amount::Amount;
-use crate::counts::Counted;
-use crate::limit::Rule;
-use crate::slice::{Step, StepKind, Steps};
-use crate::time::Now;
+use crate::crdt::Counted;
+use crate::escrow::{Step, StepKind, Steps};
+use crate::model::algorithm::{Meter, is_far_ahead};
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::Now;
 
 impl Entry {
     /// Applies the recount steps that the entry has missed, and moves its window to the present. Must be called before

@@ -1,17 +1,17 @@
-//! Applies a [`Reset`] to a key's level and counts. [`crate::reset`] defines the *mark* and the *stages* of a reset.
+//! Applies a [`Reset`] to a key's level and counts. [`crate::crdt::reset`] defines the *mark* and the *stages* of a reset.
 
 use std::sync::Arc;
 
 use super::division::Division;
 use super::{Entry, Flag};
-use crate::algorithm::{CLOCK_TOLERANCE, Meter};
-use crate::amount::Amount;
-use crate::counts::{Counted, Counter};
-use crate::limit::Rule;
+use crate::cluster::wire::{Cancellation, KeyItem, LastReset};
+use crate::crdt::reset::Reset;
+use crate::crdt::{Counted, Counter};
 use crate::metering::Numbered;
-use crate::reset::Reset;
-use crate::time::{Nanos, Now};
-use crate::wire::{Cancellation, KeyItem, LastReset};
+use crate::model::algorithm::{CLOCK_TOLERANCE, Meter};
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 impl Entry {
     /// The last reset that the entry knows of.

@@ -9,13 +9,13 @@
 use std::sync::Arc;
 
 use super::{Entry, Flag};
-use crate::algorithm::{Meter, Span};
-use crate::amount::Amount;
-use crate::limit::Rule;
+use crate::model::algorithm::{Meter, Span};
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Nanos, Now};
 use crate::store::{
     Account, Agreement, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part,
 };
-use crate::time::{Instant, Nanos, Now};
 
 /// A key's entry, for the steps that only a central store needs.
 #[derive(Debug)]

@@ -8,15 +8,15 @@ use crdts::CvRDT as _;
 use super::lapse::in_same_time;
 use super::level::Use;
 use super::{Entry, Flag, Timing};
-use crate::algorithm::Meter;
-use crate::algorithm::usage::Reading;
-use crate::amount::Amount;
-use crate::counts::{Cell, Counted, Pending};
-use crate::limit::Rule;
+use crate::cluster::wire::Copied;
+use crate::crdt::reset::Reset;
+use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::Numbered;
-use crate::reset::Reset;
-use crate::time::{Nanos, Now};
-use crate::wire::Copied;
+use crate::model::algorithm::Meter;
+use crate::model::algorithm::usage::Reading;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::{Nanos, Now};
 
 impl Entry {
     /// Copies the key's level, cells and last reset for a joining node. This node must have reported all its own grants

@@ -1,14 +1,14 @@
 //! The window of an expiring counter, which begins with a key's first grant.
 //!
-//! All meters and all PN-counter cells of an entry belong to the same window. `algorithm/counter.rs` explains how the
+//! All meters and all PN-counter cells of an entry belong to the same window. `model/algorithm/counter.rs` explains how the
 //! windows of several nodes are merged.
 
 use super::Entry;
-use crate::algorithm::Span;
-use crate::counts::Counted;
-use crate::limit::Rule;
+use crate::crdt::Counted;
+use crate::model::algorithm::Span;
+use crate::model::limit::Rule;
+use crate::model::time::Now;
 use crate::store::Account;
-use crate::time::Now;
 
 impl Entry {
     /// Begins a window if the key has an expiring counter and none is running. Returns whether it did.

@@ -1,9 +1,9 @@
 //! One key that is denied again and again, compared with what a central limiter would say of its ban.
 
-use spillgate_core::bans;
 use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::internals::bans;
+use spillgate_core::internals::records::{Record, Records};
 use spillgate_core::limit::{Algorithm, Ban, RuleSpec};
-use spillgate_core::records::{Record, Records};
 use spillgate_core::time::Nanos;
 
 use super::{Trial, quota};

@@ -14,10 +14,10 @@ mod switches;
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::internals::key_changes::{self, KeyChange};
 use spillgate_core::limit::{
     Accuracy, Algorithm, Anchor, KeySettings, Limit, Limits, Origin, PlanSpec, Rule, RuleSpec,
 };
-use spillgate_core::settings::{self, KeyChange};
 use spillgate_core::time::Nanos;
 
 use self::leases::Holders;
@@ -218,7 +218,7 @@ impl Trial {
         let changes = KEYS.map(|key| KeyChange { key: key.to_owned(), settings: settings.clone(), expires_at: None });
         let prepared = self
             .cluster
-            .call(up[0], |node, now, _| settings::prepare(&node.limits(), node.records(), "own", &changes, now));
+            .call(up[0], |node, now, _| key_changes::prepare(&node.limits(), node.records(), "own", &changes, now));
         self.cluster.publish(prepared.unwrap().records);
         for i in up {
             self.cluster.call(i, |node, now, _| node.set_limits(limits(capacity), now));

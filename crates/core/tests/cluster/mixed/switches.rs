@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spillgate_core::records::Record;
+use spillgate_core::internals::records::Record;
 
 use super::{MS, Trial, check};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
+use spillgate_core::internals::records::{COMPARE_EVERY, PULL_TIMEOUT};
 use spillgate_core::time::Nanos;
 
 use super::List;

@@ -4,15 +4,15 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use spillgate_core::amount::Amount;
-use spillgate_core::counts::Counted;
 use spillgate_core::decision::Decision;
-use spillgate_core::membership::Stage;
+use spillgate_core::internals::amount::Amount;
+use spillgate_core::internals::crdt::Counted;
+use spillgate_core::internals::membership::Stage;
+use spillgate_core::internals::records::{decode, encode};
+use spillgate_core::internals::store::{Agreement, Compare};
+use spillgate_core::internals::wire::{self, Item, KeyItem, Piece};
 use spillgate_core::node::Outbox;
-use spillgate_core::records::{decode, encode};
-use spillgate_core::store::{Agreement, Compare};
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Item, KeyItem, Piece};
 use spillgate_redis::Paths;
 
 use self::Mutation::*;

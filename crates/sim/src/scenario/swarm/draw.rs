@@ -7,8 +7,8 @@ mod users;
 
 use std::fmt::Write as _;
 
+use spillgate_core::internals::records::{COMPARE_EVERY, PULL_TIMEOUT};
 use spillgate_core::limit::Algorithm;
-use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
 
 use super::Swarm;
 use crate::random::{Purpose, Random};

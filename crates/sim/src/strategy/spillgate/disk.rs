@@ -1,7 +1,7 @@
 //! The data directory of a node. Only the nodes of a scenario with `[billing]` have one.
 
+use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::node::{Node, TableOrigin, UsageCursor};
-use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Nanos, Now};
 
 use super::billing::{follow_records, tell};

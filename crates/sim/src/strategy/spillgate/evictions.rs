@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use spillgate_core::decision::LimitRef;
-use spillgate_core::key::KeyId;
+use spillgate_core::internals::key::KeyId;
 use spillgate_core::node::Node;
 
 use super::{PeerMessage, Spillgate};

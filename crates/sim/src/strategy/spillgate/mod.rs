@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::store::{StoreOp, StoreQuery};
 use spillgate_core::limit::{Accuracy, Limits};
 use spillgate_core::node::{Attempt, Knowledge, Node, Outbox};
-use spillgate_core::store::{StoreOp, StoreQuery};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 

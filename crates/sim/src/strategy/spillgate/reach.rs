@@ -1,7 +1,7 @@
 //! Finds the shares that each node can reach over the links that work.
 
 use spillgate_core::decision::LimitRef;
-use spillgate_core::slice::share::WHOLE;
+use spillgate_core::internals::escrow::share::WHOLE;
 
 use super::{PeerMessage, Process, Spillgate, time};
 use crate::observe::{Observation, Reach};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use spillgate_core::internals::records::{Kind, LimitChange, Source, Subject, encode};
 use spillgate_core::limit::KeySettings;
 use spillgate_core::node::Node;
-use spillgate_core::records::{Kind, LimitChange, Source, Subject, encode};
 use spillgate_core::time::{Nanos, Now};
 
 use super::{CHANGE, PeerMessage, Spillgate};

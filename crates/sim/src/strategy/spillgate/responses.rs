@@ -1,8 +1,8 @@
 //! Gives a node's decisions to its clients, and reports what nodes without a share deny.
 
 use spillgate_core::decision::{self, Decision};
+use spillgate_core::internals::store::StoreResult;
 use spillgate_core::node::ClusterSummary;
-use spillgate_core::store::StoreResult;
 use spillgate_core::time::Nanos;
 
 use super::{PeerMessage, Spillgate};

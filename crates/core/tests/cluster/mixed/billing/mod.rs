@@ -5,10 +5,10 @@ mod faults;
 mod ledger;
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::key_changes::{self, KeyChange};
 use spillgate_core::lease::Change;
 use spillgate_core::limit::{Algorithm, Anchor, KeySettings, Limit, Limits, PlanSpec, RuleSpec};
 use spillgate_core::metering::Import;
-use spillgate_core::settings::{self, KeyChange};
 use spillgate_core::time::Nanos;
 
 use self::ledger::{LONG, Ledger, Line, SHORT, Settings};
@@ -149,9 +149,11 @@ impl Trial {
         };
         let records = self.cluster.call(i, |node, now, _| {
             let change = KeyChange { key: key.into(), settings, expires_at: None };
-            let prepared = settings::prepare(&node.limits(), node.records(), "bill", &[change], now);
-            prepared
-                .map_or_else(|_| vec![settings::removal(node.records(), "bill", key, now)], |prepared| prepared.records)
+            let prepared = key_changes::prepare(&node.limits(), node.records(), "bill", &[change], now);
+            prepared.map_or_else(
+                |_| vec![key_changes::removal(node.records(), "bill", key, now)],
+                |prepared| prepared.records,
+            )
         });
         self.cluster.publish(records);
         self.ledger.settings.insert(key, own);

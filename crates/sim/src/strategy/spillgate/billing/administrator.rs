@@ -1,10 +1,10 @@
 //! Defines the metered limit, and changes it and the settings of its customers.
 
+use spillgate_core::internals::key_changes::{KeyChange, prepare_or_remove};
+use spillgate_core::internals::records::{LimitChange, Record, Source};
 use spillgate_core::limit::{Algorithm, Anchor, KeySettings, Limit, Limits, PlanSpec, RuleSpec};
 use spillgate_core::node::Node;
 use spillgate_core::rate::Rate;
-use spillgate_core::records::{LimitChange, Record, Source};
-use spillgate_core::settings::{KeyChange, prepare_or_remove};
 use spillgate_core::time::{Nanos, Now};
 
 use super::super::{PeerMessage, Spillgate};

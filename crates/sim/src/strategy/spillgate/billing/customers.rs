@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::store::StoreOp;
 use spillgate_core::lease::{Change, IdempotentRequest, LeaseId, LeaseRequest, Terms};
 use spillgate_core::metering::Row;
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::StoreOp;
 use spillgate_core::time::{Nanos, Now};
 
 use super::super::responses::Ruling;

@@ -7,8 +7,8 @@ mod server;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use spillgate_core::internals::store::{REPORTED_WITHIN, StoreQuery, TICK_EVERY, When};
 use spillgate_core::node::{Backlog, Heartbeats, Node};
-use spillgate_core::store::{REPORTED_WITHIN, StoreQuery, TICK_EVERY, When};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_redis::{Call, Caller, presences, replies};
 

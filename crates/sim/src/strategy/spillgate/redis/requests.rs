@@ -1,10 +1,10 @@
 //! Lets Redis carry out requests, and the node if Redis can't.
 
 use spillgate_core::decision::{Check, Decision};
+use spillgate_core::internals::deadlines;
+use spillgate_core::internals::store::{Load, Settlement, StoreOp, StoreQuery, StoreReply, queries_in_time};
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::{Load, Settlement, StoreOp, StoreQuery, StoreReply, queries_in_time};
 use spillgate_core::time::{Instant, Nanos, Now};
-use spillgate_core::waiting;
 
 use super::super::billing::Order;
 use super::super::responses::Ruling;
@@ -161,10 +161,10 @@ impl Spillgate {
         let wait = wait_of(world.scenario(), &request);
         if let Some((_, client, now)) = self.client(world, request.node)
             && decision.reason.is_some()
-            && let Some(next) = waiting::next(&[*decision], since, wait, now.at)
+            && let Some(next) = deadlines::next(&[*decision], since, wait, now.at)
         {
             let number =
-                client.set_timer(world, request.node, next.since(now.at).clamp(Nanos(1000), waiting::PAUSE_MAX));
+                client.set_timer(world, request.node, next.since(now.at).clamp(Nanos(1000), deadlines::PAUSE_MAX));
             client
                 .held
                 .insert(number, (Task::Check { request, attempt: Attempt::Again(decision.reason), since }, None));

@@ -1,0 +1,85 @@
+//! The state of a key, as copies of a table and saved parts hold it.
+
+use bincode::{Decode, Encode};
+
+use crate::crdt::Cell;
+use crate::model::algorithm::usage::Reading;
+use crate::model::amount::Amount;
+use crate::model::limit::Period;
+
+/// The most moved periods in a [`Name`].
+pub const MOVES_MAX: usize = 16;
+/// The most moves that one count of a key keeps. Beyond that, it merges the stays of each row, and forgets older moves.
+pub const MOVES_KEPT: usize = 128;
+/// The most [cancellations](Cancellation) that a key keeps. The resets of one period usually need only one.
+pub const CANCELLATIONS_MAX: usize = 64;
+
+/// A key's counts, for a node that joins.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Copied {
+    /// The key's level.
+    pub level: Reading,
+    /// The mark of a recent reset, and the milliseconds until its last stage ends.
+    pub reset: Option<(u64, u64)>,
+    /// The cells that the level includes.
+    pub cells: Vec<Cell>,
+}
+
+/// An ended period, for a node that joins.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct CopiedPeriod {
+    /// The number of the period under the item's rule.
+    pub part: u64,
+    /// The period's usage.
+    pub used: Amount,
+    /// The cells that the usage includes.
+    pub cells: Vec<Cell>,
+}
+
+/// Says that resets have cancelled the tokens of some stays of a metered key.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Cancellation {
+    /// The period of the stays.
+    pub period: Period,
+    /// The numbers of the stays.
+    pub stays: std::ops::Range<u64>,
+    /// The [mark](super::LastReset::mark) of the last of these resets.
+    pub mark: u64,
+    /// The wall-clock time until which the tokens would have been kept.
+    pub kept_until: u64,
+}
+
+/// The text and the plan changes of a metered key. A peer needs these beside the counts to list the key's usage.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Name {
+    /// The key's text.
+    pub text: String,
+    /// The wall-clock time at which a request last changed the key's plan. 0 if none has. If two nodes have different
+    /// plans for the key, the one with the later time wins.
+    pub named_at: u64,
+    /// The key's moves in the format of version 0.3.0, for exchange with that version. Only a joining node takes them
+    /// over.
+    pub moves: Vec<MovedPeriod>,
+}
+
+/// A move in the format of version 0.3.0: the usage of one period has become usage of another.
+///
+/// Later versions send [`super::KeyItem::Move`] instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct MovedPeriod {
+    /// The period under the old rule.
+    pub from: Period,
+    /// The period under the new rule.
+    pub into: Period,
+}
+
+/// The metered usage that a full table has evicted under one limit.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Forgotten {
+    /// The limit's name.
+    pub limit: String,
+    /// The dropped tokens.
+    pub tokens: u64,
+    /// The wall-clock time until which the last of these tokens would have been kept.
+    pub until: u64,
+}

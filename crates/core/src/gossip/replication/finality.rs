@@ -1,0 +1,123 @@
+//! Finds out which ended metered periods have all their counts, so that their usage is final.
+//!
+//! This takes two rounds of messages after a period has ended:
+//!
+//! 1. Each member sends [`Item::CountedUntil`] once it has sent all its counts and moves of that period.
+//! 2. A member that has not heard of a move may go on counting in a period whose tokens now belong to the ended one. So
+//!    each member sends [`Item::MovedUntil`] once it has the first message from all members, and with that all their
+//!    moves.
+//!
+//! Nothing is sent while no period ends. For *row*, *stay* and *move*, see the terms in `internals.rs`.
+
+use super::Replication;
+use crate::cluster::wire::Item;
+use crate::gossip::peers::{Flow, PeerIndex, Peers};
+use crate::model::algorithm::CLOCK_TOLERANCE;
+use crate::model::time::{Instant, Now};
+use crate::table::Entry;
+
+/// How far the two rounds have come. The times are wall-clock times, and cover the periods that have ended by then.
+#[derive(Debug, Default)]
+pub(super) struct Finality {
+    /// The latest end of a period that this node or a peer knows of.
+    wanted: u64,
+    /// This node has reported its counts up to this time.
+    reported: u64,
+    /// This node has the moves of all members up to this time.
+    moved: u64,
+    /// This node has the counts of all members up to this time.
+    complete: u64,
+    /// No further period becomes final before this instant, because nodes that have not started yet may have more
+    /// counts.
+    awaits_members_until: Instant,
+}
+
+impl Replication {
+    /// Returns the end of the entry's latest period that is over at `now`, or 0 if there is none.
+    pub fn last_end(entry: &Entry, now: Now) -> u64 {
+        entry.periods().ends().filter(|ends| *ends <= now.wall).max().unwrap_or(0)
+    }
+
+    /// Notes that a metered period has ended at the wall-clock time `ends`.
+    pub fn note_period_end(&mut self, ends: u64) {
+        self.finality.wanted = self.finality.wanted.max(ends);
+    }
+
+    /// Notes that some seeds of this joining node have not responded.
+    ///
+    /// If the node is alone and has a saved table, no period becomes final for `forget_after`.
+    pub fn await_members(&mut self, peers: &Peers, now: Now) {
+        if self.has_previous_table() && peers.membership().members() == 1 {
+            self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after);
+        }
+        if let Some(joining) = &mut self.joining {
+            joining.misses_seeds = true;
+        }
+    }
+
+    /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
+    pub fn take_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+        peers[peer].feed_mut().counted_until = until;
+        self.note_period_end(until);
+        self.report_all_soon();
+    }
+
+    /// Takes in a peer's [`Item::MovedUntil`].
+    pub fn take_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+        peers[peer].feed_mut().moved_until = until;
+        self.report_all_soon();
+    }
+
+    /// Makes the next tick report all counts. That tick then also calls [`Self::tell_counted_until`].
+    const fn report_all_soon(&mut self) {
+        self.reported_all = Instant::START;
+    }
+
+    /// Advances both rounds, and tells the peers of any progress. All counts must just have been reported.
+    pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
+        let Finality { wanted, reported, moved, complete, awaits_members_until } = &mut self.finality;
+        // A node that has stepped out still counts charges, and reports them only when it is a member again.
+        let may_lack_counts = now.at < *awaits_members_until
+            || peers.membership().may_be_smaller_side(now.at)
+            || peers.hears_node_outside(now.at);
+        if may_lack_counts {
+            return;
+        }
+
+        // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived
+        *reported = now.wall.min(*wanted);
+        *moved = now.wall.min(*moved);
+        *complete = now.wall.min(*complete);
+        *wanted = now.wall.saturating_add(CLOCK_TOLERANCE.0).min(*wanted);
+
+        let members: Vec<PeerIndex> = peers.all().filter(|peer| peers.member(*peer).is_some()).collect();
+        let has_met_all = members.len() + 1 == peers.membership().members();
+        // The times advance only after a recount has finished, because the recount delivers the counts of ended runs.
+        if peers.membership().is_settled() && has_met_all {
+            let counted = members.iter().map(|peer| peers[*peer].feed().counted_until);
+            *moved = counted.fold(*reported, u64::min).max(*moved);
+            let others = members.iter().filter(|peer| !peers[**peer].merges_stays());
+            *complete = others.map(|peer| peers[*peer].feed().moved_until).fold(*moved, u64::min).max(*complete);
+        }
+
+        for peer in peers.all() {
+            let link = &mut peers[peer];
+            if link.feed().flow() != Flow::Complete {
+                continue;
+            }
+            if link.feed().told_until != *reported {
+                link.feed_mut().told_until = *reported;
+                link.queue(&Item::CountedUntil(*reported));
+            }
+            if link.feed().told_moved_until != *moved {
+                link.feed_mut().told_moved_until = *moved;
+                link.queue(&Item::MovedUntil(*moved));
+            }
+        }
+    }
+
+    /// The wall-clock time up to which all members have reported their counts of ended periods.
+    pub const fn complete_until(&self) -> u64 {
+        self.finality.complete
+    }
+}

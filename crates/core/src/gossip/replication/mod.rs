@@ -1,0 +1,153 @@
+//! Brings the [counts](crate::crdt) of every run to every node.
+//!
+//! Each key has a PN-counter, in which a run writes its grants and refunds to its own *cells*. A run
+//! sends its changed cells in numbered *reports*. A node's *digest* says which reports of each run it has. Once all
+//! members have all reports of an ended run, its cells are *folded*: they are dropped, and their tokens stay in the
+//! usage. See also the terms in `internals.rs`.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `reports.rs` | sends this run's new counts to all peers, and takes in those of other runs |
+//! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
+//! | `finality.rs` | finds out which ended periods have all their counts |
+//! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
+//! | `saved_cells.rs` | merges the metered usage on the nodes' disks |
+//! | `unsent.rs` | adds the counts that this node could not send before it joined |
+//!
+//! [`Replication`] owns the state that these files share: the digest, the table's lineage, and the progress of a join.
+//! The counts themselves are in the entries of the table.
+
+mod catch_up;
+mod finality;
+mod joining;
+mod reports;
+mod saved_cells;
+#[cfg(test)]
+mod tests;
+mod unsent;
+
+use self::finality::Finality;
+use self::joining::Joining;
+pub use self::reports::has_announcement;
+use crate::cluster::membership::List;
+use crate::crdt::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
+use crate::gossip::peers::{PeerIndex, Peers};
+use crate::model::time::{Instant, Nanos, Now};
+
+/// A node takes no more runs from peers once it knows this many.
+const RUNS_MAX: usize = 4 * RUNS_KEPT;
+
+/// The state of a node's exchange of counts.
+#[derive(Debug)]
+pub struct Replication {
+    runs: Runs,
+    /// The index of this node's run in `runs`.
+    own: RunIndex,
+    /// The serial number of the last cell that this node has begun.
+    serial: u32,
+    /// Where the counts in the table come from.
+    lineage: Lineage,
+    /// The progress of this node's join. `None` once the node has a table.
+    joining: Option<Joining>,
+    /// The parts of the restored snapshot with counts that the cluster may lack.
+    unsent: Vec<unsent::UnsentPart>,
+    /// When the counts of slow limits were last reported, and when all counts were.
+    reported_slow: Instant,
+    reported_all: Instant,
+    /// Before this instant, the keys' levels may lack old grants of peers. See [`Self::note_missed_counts`].
+    levels_current_from: Instant,
+    /// The report whose confirmation time is being measured: when it was sent, and its number.
+    measured: Option<(Instant, u64)>,
+    /// How long each measured report took until all members had confirmed it.
+    converged: Vec<Nanos>,
+    finality: Finality,
+}
+
+/// The length of each stage in which a node forgets a reset, see [`crate::crdt::reset`]. A stage is long enough for
+/// every member to hear of the stage before.
+pub const fn reset_stage(peers: &Peers) -> Nanos {
+    peers.pace().forget_after.times(2)
+}
+
+impl Replication {
+    /// Creates the state for the run `own`. A node without a cluster has its table from the start.
+    pub fn new(own: &RunId, clustered: bool) -> Self {
+        let mut runs = Runs::default();
+        Self {
+            own: runs.index(own),
+            runs,
+            serial: 0,
+            lineage: Lineage::default(),
+            joining: clustered.then(Joining::default),
+            unsent: Vec::new(),
+            reported_slow: Instant::START,
+            reported_all: Instant::START,
+            levels_current_from: Instant::START,
+            measured: None,
+            converged: Vec::new(),
+            finality: Finality::default(),
+        }
+    }
+
+    /// The runs whose counts this node knows.
+    pub const fn runs(&self) -> &Runs {
+        &self.runs
+    }
+
+    /// The index of this node's run.
+    pub const fn own(&self) -> RunIndex {
+        self.own
+    }
+
+    pub const fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// Whether the node's table is complete. The table is incomplete while the node joins.
+    pub const fn has_table(&self) -> bool {
+        self.joining.is_none()
+    }
+
+    /// Returns this node's index for a run that a peer names.
+    ///
+    /// If the run is new and this node already knows too many runs, the result is an index that belongs to no run.
+    pub fn learn_run(&mut self, id: &RunId) -> RunIndex {
+        if self.runs.len() < RUNS_MAX { self.runs.index(id) } else { self.runs.find(id).unwrap_or_default() }
+    }
+
+    /// Notes that the cluster's table includes the counts of these earlier clusters.
+    pub fn include_ancestors(&mut self, ancestors: &[(u64, u64)]) {
+        self.lineage.include(ancestors.iter().copied());
+    }
+
+    /// This node's digest of the runs that have ended, and whose counts some member may lack.
+    pub fn ended(&self, list: &List, now: Instant) -> Vec<Progress> {
+        let open = self.runs.progress(now).filter(|of| of.forgotten_in.is_none());
+        open.filter(|of| !list.has(&of.run.node, of.run.number)).collect()
+    }
+
+    /// Notes that all members of `list` have all counts of the runs that have ended. Those runs are folded at once,
+    /// unless the list has a silent run.
+    pub fn settle(&mut self, list: &List, now: Instant) {
+        // No run is folded while the list has a run that was ended for its silence. That run may come back, and all
+        // cells are then needed to tell which of its tokens are new.
+        self.runs.settle(|run| list.has(&run.node, run.number), !list.has_silent(now), now);
+    }
+
+    /// Begins a recount that also compares the settled runs, if `peer` is a member from another side of a partition.
+    ///
+    /// A node from another side usually has to rejoin, and copies the table. But a joining node that meets both sides
+    /// merges their lists. That can make members of runs that lack what the other side has settled.
+    pub fn compare_with_other_side(&mut self, peers: &mut Peers, peer: PeerIndex, now: Instant) {
+        let has_diverged = peers.member(peer).is_some_and(|member| peers.membership().has_diverged(&member.status));
+        if has_diverged && self.runs.reopen() {
+            peers.membership_mut().restart_recount(now);
+        }
+    }
+
+    /// Forgets the runs and the unsent counts that have expired.
+    pub fn expire(&mut self, now: Now) {
+        self.runs.expire(now.at);
+        self.expire_unsent(now);
+    }
+}

@@ -1,0 +1,354 @@
+//! Sends this run's new counts to all peers in numbered reports, and takes in the counts of other runs.
+
+use std::sync::Arc;
+
+use crdts::Dot;
+
+use super::{Replication, reset_stage};
+use crate::cluster::membership::{Membership, Peer};
+use crate::cluster::wire::{KeyItem, Reports};
+use crate::crdt::{Cell, CellUpdate, Counted, Reporter, RunIndex, Runs};
+use crate::gossip::peers::{Flow, Gap, PeerIndex, Peers};
+use crate::metering::Numbered;
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
+use crate::model::pace::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
+use crate::model::time::{Instant, Nanos, Now};
+use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
+
+/// A silent peer gets no more reports once it has left this many bytes unconfirmed.
+pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
+/// The most measurements of confirmation times that are kept until the caller takes them.
+const CONVERGED_MAX: usize = 1000;
+
+impl Replication {
+    /// Reports the counts that are due on this tick. If `is_leaving` is true, all counts are reported.
+    pub fn report_due(&mut self, peers: &mut Peers, table: &Table, is_leaving: bool, now: Now) {
+        let urgency = if now.at.since(self.reported_all) >= REPORT_ALL_EVERY || is_leaving {
+            self.reported_all = now.at;
+            self.reported_slow = now.at;
+            if is_leaving { Urgency::All } else { Urgency::Regular }
+        } else if now.at.since(self.reported_slow).plus(peers.pace().interval) >= REPORT_SLOW_WITHIN {
+            self.reported_slow = now.at;
+            Urgency::Soon
+        } else {
+            Urgency::Urgent
+        };
+        self.report(peers, table, urgency, now);
+        if urgency >= Urgency::Regular && peers.membership().table().is_some() {
+            self.tell_counted_until(peers, now);
+        }
+        self.note_confirmed(peers, now.at);
+    }
+
+    /// Reports the counts of that urgency to all peers.
+    pub fn report(&mut self, peers: &mut Peers, table: &Table, urgency: Urgency, now: Now) {
+        if peers.membership().table().is_none() {
+            return;
+        }
+        for peer in peers.all() {
+            if peers[peer].feed().flow() != Flow::Stopped && peers.member(peer).is_none() {
+                peers[peer].feed_mut().stop();
+            }
+        }
+        for mut shard in table.each_shard() {
+            self.add_to_report(peers, &mut shard, urgency, now);
+        }
+        self.end_report(peers);
+        let last = self.runs.complete(self.own);
+        if peers.membership().members() > 1 && last > self.runs.stable(self.own) {
+            self.measured.get_or_insert((now.at, last));
+        }
+    }
+
+    /// Reports the counts of a key at once, because the next item to a peer depends on them. `shard` is the key's
+    /// shard.
+    pub fn report_key(&mut self, peers: &mut Peers, shard: &mut Shard, key: KeyId, now: Now) {
+        shard.note_urgent(key);
+        self.add_to_report(peers, shard, Urgency::Urgent, now);
+        self.end_report(peers);
+    }
+
+    /// Adds the counts of a shard to the next report. [`Self::end_report`] must follow.
+    ///
+    /// Stops the reports to each peer whose backlog is too large. Unless `urgency` is `All`, grants that have been
+    /// refilled may be dropped, and barely used keys may wait for a later report.
+    pub fn add_to_report(&mut self, peers: &mut Peers, shard: &mut Shard, urgency: Urgency, now: Now) {
+        let Some(keys) = shard.take_dirty(urgency) else { return };
+        for peer in peers.all() {
+            let most = if peers.is_live(peer, now.at) { peers.backlog_max() } else { SILENT_BACKLOG_MAX };
+            if peers[peer].backlog() > most {
+                peers[peer].feed_mut().stop();
+            }
+        }
+        if peers.live_members(now.at).count() + 1 < peers.membership().members() {
+            self.note_missed_counts(now.at);
+        }
+
+        let may_drop = !shard.is_closed() && urgency != Urgency::All && now.at >= self.levels_current_from;
+        let report = self.runs.complete(self.own) + 1;
+        let heard = peers.membership().heard_all();
+        let has_left = peers.membership().has_left();
+        let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard, has_left };
+        let mut sender = Sender::new(peers, &self.runs);
+
+        for (key, listed) in keys {
+            let Some(entry) = shard.find(key, now) else { continue };
+            if may_drop {
+                entry.drop_refilled(now);
+                let may_wait = listed == Urgency::Regular && urgency == Urgency::Regular;
+                if may_wait && entry.is_barely_used(REPORT_ALL_EVERY, now) {
+                    shard.postpone(key);
+                    continue;
+                }
+            }
+
+            let is_metadata_due = take_metadata_due(entry, self.own);
+            if is_metadata_due && let Some(item) = entry.cancellations_item() {
+                sender.send((key, &entry.rule), &item);
+            }
+            if is_metadata_due && let Some(name) = entry.name() {
+                // The moves must be sent before the name. The name may announce a new plan, and a peer without the
+                // moves would make a move of its own for that change.
+                entry.edit_periods_only(|periods, _| {
+                    periods.report_moves(|one| sender.send((key, one.target().rule), &one.item()));
+                });
+                sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
+            }
+
+            if entry.has_history() {
+                let reset = entry.reset().mark_to_send(now.at);
+                let mut send = |rule: &Arc<Rule>, cell: Cell| {
+                    let count = CellUpdate { cell, increase: Some(cell.counted), missing: Amount::ZERO, reset };
+                    sender.send((key, rule), &KeyItem::CellUpdate(count));
+                };
+                entry.edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
+            }
+            entry.report(&mut reporter, now, |entry, count| {
+                sender.send((key, &entry.rule), &KeyItem::CellUpdate(count))
+            });
+        }
+
+        if sender.has_sent {
+            self.runs.note(self.own, report);
+        }
+    }
+
+    /// Notes that this node's levels may lack peers' grants, because a member is silent or the process was paused.
+    ///
+    /// A node usually drops unreported grants once the key's bucket is full again. Now a bucket may only seem full, so
+    /// no grants are dropped until the missing ones have had time to arrive.
+    pub const fn note_missed_counts(&mut self, now: Instant) {
+        self.levels_current_from = now.plus(REPORT_ALL_EVERY.times(2));
+    }
+
+    /// Completes the report, if it has any counts.
+    pub fn end_report(&mut self, peers: &mut Peers) {
+        let gap = Gap { run: self.own, after: self.runs.complete(self.own), until: self.runs.highest(self.own) };
+        if gap.until > gap.after {
+            self.runs.advance(Dot::new(self.own, gap.until));
+            for peer in peers.all() {
+                if peers[peer].feed().flow() == Flow::Complete {
+                    peers[peer].queue_reported(gap, &self.runs);
+                }
+            }
+        }
+    }
+
+    /// Notes the last report that all members have confirmed, and how long they took.
+    fn note_confirmed(&mut self, peers: &Peers, now: Instant) {
+        let members = peers.all().filter(|peer| peers.member(*peer).is_some());
+        let confirmed: Vec<u64> = members.filter_map(|peer| peers[peer].feed().confirmed()).collect();
+        if confirmed.len() + 1 < peers.membership().members() {
+            return;
+        }
+        let stable = confirmed.into_iter().min().unwrap_or(u64::MAX).min(self.runs.complete(self.own));
+        self.runs.set_stable(self.own, stable);
+        if let Some((sent, _)) = self.measured.take_if(|(_, report)| *report <= stable) {
+            self.converged.truncate(CONVERGED_MAX - 1);
+            self.converged.push(now.since(sent));
+        }
+    }
+
+    /// Returns the measurements since the last call. Each is the time until all members had confirmed a sampled report.
+    pub fn take_converged(&mut self) -> Vec<Nanos> {
+        std::mem::take(&mut self.converged)
+    }
+
+    /// What the header of a message to that peer says about reports.
+    pub fn header_for(&self, peers: &Peers, peer: PeerIndex) -> Reports {
+        let theirs = peers.shares_counts(peer).then(|| peers[peer].run_id());
+        let confirmed = theirs.map(|run| (run.number, self.runs.complete_of(&run)));
+        Reports { run: peers.membership().run(), stable: self.runs.stable(self.own), confirmed }
+    }
+
+    /// Takes in what the header of a peer's message says about reports.
+    pub fn take_header(&mut self, peers: &mut Peers, peer: PeerIndex, reports: Reports) {
+        if !peers.shares_counts(peer) {
+            return;
+        }
+        if let Some(run) = self.runs.find(&peers[peer].run_id()) {
+            self.runs.set_stable(run, reports.stable);
+        }
+        if let Some((_, confirmed)) = reports.confirmed.filter(|(run, _)| *run == peers.membership().run()) {
+            peers[peer].feed_mut().confirm(confirmed);
+        }
+    }
+
+    /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.
+    pub fn take_reported(&mut self, peers: &Peers, peer: PeerIndex, gap: Gap) {
+        if !peers.shares_counts(peer) {
+            return;
+        }
+        let Some(run) = self.reporter(peers, peer, gap.run) else { return };
+        if self.runs.complete(run) >= gap.after {
+            self.runs.advance(Dot::new(run, gap.until));
+        }
+    }
+
+    /// Applies a cell that a peer has reported for a key. `rule` is the key's rule at the peer, and `shard` is the
+    /// key's shard.
+    ///
+    /// Returns `None` for a rejected or already known cell. Otherwise passes the key's entry to `visit`, and returns
+    /// whether the key's level has risen.
+    pub fn take_count(
+        &mut self,
+        (peers, peer): (&Peers, PeerIndex),
+        shard: &mut Shard,
+        (key, rule): (KeyId, &Arc<Rule>),
+        mut count: CellUpdate,
+        now: Now,
+        visit: impl FnOnce(&mut Entry),
+    ) -> Option<bool> {
+        let member = peers.member(peer).filter(|member| peers.membership().shares_table_with(member))?;
+        let run = self.reporter(peers, peer, count.cell.run)?;
+        count.cell.run = run;
+        if !self.runs.may_lack(&count.cell) {
+            return None;
+        }
+
+        let complete = self.runs.complete(run);
+        self.runs.note(run, count.cell.report);
+        let closed = peers.membership().closed_for(member);
+        let rule =
+            &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.cell.part) } else { Arc::clone(rule) };
+
+        let stay = Numbered { rule, part: count.cell.part };
+        let holder = shard.holder_of_cell(key, stay, &count.cell, now);
+        // The cell may belong to another of the key's counts than the one that the peer has named. Each count has its
+        // own resets, so the peer's reset mark is ignored in that case.
+        let has_moved = holder != key;
+        let key = holder;
+        let index = shard.index_for(key, rule, now);
+        if count.cell.counted.granted > 0 && !shard.at_touched(index).running().excludes(stay, now) {
+            shard.note_latest(index);
+        }
+
+        let entry = shard.at_touched(index);
+        if count.cell.is_restored {
+            self.fold_like_sender(entry, peers.membership(), member, now.at);
+        }
+
+        let before = entry.levels(now).total;
+        entry.spare_rows(count.reset, rule);
+        let survives_resets = has_moved
+            || entry.follow_reset(count.reset, reset_stage(peers), now)
+            || entry.cancelled_until(rule, count.cell.part, now) == 0;
+        if survives_resets {
+            let rule = if peers[peer].ignores_cancellations() { &entry.periods().skip_cancelled(stay) } else { rule };
+            entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
+        }
+        if entry.periods().is_cancelled(stay) {
+            // the peer may have evicted the key, and forgotten the reset
+            entry.rename();
+        }
+
+        visit(entry);
+        let level = entry.levels(now).total;
+        let tally = entry.tally;
+        let is_announcing = has_announcement(entry);
+        if !entry.rule.is_sliced() && level < before {
+            shard.tallies().note_debt(tally, -level);
+        }
+        if is_announcing {
+            shard.note_urgent(key);
+        }
+        Some(level > before)
+    }
+
+    /// Drops the entry's cells of the runs that `sender` has folded, without waiting for the sweep.
+    ///
+    /// A restored cell, from an import or a snapshot, states the sender's base usage. That includes the tokens of
+    /// folded runs, so they would count twice if this node still had their cells.
+    fn fold_like_sender(&self, entry: &mut Entry, membership: &Membership, sender: &Peer, now: Instant) {
+        // A node imports only after it has settled its recount. If that is the recount that this node has yet to
+        // settle, the sender has already folded the runs that are no longer members.
+        let list = membership.list();
+        let has_folded_ended = membership.may_have_settled_first(sender) && !list.has_silent(now);
+        let is_member = |run| self.runs.id(run).is_some_and(|id| list.has(&id.node, id.number));
+        let is_folded_at_sender = |run| has_folded_ended && !is_member(run);
+        entry.retain_cells(|cell| !self.runs.is_folded(cell.run) && !is_folded_at_sender(cell.run));
+    }
+
+    /// The run that a peer names by `number`, if the peer may send that run's counts. A member may only send its own
+    /// counts, and the counts of runs that have ended.
+    fn reporter(&self, peers: &Peers, peer: PeerIndex, number: RunIndex) -> Option<RunIndex> {
+        let run = peers[peer].run_of(number)?;
+        let id = self.runs.id(run)?;
+        let is_peers_run = peers[peer].is_run(&id.node, id.number);
+        let may_send = is_peers_run || !peers.membership().list().has(&id.node, id.number);
+        may_send.then_some(run)
+    }
+}
+
+/// Queues the items of a report for all peers that get reports.
+struct Sender<'a> {
+    peers: &'a mut Peers,
+    runs: &'a Runs,
+    has_sent: bool,
+}
+
+impl<'a> Sender<'a> {
+    fn new(peers: &'a mut Peers, runs: &'a Runs) -> Self {
+        Self { peers, runs, has_sent: false }
+    }
+
+    fn send(&mut self, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem) {
+        self.has_sent = true;
+        for peer in self.peers.all() {
+            let link = &mut self.peers[peer];
+            match (link.feed().flow(), item) {
+                (Flow::Stopped, _) => {}
+                (Flow::CatchingUp, KeyItem::CellUpdate(count)) => {
+                    link.queue_cells(
+                        key,
+                        rule,
+                        KeyItem::CellUpdate(CellUpdate { increase: None, ..*count }),
+                        self.runs,
+                    );
+                }
+                _ => link.queue_cells(key, rule, item.clone(), self.runs),
+            }
+        }
+    }
+}
+
+/// Returns whether the peers may lack a metered key's name, moves or cancellations. `own` is this node's run.
+///
+/// These are sent with a run's first report of the key in each period, with late counts of an ended period, and after
+/// a change.
+fn take_metadata_due(entry: &mut Entry, own: RunIndex) -> bool {
+    let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
+    let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
+    let was_renamed = entry.flags.set(Flag::Renamed, false);
+    is_first || is_late || was_renamed
+}
+
+/// Whether the entry has an unreported change of zero tokens.
+///
+/// Such a change only makes the next report include the key, so that the peers learn of a reset or of a window's later
+/// end.
+pub fn has_announcement(entry: &Entry) -> bool {
+    entry.pending().any(|pending| pending.counted == Counted::default())
+}

@@ -1,0 +1,94 @@
+//! One pull of a peer's records.
+//!
+//! A pull compares the digests. If they differ, it asks for one part of the records after the other. A starting node
+//! divides the buckets into *lanes*, and asks for a part of each at the same time.
+
+use std::ops::Range;
+
+use super::message::{Cursor, Label, Message};
+use super::{LIMITS_BUCKET, Records};
+use crate::model::time::Instant;
+
+/// The lanes of a starting node. Their first parts have the plans of about 200,000 keys.
+const LANES: u8 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Comparing,
+    /// The digests differ. Only one pull fetches at a time, because all peers would send the same records.
+    Queued,
+    Fetching,
+    /// This node has all records that the peer had when the pull began.
+    Finished,
+}
+
+#[derive(Debug)]
+pub(super) struct Pull<P> {
+    pub peer: P,
+    pub step: Step,
+    /// When the pull last sent a request or got a response.
+    pub since: Instant,
+    /// The label of the peer's first response. A peer that sends none can't serve several lanes.
+    pub first_label: Option<Label>,
+    pub number: u64,
+    /// For each lane, whether it has further parts.
+    lanes: Vec<bool>,
+}
+
+impl<P> Pull<P> {
+    /// Begins a pull, and returns it with its first request.
+    pub fn begin(records: &Records, peer: P, number: u64, now: Instant) -> (Self, Vec<u8>) {
+        let request = Message::Compare(records.digest()).with_label(Label { pull: number, ..Label::default() });
+        (Self { peer, step: Step::Comparing, since: now, first_label: None, number, lanes: Vec::new() }, request)
+    }
+
+    /// Lets a queued pull fetch, and returns the first request of each lane.
+    pub fn fetch(&mut self, records: &Records, is_starting: bool, now: Instant) -> Vec<Vec<u8>> {
+        debug_assert_eq!(self.step, Step::Queued);
+        let lanes = if is_starting && self.first_label.is_some() { LANES } else { 1 };
+        self.lanes = vec![true; lanes.into()];
+        self.step = Step::Fetching;
+        self.since = now;
+        // the last lane has the limits, to which the settings of keys refer
+        (0..lanes).rev().map(|lane| self.request(records, lane, Cursor::at(self.buckets(lane).start))).collect()
+    }
+
+    /// Takes the peer's response, which says where to continue. Returns the next request, if there is one.
+    pub fn take_response(
+        &mut self,
+        records: &Records,
+        label: Option<Label>,
+        next: Option<Cursor>,
+        now: Instant,
+    ) -> Option<Vec<u8>> {
+        // on a slow link, this pull's responses wait behind those of an earlier one
+        self.since = now;
+        if label.is_some_and(|label| label.pull != self.number) {
+            return None;
+        }
+        if self.step == Step::Comparing {
+            self.first_label = label;
+            self.step = if next.is_some() { Step::Queued } else { Step::Finished };
+            return None;
+        }
+        let lane = label.unwrap_or_default().lane;
+        *self.lanes.get_mut(usize::from(lane))? = next.is_some();
+        if !self.lanes.contains(&true) {
+            self.step = Step::Finished;
+        }
+        Some(self.request(records, lane, next?))
+    }
+
+    fn request(&self, records: &Records, lane: u8, cursor: Cursor) -> Vec<u8> {
+        Message::pull(records, self.buckets(lane), cursor).with_label(Label {
+            pull: self.number,
+            lane,
+            is_starting: false,
+        })
+    }
+
+    fn buckets(&self, lane: u8) -> Range<usize> {
+        let start_of = |lane: u8| usize::from(lane) * (LIMITS_BUCKET + 1) / self.lanes.len();
+        start_of(lane)..start_of(lane + 1)
+    }
+}

@@ -1,0 +1,148 @@
+//! Makes the [`records`](crate::model::records) that ban keys, either on request or automatically after repeated denials.
+//!
+//! For automatic bans, each denial of a key is counted as a grant of one token under a second, hidden key. That key
+//! has an expiring counter. It is replicated like any other key, so the denials at all nodes add up.
+
+use std::sync::Arc;
+
+use crate::model::amount::Amount;
+use crate::model::decision::{Check, CheckError, Decision, LimitRef, validate};
+use crate::model::key::{KeyHash, KeyId};
+use crate::model::limit::rate::Rate;
+use crate::model::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
+pub use crate::model::records::Author;
+use crate::model::records::{BANS_MAX, Record, Records};
+use crate::model::time::{Nanos, Now};
+use crate::requests::pool::has_room;
+use crate::table::Shard;
+
+/// Why a key was not banned.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BanError {
+    /// The limit or the key is invalid.
+    #[error(transparent)]
+    Check(#[from] CheckError),
+    /// There is no room for another ban.
+    #[error("{0} keys are banned already; lift some bans, or deny whole networks in a rule")]
+    Full(usize),
+}
+
+/// Automatic bans, and those of applications, are only added while there are fewer bans than this. So a flood of them
+/// leaves room for an administrator's bans.
+const AUTOMATIC_MAX: usize = BANS_MAX / 2;
+
+/// Builds the record that bans `key` for `time`, in place of any earlier ban. The record is not stored yet.
+///
+/// # Errors
+/// [`BanError`].
+pub fn prepare(
+    limits: &Limits,
+    all: &Records,
+    limit: LimitRef<'_>,
+    key: &str,
+    time: Nanos,
+    author: Author,
+    now: Now,
+) -> Result<Record, BanError> {
+    validate(key, 0)?;
+    if limit.origin() == Origin::Configured {
+        limits.find(limit.name()).ok_or_else(|| CheckError::unknown_limit(limit.name()))?;
+    }
+
+    let is_full = match author {
+        Author::Administrator => all.counts().bans >= BANS_MAX,
+        Author::Program => !has_automatic_room(all, limit),
+    };
+    if is_full && all.get(limit.ban_of(key), now).is_none() {
+        return Err(BanError::Full(all.counts().bans));
+    }
+    Ok(ban_for(all, limit, key, time, author, now))
+}
+
+/// Whether there is room for another ban under `limit`, within `AUTOMATIC_MAX`.
+///
+/// The limits share that room as a pool, so a flood of bans under one limit leaves room for the others. All limits that
+/// requests define are one user of the pool, because a caller can make up any number of names.
+fn has_automatic_room(all: &Records, limit: LimitRef<'_>) -> bool {
+    let bans = all.counts().bans;
+    let name = (limit.origin() == Origin::Configured).then(|| limit.name());
+    // `bans_under` is slow, because it locks each bucket of the records. The first test avoids that call if there would
+    // be room even with all bans under this limit.
+    if has_room(bans, bans, AUTOMATIC_MAX) {
+        return true;
+    }
+    bans < AUTOMATIC_MAX && has_room(all.bans_under(name), bans, AUTOMATIC_MAX)
+}
+
+fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author, now: Now) -> Record {
+    all.make(limit.ban_of(key), vec![author as u8], Some(now.wall_millis() + time.as_millis_ceil()), now)
+}
+
+/// The record that lifts the ban of a key, if it has one.
+pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
+    all.get(limit.ban_of(key), now).map(|_| all.make(limit.ban_of(key), Vec::new(), Some(0), now))
+}
+
+/// The id under which the denials of `key` are counted.
+pub(crate) const fn denials_of(key: KeyHash) -> KeyId {
+    KeyId(!key.main_count().0)
+}
+
+/// Counts the denials of one key.
+pub(crate) struct DenialCounter {
+    id: KeyId,
+    ban: Ban,
+    /// The rule of the hidden key. Its origin is `Inline`, so eviction treats the counters as a separate limit. A flood
+    /// of denials then evicts counters, and not the keys of the real limit.
+    rule: Arc<Rule>,
+}
+
+impl DenialCounter {
+    /// The counter of `key`, whose rule is `rule`. `None` if the rule bans no keys, or if the key is banned.
+    pub fn new(key: KeyHash, rule: &Rule) -> Option<Self> {
+        let ban = rule.spec().ban?;
+        if rule.banned_until().is_some() {
+            return None;
+        }
+        let period = if rule.is_concurrency() { rule.spec().lease_ttl } else { rule.rate().period() };
+        let rate = Rate::new(ban.after, period).ok()?;
+        let spec = RuleSpec { accuracy: Accuracy::Gossip, ..RuleSpec::new(Algorithm::ExpiringCounter, rate) };
+        Some(Self { id: denials_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
+    }
+
+    /// Counts a denial, and returns whether the key has now been denied often enough for a ban.
+    ///
+    /// `shard` must be the shard of the id that [`denials_of`] returns for the key.
+    pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
+        let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
+        if let Some(index) = shard.index_of(self.id) {
+            shard.grant(index, 1, Amount::TOKEN, levels, 1, now);
+        }
+        shard.note_urgent(self.id);
+        levels.remaining() <= 1
+    }
+
+    /// Builds the record that bans the key of `check`, if there is room for another ban. Also extends `retry_after` and
+    /// `reset_after` in `decision` to the end of the ban.
+    pub fn ban(&self, all: &Records, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
+        if !has_automatic_room(all, check.limit) {
+            return None;
+        }
+        decision.retry_after = decision.retry_after.max(self.ban.time);
+        decision.reset_after = decision.reset_after.max(self.ban.time);
+        Some(ban_for(all, check.limit, check.key, self.ban.time, Author::Program, now))
+    }
+}
+
+/// Resets a key's counter of denials, which has the id `id`.
+///
+/// A node with peers passes `reset_stage` (see `reset.rs`), and reports the reset to them. A node without peers passes
+/// `None`.
+pub(crate) fn forget_denials(shard: &mut Shard, id: KeyId, reset_stage: Option<Nanos>, now: Now) {
+    let Some(entry) = shard.find(id, now) else { return };
+    match reset_stage {
+        Some(_) => entry.make_reset(reset_stage, now),
+        None => entry.fill(now),
+    }
+    shard.note_urgent(id);
+}

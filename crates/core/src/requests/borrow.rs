@@ -1,0 +1,313 @@
+//! Searches for tokens at peers. `lend.rs` has the side of the peer that is asked.
+//!
+//! A *search* asks more and more peers for *pieces* of their slices, until this node's slice has enough tokens. The
+//! *partners* of a node are the members that can exchange pieces with it now. A piece is *in transit* while it is on
+//! its way between two nodes.
+
+use std::sync::Arc;
+
+use super::Limiter;
+use super::lend::take_piece;
+use super::small_limits::SmallLimits;
+use crate::cluster::wire::{KeyItem, Piece};
+use crate::escrow::policy;
+use crate::escrow::portion::Portion;
+use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
+use crate::gossip::peers::{PeerIndex, Peers};
+use crate::gossip::replication::has_announcement;
+use crate::gossip::replication::{Replication, reset_stage};
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
+use crate::model::time::{Instant, Nanos, Now};
+use crate::table::{Entry, Flag, Levels, Shard};
+
+/// A search under a small limit (one with fewer tokens than members) first asks the members that own the key. It also
+/// asks up to this many nodes that have most recently granted tokens of the key.
+const LAST_GRANTORS: usize = 5;
+
+/// Sends the messages of searches, and handles the responses. The state of each search is in its key's entry, see
+/// [`crate::escrow::Search`].
+pub struct Searcher<'a> {
+    peers: &'a mut Peers,
+    replication: &'a Replication,
+}
+
+impl<'a> Searcher<'a> {
+    pub const fn new(peers: &'a mut Peers, replication: &'a Replication) -> Self {
+        Self { peers, replication }
+    }
+
+    /// Begins the searches that requests have asked for, and continues those whose responses are overdue. Also requests
+    /// a recount if a search shows that a limit is small, or is small no longer.
+    ///
+    /// Returns the keys whose search has ended at once, for example because there is no peer to ask.
+    pub fn begin_all(&mut self, limiter: &Limiter, small: &mut SmallLimits, now: Now) -> Vec<KeyId> {
+        let mut keys = limiter.take_wanted();
+        let partners = self.peers.partners(now.at);
+        keys.retain(|key| {
+            let mut shard = limiter.table.lock(*key);
+            let portion = Arc::clone(shard.portion());
+            let catalog = Arc::clone(shard.catalog());
+            let Some(entry) = shard.find(*key, now) else { return false };
+            if entry.search_mut().skip_responses() {
+                self.go_on(entry, now);
+                return entry.search().is_idle();
+            }
+            small.notice(&entry.rule, &portion, &catalog, self.peers.membership_mut());
+            entry.search_mut().begin(now.at);
+            let is_running = self.ask_likely(entry, &portion, &partners, now) || self.ask_some(entry, &partners, now);
+            !is_running
+        });
+        keys
+    }
+
+    /// Takes in a piece that a peer has cut under `rule`. `shard` is the key's shard. Returns whether this node has
+    /// kept the piece.
+    ///
+    /// If the piece is the response to a search, that search goes on, even if the piece is dropped.
+    pub fn take_piece(
+        &mut self,
+        peer: PeerIndex,
+        shard: &mut Shard,
+        (key, rule): (KeyId, &Arc<Rule>),
+        piece: &Piece,
+        now: Now,
+    ) -> bool {
+        // A piece is dropped unless the sender's slices come from the same recount as this node's. Its tokens are not
+        // lost, because a recount makes all slices anew from the counts.
+        let is_kept = self.peers.shares_division(peer);
+        if is_kept {
+            let entry = shard.entry_for(key, rule, now);
+            entry.spare_rows(piece.reset, rule);
+            let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
+            take_piece(entry, piece, rule, is_current, now);
+            if has_announcement(entry) {
+                shard.note_urgent(key);
+            }
+            shard.note_surplus(key, now);
+        }
+        if let Some(entry) = shard.find(key, now)
+            && let Some(left) = piece.left
+        {
+            let is_useful = is_kept && policy::is_useful(rule, piece.share, piece.amount);
+            self.take_response(entry, is_useful, left, now);
+        }
+        is_kept
+    }
+
+    /// Processes the response of a peer that still holds `left` tokens. `is_useful` says whether the response has
+    /// brought a useful piece.
+    ///
+    /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers. Also
+    /// drops a central store's level if all members can be reached.
+    pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+        // While the entry has a central store's level, the slice may spend only its share of that level. A search could
+        // then collect all tokens, and the request would still be denied. So drop that level if all members can be
+        // reached. The peer has reported its grants before this response, and any such update drops the level too.
+        let reaches_all = || self.peers.partners(now.at).len() + 1 == self.peers.membership().members();
+        if entry.stored().is_some() && reaches_all() {
+            entry.forget_stored();
+        }
+        let own = entry.levels(now).own;
+        if entry.search_mut().take_response(is_useful, left, own) {
+            self.go_on(entry, now);
+        }
+    }
+
+    /// Ends a search that has found enough, or else asks more peers.
+    fn go_on(&mut self, entry: &mut Entry, now: Now) {
+        let own = entry.levels(now).own;
+        if entry.search_mut().has_succeeded(own) {
+            self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
+        } else {
+            self.ask_some(entry, &self.peers.partners(now.at), now);
+        }
+    }
+
+    /// Ends the entry's search if a peer has left it without a response for so long that it counts as silent.
+    pub fn time_out(&self, entry: &mut Entry, now: Instant) {
+        if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_response_timeout(now)) {
+            entry.search_mut().abandon_responses();
+            self.end(entry, Nanos::ZERO, now);
+            entry.search_mut().note_unanswered();
+        }
+    }
+
+    /// Begins the search for a key of a small limit, which has fewer tokens than the cluster has members.
+    ///
+    /// The key's tokens are most likely at the few members that own the key, or at the nodes that have recently granted
+    /// them. Returns false if the limit is not small, or if there is no such peer to ask.
+    fn ask_likely(&mut self, entry: &mut Entry, portion: &Portion, partners: &[PeerIndex], now: Now) -> bool {
+        let mut names = portion.holders(entry.key, &entry.rule);
+        if names.is_empty() {
+            return false;
+        }
+        let mut cells: Vec<_> = entry.counter().cells().filter(|cell| cell.run != self.replication.own()).collect();
+        cells.sort_by_key(|cell| std::cmp::Reverse(cell.changed));
+        let grantors = cells.iter().filter_map(|cell| self.replication.runs().id(cell.run));
+        names.extend(grantors.map(|run| &*run.node).take(LAST_GRANTORS));
+        let likely = self.peers.among(partners, &names);
+        self.ask(entry, &likely, true, now);
+        !likely.is_empty()
+    }
+
+    /// Asks the next peers of a search. Returns false if the search has ended instead.
+    ///
+    /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails,
+    /// which may begin a throttle.
+    fn ask_some(&mut self, entry: &mut Entry, partners: &[PeerIndex], now: Now) -> bool {
+        let Levels { own, total } = entry.levels(now);
+        let membership = self.peers.membership();
+        let need = entry.search().need();
+        // a silent member may hold tokens, and during a recount some tokens are in no slice
+        let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
+        // The peers have reported their grants with their responses, so the level is current. If it still has enough
+        // tokens, the search has missed some that were in transit or held back, or it has asked for too few.
+        let has_missed =
+            is_level_reliable(entry, membership.members(), now.at) && need > Amount::ZERO && total.covers(need);
+
+        let search = entry.search_mut();
+        let trip = self.peers.longest_trip(partners.iter().copied());
+        search.note_available(partners.len(), are_all);
+        // unless all members can be asked, the tokens may be out of reach, so one more round has to do
+        let may_repeat = are_all || !search.has_repeated();
+        if has_missed && may_repeat {
+            search.repeat_if_done(partners.len(), trip, now.at);
+        }
+
+        let next = self.next_peers(entry, partners, now);
+        let search = entry.search_mut();
+        let expects_responses = search.has_late_responses() && !partners.is_empty();
+        if next.is_empty() && expects_responses {
+            search.await_late_responses();
+            return true;
+        }
+
+        if next.is_empty() {
+            if let Some(seen) = search.note_failure(are_all.then_some(own), now.at) {
+                // If less than one token is left, the level is accurate enough to use. Unlike the peers' responses, it
+                // also includes the fractions of a token that are in transit.
+                let unseen = if total < need && need <= Amount::TOKEN { total - seen } else { Amount::ZERO };
+                self.begin_throttle(entry, Found { seen, unseen: unseen.max(Amount::ZERO) }, trip, now.at);
+            }
+            self.end(entry, trip, now.at);
+            // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
+            // this process was suspended, all peers seem silent until their messages have been read.
+            if self.peers.live_members(now.at).count() + 1 < membership.members() {
+                entry.search_mut().note_unanswered();
+            }
+            return false;
+        }
+
+        self.ask(entry, &next, false, now);
+        true
+    }
+
+    /// The partners that the entry's search asks next. Empty if it has asked all.
+    ///
+    /// Near peers come first. Far ones are asked together with them if the near ones can't have enough.
+    fn next_peers(&self, entry: &Entry, partners: &[PeerIndex], now: Now) -> Vec<PeerIndex> {
+        let search = entry.search();
+        let longest = self.peers.longest_trip(partners.iter().copied());
+        let is_near = |peer: &PeerIndex| policy::is_near(self.peers[*peer].trip().unwrap_or_default(), longest);
+        let (mut near, mut far): (Vec<_>, Vec<_>) = partners.iter().copied().partition(is_near);
+        for group in [&mut near, &mut far] {
+            // searches for different keys begin with different peers
+            let first = (entry.key.0 as usize).wrapping_add(search.turn()) % group.len().max(1);
+            group.rotate_left(first);
+        }
+        let levels = entry.levels(now);
+        let each = entry.rule.whole().as_f64() / (partners.len() + 1) as f64;
+        let least = ((search.need() - levels.own).as_f64() / each) as usize;
+        // the far peers are assumed to have their usual shares, with all tokens
+        let in_reach = levels.total.as_f64() - each * far.len() as f64;
+        let near_left = near.len().saturating_sub(search.asked());
+        let batch = if near_left > 0 && in_reach >= search.need().as_f64() {
+            search.batch(near.len(), self.peers.longest_trip(near.iter().copied()), least)
+        } else {
+            search.batch(partners.len(), longest, least.max(2 * near_left))
+        };
+        near.into_iter().chain(far).skip(search.asked()).take(batch).collect()
+    }
+
+    /// Starts the estimate that lets this node deny requests without a search, see `escrow/throttle.rs`. A search has
+    /// just failed, and has `found` too few tokens.
+    ///
+    /// A window needs no estimate, because its level is exact. Nor does a bucket that refills a token for each member
+    /// within a round `trip`. It has fewer searches than tokens anyway, and an estimate would be out of date at once.
+    /// A bucket that [`outruns_search`] gets no new estimate either. An older one stays until it expires.
+    fn begin_throttle(&self, entry: &mut Entry, found: Found, trip: Nanos, now: Instant) {
+        let members = self.peers.membership().members();
+        let rule = &entry.rule;
+        let search_time = now.since(entry.search().began());
+        let is_fast = rule.rate().time_for(members as u64) <= trip || outruns_search(rule, members, search_time);
+        if rule.algorithm().windowed() || is_fast {
+            return;
+        }
+        let own = self.replication.own();
+        let is_spread =
+            entry.counter().cells().any(|cell| cell.run != own && now.since(cell.changed_at()) < SPREAD_WITHIN);
+        let throttle = Throttle::new(&entry.rule, members, found, entry.granted, is_spread, now);
+        *entry.search_mut().throttle_mut() = Some(throttle);
+    }
+
+    /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,
+    /// the search goes on to all other peers.
+    fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
+        let share = entry.slice.share();
+        let own = entry.levels(now).own;
+        // A repeated search states no demand. The peers then give up the tokens that they keep for their own requests.
+        let demand = if entry.search().has_repeated() { 0.0 } else { entry.slice.demand.rate(now.at) as f32 };
+        // If the slice is in debt, the peers are also asked to cover the debt, apart from what the slice's own refill
+        // pays soon.
+        let held = if own < Amount::ZERO { (own + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { own };
+        let need = (entry.search().need() - held).max(Amount::ZERO);
+        for peer in peers {
+            // A request has just switched this metered key to another plan. Send that change first, so that the peer
+            // cuts its piece under the new plan.
+            if entry.flags.has(Flag::Renamed)
+                && let Some(name) = entry.name()
+            {
+                self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+            }
+            self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
+        }
+        // A waiting request is retried `overdue_after` after its arrival, which was a moment ago. Subtract a
+        // millisecond, so that the responses are already overdue at that retry.
+        let overdue =
+            policy::overdue_after(self.peers.longest_trip(peers.iter().copied())).since(Nanos::from_millis(1));
+        entry.search_mut().note_asked(peers.len(), are_likely, overdue, now.at);
+    }
+
+    fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
+        let membership = self.peers.membership();
+        let longest = policy::longest_pause(&entry.rule, membership.members());
+        entry.search_mut().end(now, trip, longest, !membership.is_settled());
+    }
+}
+
+/// Whether a bucket refills too fast for a throttle, if a search takes `search_time`. It does if it gains a quarter of
+/// its capacity in that time, and half a token for each member.
+///
+/// Slices would overflow while their nodes hold back searches, and `bounded` would seldom get to overdraw. On 50 nodes,
+/// a throttle wastes up to 3 % of a limit of 1000/s with a burst of 100, and saves only 15 % of the messages.
+fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
+    rule.rate().time_for(rule.capacity().max(2 * members as u64)) <= search_time.times(4)
+}
+
+/// Whether a failed search should ask again because the key's level shows enough tokens.
+///
+/// Under a window or a slow limit, it should. Under a fast bucket, the level of an overloaded key drifts above what the
+/// slices hold, because pieces in transit are not refilled. So there a search relies on the level only if none has failed
+/// lately. Nor does it for a busy bucket that [`outruns_search`]: its level stays nearly full under any load.
+fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
+    let rule = &entry.rule;
+    if rule.is_slow() || rule.algorithm().windowed() {
+        return true;
+    }
+    let granted = entry.counter().cells().map(|cell| cell.counted.granted).fold(0, u64::saturating_add);
+    let is_busy = granted / 2 > rule.capacity();
+    let stays_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
+    entry.search().is_calm(rule, now) && !stays_full
+}

@@ -1,0 +1,120 @@
+use super::*;
+use crate::cluster::view::ReplicaId;
+
+const STEP: Nanos = Nanos::from_millis(50);
+const ALWAYS: When = When::Always { join_timeout: Nanos::from_secs(5) };
+
+/// A node with the peer `b`, and a store that responds with `reply`.
+struct Trial {
+    link: Link,
+    around: Surroundings,
+    reply: Presences,
+    now: Instant,
+}
+
+impl Trial {
+    fn new(when: When) -> Self {
+        let peer = PeerView {
+            replica: ReplicaId { node: "b".into(), incarnation: 1 },
+            state: PeerState::Alive,
+            round_trip: None,
+            update_age: None,
+            clock_offset: None,
+            frames_sent: 0,
+            frames_received: 0,
+            frames_lost: 0,
+            revision: None,
+        };
+        let (now, reset_stage) = (Instant::START, Some(Nanos::SECOND));
+        let around = Surroundings {
+            peers: vec![peer],
+            has_joined: true,
+            has_table: true,
+            heard_all: Instant::NEVER,
+            cluster: 7,
+            reset_stage,
+        };
+        let mut trial = Self { link: Link::new(when, reset_stage), around, reply: Presences::default(), now };
+        trial.hear("b", Decider::Store);
+        trial
+    }
+
+    fn hear(&mut self, node: &str, decider: Decider) {
+        self.reply.others.insert(node.to_owned(), (decider, Nanos::ZERO));
+    }
+
+    /// Lets that many milliseconds pass, with heartbeats and reports.
+    fn run(&mut self, millis: u64) -> Agreement {
+        for _ in 0..Nanos::from_millis(millis).0 / STEP.0 {
+            self.now = self.now.plus(STEP);
+            self.link.note_heartbeat(self.reply.clone(), &self.around.peers, self.now);
+            self.link.tick(&self.around, self.now);
+            if let Some(report) = self.link.begin_report() {
+                self.link.end_report(report);
+            }
+        }
+        self.link.episode().agreement
+    }
+}
+
+#[test]
+fn the_store_takes_the_counts_of_a_cluster_once_all_nodes_have_had_time_to_report() {
+    let mut trial = Trial::new(ALWAYS);
+    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
+    (0..3).for_each(|_| trial.link.note_failure());
+    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
+    trial.hear("b", Decider::Nodes);
+    assert_eq!(trial.run(100), Agreement::Later, "b owes the store its grants");
+    trial.hear("b", Decider::Store);
+    assert_eq!(trial.run(100), Agreement::Now);
+}
+
+#[test]
+fn the_store_keeps_its_counts_while_a_node_uses_it_that_is_no_live_peer() {
+    let mut trial = Trial::new(ALWAYS);
+    trial.run(4000);
+    trial.hear("c", Decider::Store);
+    assert_eq!(trial.run(50), Agreement::Later, "c is starting, or is no member");
+    trial.reply.others.remove("c");
+    assert_eq!(trial.run(100), Agreement::Now);
+    trial.around.peers[0].state = PeerState::Silent;
+    assert_eq!(trial.run(50), Agreement::Never, "b is cut off");
+    let peers = std::mem::take(&mut trial.around.peers);
+    assert_eq!(trial.run(50), Agreement::Never, "b is cut off and forgotten");
+    trial.around.peers = peers;
+    trial.reply.others.remove("b");
+    assert_eq!(trial.run(50), Agreement::Later, "b has crashed");
+}
+
+#[test]
+fn a_report_that_began_before_the_store_has_lost_its_data_does_not_let_it_decide() {
+    let mut trial = Trial::new(ALWAYS);
+    let (link, peers) = (&mut trial.link, &trial.around.peers);
+    link.note_heartbeat(trial.reply.clone(), peers, trial.now);
+    let outdated = link.begin_report().unwrap();
+    trial.reply.made = "later".to_owned();
+    link.note_heartbeat(trial.reply.clone(), peers, trial.now);
+    link.end_report(outdated);
+    (0..10).for_each(|_| link.note_heartbeat(trial.reply.clone(), peers, trial.now));
+    assert!(!link.status().is_up && link.status().is_awaited);
+    trial.run(100);
+    assert!(trial.link.status().is_up && !trial.link.status().is_awaited);
+}
+
+#[test]
+fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too() {
+    let mut trial = Trial::new(When::CutOff { min_peers: 1, expected: true });
+    trial.hear("b", Decider::Nodes);
+    trial.run(4000);
+    assert_eq!(trial.link.heartbeat(&trial.around.peers, false).decider, Decider::Nodes);
+    trial.around.peers[0].state = PeerState::Silent;
+    trial.run(1300);
+    let status = Status { is_up: true, shares: true, switches: (1, 0), ..Status::default() };
+    assert_eq!(
+        (trial.link.status(), trial.link.heartbeat(&trial.around.peers, false).decider),
+        (status, Decider::Store)
+    );
+    trial.hear("b", Decider::Store);
+    trial.run(50);
+    assert_eq!(trial.link.status(), Status { shares: false, is_alone: true, ..status });
+}
