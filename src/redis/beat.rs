@@ -50,7 +50,7 @@ impl Session {
                 Ok(_) if self.connection().is_none() => {}
                 Ok(presences) => {
                     self.redis.failures.lock().note_reply_in_time();
-                    if self.driver.between_early_checks(|| heartbeats.take_reply(store, presences, self.now())) {
+                    if self.driver.between_early_checks(|| heartbeats.handle_reply(store, presences, self.now())) {
                         *self.redis.last_error.lock() = None;
                         tracing::info!("Redis is available");
                     }

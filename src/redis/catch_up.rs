@@ -23,7 +23,7 @@ impl Session {
     pub(super) async fn catch_up(&self) {
         loop {
             let returns = self.store().returns();
-            let searched = match self.store().begin_report() {
+            let searched = match self.store().begin_sync() {
                 Some(backlog) => self.report_backlog(backlog).await,
                 None => Duration::ZERO,
             };
@@ -45,7 +45,7 @@ impl Session {
         let mut searched = Duration::ZERO;
         loop {
             let start = Instant::now();
-            let keys = self.store().next_to_report(&mut backlog, self.now());
+            let keys = self.store().next_to_sync(&mut backlog, self.now());
             searched += start.elapsed();
             let Some(keys) = keys else { return searched };
             for some in keys.chunks(at_once) {
@@ -77,7 +77,7 @@ impl Session {
     /// Sends the report on a key, even if Redis does not count as up yet.
     fn start_report(&self, rule: &Arc<Rule>, key: &str) -> Option<Waiting> {
         let _sending = self.redis.sending.lock();
-        let query = self.store().report_query(rule, key, self.now())?;
+        let query = self.store().sync_query(rule, key, self.now())?;
         let Some(connection) = self.connection() else {
             self.store().note_unanswered(&query);
             return None;

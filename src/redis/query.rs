@@ -259,7 +259,7 @@ impl Session {
     fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
         let denied = is_denied(queries, replies);
         self.redis.outcomes.count(if denied { Outcome::Denied } else { Outcome::Allowed });
-        self.store().take_replies(queries, replies, self.now())
+        self.store().handle_replies(queries, replies, self.now())
     }
 
     fn limiter(&self) -> &Limiter {

@@ -22,6 +22,8 @@
 //!
 //! # Terms
 //!
+//! A function named `handle_*` processes what has arrived. One named `take_*` removes a value and returns it.
+//!
 //! `docs/reference/glossary.md` has the terms that users meet. The comments of this crate also rely on these:
 //!
 //! | term | meaning |
@@ -38,6 +40,10 @@
 //! | cell | One run's grants and refunds in a key's PN-counter. Its type is `counts::Cell`. |
 //! | slot | One unit of a concurrency limit. |
 //! | report | A numbered batch of the cells that a run has changed. |
+//! | sync | To tell a central store what a node has done without it. |
+//! | link | The ordered messages to one peer. It outlasts a broken connection. |
+//! | record | A limit that was set over the API, a key's settings, a ban or a top-up. |
+//! | turn | The oldest requests that wait for a key at one node. Peers see a turn as a `Want`. |
 //! | digest | For each run, the number of the last report that a node has. |
 //! | fold | To drop the cells of a run that has ended. Their tokens stay in the key's usage. |
 //! | lineage | Which cluster a table belongs to, and which earlier clusters' usage it includes. |

@@ -1,4 +1,4 @@
-//! What a node reports about itself: the state of a key, its peers, its busiest keys.
+//! What a node shows of itself: the state of a key, its peers, its busiest keys.
 
 use std::fmt;
 use std::sync::Arc;

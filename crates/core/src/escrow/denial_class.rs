@@ -54,7 +54,7 @@ impl CentralLevel {
     /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`, and classifies it.
     ///
     /// `by_level` is the class by the key's level alone. `slack` is the most by which late counts have lowered it.
-    pub fn take(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: DenialClass) -> DenialClass {
+    pub fn spend(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: DenialClass) -> DenialClass {
         let by_denials = if self.left.covers(needed) {
             DenialClass::Wrong
         } else if (self.left + slack).covers(needed) {

@@ -270,7 +270,7 @@ impl Search {
     ///
     /// Returns whether the search can stop waiting, because the whole batch has responded or because `level` is enough
     /// for the waiting requests. Returns false for a late response that the search no longer waits for.
-    pub fn take_response(&mut self, is_useful: bool, left: Amount, level: Amount) -> bool {
+    pub fn handle_response(&mut self, is_useful: bool, left: Amount, level: Amount) -> bool {
         if self.open == 0 {
             self.late = self.late.saturating_sub(1);
             return false;

@@ -23,7 +23,7 @@ impl Heartbeats {
     }
 
     /// Takes a reply. Returns true if the store counts as up again because of it.
-    pub fn take_reply(&mut self, store: Store<'_>, reply: Presences, now: Now) -> bool {
+    pub fn handle_reply(&mut self, store: Store<'_>, reply: Presences, now: Now) -> bool {
         self.lost = 0;
         store.note_heartbeat(reply, now)
     }

@@ -1,4 +1,4 @@
-//! What a node reports about itself: its keys, tallies and peers.
+//! What a node shows of itself: its keys, tallies and peers.
 
 use std::collections::BTreeMap;
 

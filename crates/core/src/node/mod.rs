@@ -12,7 +12,7 @@
 //! 2. the cluster
 //! 3. the shards of the table, in the order of their indices
 //! 4. the catalog of limits; the keys that need a search
-//! 5. a bucket of records; the link to a central store; its used-up keys
+//! 5. a bucket of records; the connection to a central store; its used-up keys
 
 mod after_store;
 mod audit;
@@ -72,7 +72,7 @@ pub use crate::requests::Attempt;
 #[doc(hidden)]
 pub use crate::requests::Limiter;
 use crate::requests::UsedUp;
-use crate::store::Link;
+use crate::store::Connection;
 #[doc(hidden)]
 pub use crate::table::Table;
 pub use crate::table::Tally;
@@ -187,7 +187,7 @@ pub struct Node {
     wall: AtomicI64,
     cluster: Mutex<Cluster>,
     /// The state of the node's connection to a central store, if it has one.
-    link: OnceLock<Mutex<Link>>,
+    connection: OnceLock<Mutex<Connection>>,
     /// The keys that the central store has denied.
     used_up: Mutex<UsedUp>,
 }
@@ -205,7 +205,7 @@ impl Node {
             exchange: Exchange::new(config.replica.clone()),
             wall: AtomicI64::new(0),
             cluster: Mutex::new(Cluster::new(&config)),
-            link: OnceLock::new(),
+            connection: OnceLock::new(),
             used_up: Mutex::default(),
             replica: config.replica,
         }

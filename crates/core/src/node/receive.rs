@@ -50,7 +50,7 @@ impl Node {
             result = items.try_for_each(|item| {
                 let item = item?;
                 may_change_members |= !matches!(item, Item::Key { .. } | Item::Reported { .. } | Item::CountedUntil(_));
-                gained.extend(cluster.take_item(limiter, peer, item, now));
+                gained.extend(cluster.handle_item(limiter, peer, item, now));
                 Ok(())
             });
             // Such a message is confirmed at once, because the sender may be waiting for its backlog to shrink.
@@ -59,7 +59,7 @@ impl Node {
             }
         }
         if cluster.peers.end_message(peer, &header, now.at) {
-            cluster.replication.take_header(&mut cluster.peers, peer, header.reports);
+            cluster.replication.handle_header(&mut cluster.peers, peer, header.reports);
         }
 
         cluster.queues.wake(gained);
@@ -75,20 +75,20 @@ impl Node {
 
 impl Cluster {
     /// Processes one item. Returns the item's key if that key may have more tokens now.
-    fn take_item(&mut self, limiter: &Limiter, peer: PeerIndex, item: Item, now: Now) -> Option<KeyId> {
+    fn handle_item(&mut self, limiter: &Limiter, peer: PeerIndex, item: Item, now: Now) -> Option<KeyId> {
         let peers = &mut self.peers;
         let replication = &mut self.replication;
         let table = limiter.table();
 
         match item {
-            Item::Hello(revision) => peers[peer].take_hello(revision),
-            Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
-            Item::ClockCorrection(millis) => peers[peer].take_correction(millis),
+            Item::Hello(revision) => peers[peer].handle_hello(revision),
+            Item::Hearing(hearing) => peers.handle_hearing(peer, hearing, now.at),
+            Item::ClockCorrection(millis) => peers[peer].handle_correction(millis),
             Item::Source(source) => peers[peer].learn_source(source),
             Item::Stay(stay) => peers[peer].learn_stay(stay),
             Item::Rule(number, rule) => peers[peer].learn_rule(number, &rule, &table.catalog()),
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
-            Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
+            Item::Status(listing, status) => self.handle_status(limiter, peer, listing, &status, now),
             Item::Key { key, rule, about } => {
                 let key = KeyHash::from_bytes(key);
                 let rule = peers[peer].rule(rule)?;
@@ -106,16 +106,16 @@ impl Cluster {
                 {
                     table.lock(key).resume_with_peer(key, &rule, count.cell.part, now);
                 }
-                return self.take_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
+                return self.handle_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
             }
-            Item::CountedUntil(until) => replication.take_counted_until(peers, peer, until),
-            Item::MovedUntil(until) => replication.take_moved_until(peers, peer, until),
+            Item::CountedUntil(until) => replication.handle_counted_until(peers, peer, until),
+            Item::MovedUntil(until) => replication.handle_moved_until(peers, peer, until),
             Item::LeasesSent => peers[peer].feed_mut().leases.has_received_all = true,
             Item::Forgotten(forgotten) if replication.is_copying_from(peers, peer) => {
                 table.restore_forgotten(&forgotten, now)
             }
             Item::Forgotten(_) => {}
-            Item::Reported { run, after, until } => replication.take_reported(peers, peer, Gap { run, after, until }),
+            Item::Reported { run, after, until } => replication.handle_reported(peers, peer, Gap { run, after, until }),
             Item::AskCopy(attempt) => replication.send_copy(peers, peer, table, attempt, now),
             Item::BeginCopy(head) => replication.begin_copy(peers, peer, table, *head, now),
             Item::EndCopy => {
@@ -127,15 +127,22 @@ impl Cluster {
         None
     }
 
-    fn take_status(&mut self, limiter: &Limiter, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Now) {
-        let verdict = self.peers.take_status(peer, listing, status, now.at);
+    fn handle_status(
+        &mut self,
+        limiter: &Limiter,
+        peer: PeerIndex,
+        listing: Option<Listing>,
+        status: &Status,
+        now: Now,
+    ) {
+        let verdict = self.peers.handle_status(peer, listing, status, now.at);
         match verdict {
             Verdict::Taken | Verdict::Outdated => {}
             Verdict::Rejoin => self.rejoin(limiter, &Arc::clone(self.peers[peer].list()), now.wall, now),
             Verdict::StepOut => self.step_out(limiter, now),
         }
         if matches!(verdict, Verdict::Rejoin | Verdict::StepOut) {
-            self.peers.take_status(peer, None, status, now.at);
+            self.peers.handle_status(peer, None, status, now.at);
         }
         if self.peers.shares_counts(peer) {
             self.replication.include_ancestors(&status.ancestors);
@@ -148,7 +155,7 @@ impl Cluster {
 
     /// Processes an item about a key, which the peer has under `rule`. Returns whether the key may have more tokens
     /// now.
-    fn take_key_item(
+    fn handle_key_item(
         &mut self,
         limiter: &Limiter,
         peer: PeerIndex,
@@ -166,7 +173,8 @@ impl Cluster {
                 lend::respond((peers, peer), replication, &mut table.lock(key), (key, rule), ask, now);
             }
             KeyItem::Piece(piece) => {
-                if Searcher::new(peers, replication).take_piece(peer, &mut table.lock(key), (key, rule), &piece, now) {
+                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), (key, rule), &piece, now)
+                {
                     self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;
@@ -177,7 +185,7 @@ impl Cluster {
                 let mut searcher = Searcher::new(peers, replication);
                 let mut shard = table.lock(key);
                 let Some(entry) = shard.find(key, now) else { return false };
-                searcher.take_response(entry, false, left, now);
+                searcher.handle_response(entry, false, left, now);
                 return true;
             }
             KeyItem::CellUpdate(count) => {
@@ -191,12 +199,13 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
+                return replication.handle_update((peers, peer), shard, (key, rule), count, now, cover_debt)
+                    == Some(true);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {
                 if peers.shares_counts(peer) {
-                    self.take_member_item(limiter, peer, (key, rule), item, now);
+                    self.handle_member_item(limiter, peer, (key, rule), item, now);
                 }
             }
         }
@@ -204,7 +213,7 @@ impl Cluster {
     }
 
     /// Processes an item about a key that is accepted only from a member with the same cluster's table.
-    fn take_member_item(
+    fn handle_member_item(
         &mut self,
         limiter: &Limiter,
         peer: PeerIndex,
@@ -218,10 +227,10 @@ impl Cluster {
         match item {
             KeyItem::Move { at, from, part } => {
                 let moves = rule.is_metered().then(|| Move::new(at, from, Numbered { rule, part }));
-                table.lock(key).take_moves(key, rule, moves.as_slice(), now);
+                table.lock(key).handle_moves(key, rule, moves.as_slice(), now);
             }
             KeyItem::Cancel(all) => table.lock(key).cancel(key, rule, &all, now),
-            KeyItem::Name(name) => table.lock(key).take_name(key, rule, &name, now),
+            KeyItem::Name(name) => table.lock(key).handle_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {
                     // A recount has come between the sender's division and this node's. The refunded tokens were part
@@ -235,11 +244,11 @@ impl Cluster {
                     leases.merge(cx, Some(peer), (key, rule), (*record, Nanos(kept)), now)
                 });
             }
-            KeyItem::Want(want) => self.queues.take_want(peers[peer].run_id(), (key, rule), want, 0, now.at),
+            KeyItem::Want(want) => self.queues.handle_want(peers[peer].run_id(), (key, rule), want, 0, now.at),
             KeyItem::WantAbove(want, reserved) => {
-                self.queues.take_want(peers[peer].run_id(), (key, rule), want, reserved, now.at);
+                self.queues.handle_want(peers[peer].run_id(), (key, rule), want, reserved, now.at);
             }
-            // `take_key_item` deals with these
+            // `handle_key_item` deals with these
             KeyItem::Ask { .. } | KeyItem::Piece(_) | KeyItem::Nothing { .. } | KeyItem::CellUpdate(_) => {}
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
         }

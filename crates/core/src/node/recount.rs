@@ -29,7 +29,7 @@ impl Cluster {
             let is_synced = self.peers.membership().preparation().is_some() && self.catch_up(table, now);
             match self.peers.membership_mut().advance(is_synced, now) {
                 Some(Action::Prepare) => self.prepare(table, now.at),
-                Some(Action::Step(step)) => self.take_step(limiter, &step),
+                Some(Action::Step(step)) => self.apply_step(limiter, &step),
                 Some(Action::Settle) => self.replication.settle(self.peers.membership().list(), now.at),
                 Some(Action::Announce) => {}
                 None => break,
@@ -79,7 +79,7 @@ impl Cluster {
     /// Empties the slices, and reports this run's last counts. The next run brings along whatever the peers have
     /// missed.
     fn end_run(&mut self, limiter: &Limiter, saved: u64, now: Now) {
-        self.take_step(limiter, &Step::uniform(0, now));
+        self.apply_step(limiter, &Step::uniform(0, now));
         self.replication.end_run(&mut self.peers, limiter.table(), saved, now);
         self.refunds = Refunds::default();
     }
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Applies a step of a recount to all shards.
-    fn take_step(&mut self, limiter: &Limiter, step: &Step) {
+    fn apply_step(&mut self, limiter: &Limiter, step: &Step) {
         self.must_retry = true;
         let is_closing = step.change == StepKind::Close;
         if is_closing {
@@ -108,7 +108,7 @@ impl Cluster {
                 self.replication.add_to_report(&mut self.peers, &mut shard, Urgency::All, step.at);
                 shard.take_needs_recount();
             }
-            shard.take_step(step.clone());
+            shard.apply_step(step.clone());
         }
         if is_closing {
             self.replication.end_report(&mut self.peers);

@@ -12,8 +12,8 @@ use crate::model::limit::Rule;
 use crate::model::time::Now;
 use crate::requests::StoreResponse;
 use crate::store::{
-    Changes, Debt, Decider, Episode, Heartbeat, Link, Load, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
-    StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
+    Changes, Connection, Debt, Decider, Episode, Heartbeat, Load, Presences, Scan, Settlement, Status, StoreOp,
+    StoreQuery, StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
 
@@ -22,28 +22,28 @@ use crate::table::Cursor;
 /// The caller transports the messages. It has three duties:
 ///
 /// - Send a [`heartbeat`](Self::heartbeat) several times a second.
-/// - Call [`tick`](Self::tick) and [`begin_report`](Self::begin_report) about every 50 ms.
+/// - Call [`tick`](Self::tick) and [`begin_sync`](Self::begin_sync) about every 50 ms.
 /// - Send a [`query`](Self::query) for each request while [`super::Limiter::store_decides`].
 ///
 /// The store must get the queries in the order in which they were made.
 #[derive(Clone, Copy, Debug)]
 pub struct Store<'a> {
     node: &'a Node,
-    link: &'a Mutex<Link>,
+    connection: &'a Mutex<Connection>,
 }
 
-/// The progress of a scan of the table for keys with changes that the store may lack. See [`Store::begin_report`].
+/// The progress of a scan of the table for keys with changes that the store may lack. See [`Store::begin_sync`].
 #[derive(Debug)]
 pub struct Backlog {
     cursor: Cursor,
-    report: Report,
+    scan: Scan,
 }
 
 impl Backlog {
     /// Whether the store may have lost counts, which are wrong until the scan has ended.
     #[must_use]
     pub const fn restores(&self) -> bool {
-        self.report.lost.is_some()
+        self.scan.lost.is_some()
     }
 }
 
@@ -51,7 +51,7 @@ impl Backlog {
 impl Node {
     /// Gives the node a central store. Only the first call has an effect.
     pub fn attach_store(&self, when: When, now: Now) {
-        if self.link.set(Mutex::new(Link::new(when, self.reset_stage()))).is_ok() {
+        if self.connection.set(Mutex::new(Connection::new(when, self.reset_stage()))).is_ok() {
             let decides = matches!(when, When::Always { .. });
             self.limiter.set_store_decides(decides);
             // A node without a cluster grants nothing until the store responds. By itself it has the whole limit, so
@@ -63,7 +63,7 @@ impl Node {
     /// The node's side of its central store, if it has one.
     #[must_use]
     pub fn store(&self) -> Option<Store<'_>> {
-        Some(Store { node: self, link: self.link.get()? })
+        Some(Store { node: self, connection: self.connection.get()? })
     }
 
     /// See [`super::Limiter::bound`]. Nodes that share only a central store have no bound while it is down.
@@ -82,7 +82,7 @@ impl Store<'_> {
     /// Whether the store is up, and how it shares the decisions with the nodes.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.link.lock().status()
+        self.connection.lock().status()
     }
 
     /// How often the store has become reachable or has turned out to have lost data. The first response counts too.
@@ -94,22 +94,22 @@ impl Store<'_> {
     /// Notes that a connection has begun or ended, so that the next response may come from another server. The store
     /// counts as down until enough heartbeats have succeeded.
     pub fn note_new_connection(&self) {
-        self.link.lock().note_new_connection();
+        self.connection.lock().note_new_connection();
     }
 
     /// Notes that the store has responded to a request in time.
     pub fn note_response(&self) {
-        self.link.lock().note_response();
+        self.connection.lock().note_response();
     }
 
     /// Notes that a request, a heartbeat or an attempt to connect has failed. Returns true if the store counts as down
     /// because of this failure.
     #[must_use]
     pub fn note_failure(&self) -> bool {
-        let link = &mut *self.link.lock();
-        let was_up = link.status().is_up;
-        link.note_failure();
-        was_up && !link.status().is_up
+        let connection = &mut *self.connection.lock();
+        let was_up = connection.status().is_up;
+        connection.note_failure();
+        was_up && !connection.status().is_up
     }
 
     /// Lets a starting node grant, although the store has not responded yet.
@@ -122,7 +122,7 @@ impl Store<'_> {
     pub fn heartbeat(&self, now: Now) -> Heartbeat {
         let peers = self.node.peers(now.at);
         let has_evicted = self.node.table().evictions() > 0;
-        self.link.lock().heartbeat(&peers, has_evicted)
+        self.connection.lock().heartbeat(&peers, has_evicted)
     }
 
     /// Takes the response to a heartbeat. Returns true if the store counts as up again because of this response. A
@@ -130,11 +130,11 @@ impl Store<'_> {
     #[must_use]
     pub fn note_heartbeat(&self, reply: Presences, now: Now) -> bool {
         let peers = self.node.peers(now.at);
-        let mut link = self.link.lock();
-        let was_up = link.status().is_up;
-        link.note_heartbeat(reply, &peers, now.at);
-        let is_back = !was_up && link.status().is_up;
-        drop(link);
+        let mut connection = self.connection.lock();
+        let was_up = connection.status().is_up;
+        connection.note_heartbeat(reply, &peers, now.at);
+        let is_back = !was_up && connection.status().is_up;
+        drop(connection);
         if is_back {
             self.stop_holding_back(now);
         }
@@ -162,7 +162,7 @@ impl Store<'_> {
             reset_stage: node.reset_stage(),
         };
 
-        let changes = self.link.lock().tick(&around, now.at);
+        let changes = self.connection.lock().tick(&around, now.at);
         if changes.decider == Some(Decider::Nodes) {
             limiter.drop_spent_tokens(now);
         }
@@ -181,11 +181,11 @@ impl Store<'_> {
     }
 
     fn episode(&self) -> Episode {
-        self.link.lock().episode()
+        self.connection.lock().episode()
     }
 
     fn fall_behind(&self) {
-        self.link.lock().fall_behind();
+        self.connection.lock().fall_behind();
     }
 }
 
@@ -196,7 +196,7 @@ impl Store<'_> {
     /// Returns `None` if the result does not depend on a count that the store keeps. The node then handles the request
     /// itself.
     ///
-    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::take_replies`],
+    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::handle_replies`],
     /// [`Self::note_unapplied`] or [`Self::note_unanswered`].
     ///
     /// # Errors
@@ -209,7 +209,7 @@ impl Store<'_> {
     /// batch of all or none, or the charge for a denied check.
     ///
     /// The caller must not send the queries then. It [applies](Self::apply_check) the responses to checks as usual. A
-    /// charge is left to the node, which reports it later.
+    /// charge is left to the node, which syncs it later.
     #[must_use]
     pub fn predict_denial(&self, queries: &[StoreQuery], load: Load, now: Now) -> Option<Vec<StoreReply>> {
         if !self.status().is_up {
@@ -270,7 +270,7 @@ impl Store<'_> {
     /// They are not if the store has granted a request that this node's slice has to allow too, see [`Status::shares`].
     /// If the node then denies the request, its next query for the key gives the tokens back to the store.
     #[must_use]
-    pub fn take_replies(&self, queries: &[StoreQuery], replies: &[StoreReply], now: Now) -> bool {
+    pub fn handle_replies(&self, queries: &[StoreQuery], replies: &[StoreReply], now: Now) -> bool {
         if is_denied(queries, replies) || !self.status().shares {
             return true;
         }
@@ -291,7 +291,7 @@ impl Store<'_> {
         self.fall_behind();
     }
 
-    /// Notes that a query got no response. The next query for the key repeats the grants that this one reported.
+    /// Notes that a query got no response. The next query for the key repeats the grants that this one carried.
     ///
     /// If only the response was lost, those tokens count twice in the store. Under a slow limit, the key's
     /// [`Receipt`](crate::store::Receipt) corrects that once the store is back.
@@ -301,8 +301,8 @@ impl Store<'_> {
     }
 }
 
-/// Changes that the node has made without the store, and has to report to it. Changes under a limit that has since been
-/// removed are not reported.
+/// Changes that the node has made without the store, and has to sync to it. Changes under a limit that has since been
+/// removed are not synced.
 impl Store<'_> {
     /// Notes that the node has carried out a request by itself, although the store is to decide. The cost of `check` is
     /// what the request has changed.
@@ -332,22 +332,22 @@ impl Store<'_> {
         self.fall_behind();
     }
 
-    /// Returns the unreported refunds and resets of the next keys after `cursor`, for a snapshot. `None` at the end of
+    /// Returns the unsynced refunds and resets of the next keys after `cursor`, for a snapshot. `None` at the end of
     /// the table.
     ///
-    /// While the store responds, only the last snapshot of a process has them. Until then, the process may still report
+    /// While the store responds, only the last snapshot of a process has them. Until then, the process may still sync
     /// them itself under the same receipt.
     pub(super) fn next_debts(&self, cursor: &mut Cursor, is_last: bool, now: Now) -> Option<Vec<(Arc<Rule>, Debt)>> {
-        let link = self.link.lock();
-        if !link.keeps_debts(is_last) {
+        let connection = self.connection.lock();
+        if !connection.keeps_debts(is_last) {
             return None;
         }
-        let episode = link.episode();
-        drop(link);
+        let episode = connection.episode();
+        drop(connection);
         self.node.limiter.search_debts(cursor, &self.node.replica().to_string(), &episode, now)
     }
 
-    /// Takes over refunds and resets that an earlier process could not report to the store. They are dropped unless the
+    /// Takes over refunds and resets that an earlier process could not sync to the store. They are dropped unless the
     /// store decides.
     pub(super) fn inherit(&self, rule: &Arc<Rule>, debt: &Debt, now: Now) {
         if self.node.limiter.store_decides() {
@@ -358,31 +358,31 @@ impl Store<'_> {
     /// Begins a scan for keys with changes that the store may lack. Returns `None` if no scan is due, if the store
     /// can't be reached, or if the nodes decide in fallback mode.
     #[must_use]
-    pub fn begin_report(&self) -> Option<Backlog> {
+    pub fn begin_sync(&self) -> Option<Backlog> {
         if self.node.limiter.take_merged() {
             self.fall_behind();
         }
-        self.link.lock().begin_report().map(|report| Backlog { cursor: Cursor::START, report })
+        self.connection.lock().begin_sync().map(|scan| Backlog { cursor: Cursor::START, scan })
     }
 
     /// The query that carries what this node knows and owes of a key. `None` if its limit has been removed.
     #[must_use]
-    pub fn report_query(&self, rule: &Arc<Rule>, key: &str, now: Now) -> Option<StoreQuery> {
+    pub fn sync_query(&self, rule: &Arc<Rule>, key: &str, now: Now) -> Option<StoreQuery> {
         self.query(&Check { limit: limit_of(rule), key, cost: 0, priority: "normal" }, StoreOp::Read, now).ok()?
     }
 
     /// Returns the next keys of a scan, each with its rule. `None` ends the scan.
     ///
-    /// The caller must send the [`Self::report_query`] of each key.
+    /// The caller must send the [`Self::sync_query`] of each key.
     #[must_use]
-    pub fn next_to_report(&self, backlog: &mut Backlog, now: Now) -> Option<Vec<(Arc<Rule>, ArcStr)>> {
-        let Backlog { cursor, report } = backlog;
-        if !self.link.lock().continue_report(*report) {
+    pub fn next_to_sync(&self, backlog: &mut Backlog, now: Now) -> Option<Vec<(Arc<Rule>, ArcStr)>> {
+        let Backlog { cursor, scan } = backlog;
+        if !self.connection.lock().continue_sync(*scan) {
             return None;
         }
-        let keys = self.node.limiter.search_backlog(cursor, report.lost, &self.episode(), now);
+        let keys = self.node.limiter.search_backlog(cursor, scan.lost, &self.episode(), now);
         if keys.is_none() {
-            self.link.lock().end_report(*report);
+            self.connection.lock().end_sync(*scan);
         }
         keys
     }

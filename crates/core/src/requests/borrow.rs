@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::Limiter;
-use super::lend::take_piece;
+use super::lend::add_piece;
 use super::small_limits::SmallLimits;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
@@ -66,7 +66,7 @@ impl<'a> Searcher<'a> {
     /// kept the piece.
     ///
     /// If the piece is the response to a search, that search goes on, even if the piece is dropped.
-    pub fn take_piece(
+    pub fn handle_piece(
         &mut self,
         peer: PeerIndex,
         shard: &mut Shard,
@@ -81,7 +81,7 @@ impl<'a> Searcher<'a> {
             let entry = shard.entry_for(key, rule, now);
             entry.spare_rows(piece.reset, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
-            take_piece(entry, piece, rule, is_current, now);
+            add_piece(entry, piece, rule, is_current, now);
             if has_announcement(entry) {
                 shard.note_urgent(key);
             }
@@ -91,7 +91,7 @@ impl<'a> Searcher<'a> {
             && let Some(left) = piece.left
         {
             let is_useful = is_kept && policy::is_useful(rule, piece.share, piece.amount);
-            self.take_response(entry, is_useful, left, now);
+            self.handle_response(entry, is_useful, left, now);
         }
         is_kept
     }
@@ -101,7 +101,7 @@ impl<'a> Searcher<'a> {
     ///
     /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers. Also
     /// drops a central store's level if all members can be reached.
-    pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+    pub fn handle_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
         // While the entry has a central store's level, the slice may spend only its share of that level. A search could
         // then collect all tokens, and the request would still be denied. So drop that level if all members can be
         // reached. The peer has reported its grants before this response, and any such update drops the level too.
@@ -110,7 +110,7 @@ impl<'a> Searcher<'a> {
             entry.forget_stored();
         }
         let own = entry.levels(now).own;
-        if entry.search_mut().take_response(is_useful, left, own) {
+        if entry.search_mut().handle_response(is_useful, left, own) {
             self.go_on(entry, now);
         }
     }

@@ -318,7 +318,7 @@ impl Limiter {
         cost: u64,
         now: Now,
     ) -> Result<(Decision, i64), CheckError> {
-        self.take_in_full(limit, key, cost, None, now)
+        self.spend_in_full(limit, key, cost, None, now)
     }
 
     /// Takes the cost of a check that was `denied`, as [`Self::charge`] does. Returns the denial, updated for the
@@ -329,11 +329,11 @@ impl Limiter {
         if denied.reason == Some(Reason::Banned) || self.summary.get().is_starting() {
             return Ok(*denied);
         }
-        let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(denied), now)?;
+        let (own, _) = self.spend_in_full(check.limit, check.key, check.cost, Some(denied), now)?;
         Ok(own.after_denial(denied, check.cost))
     }
 
-    fn take_in_full(
+    fn spend_in_full(
         &self,
         limit: LimitRef<'_>,
         key: &str,

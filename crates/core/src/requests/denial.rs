@@ -173,7 +173,7 @@ fn classify(
     let highest =
         if denied.has_tokens && rule.algorithm().windowed() { DenialClass::Doubtful } else { DenialClass::Justified };
     let mut central = CentralLevel::after(entry.search().central(), rule, level, entry.granted, now.at);
-    let class = central.take(check.cost, needed, slack, by_level);
+    let class = central.spend(check.cost, needed, slack, by_level);
     entry.search_mut().set_central(central);
     class.min(highest)
 }

@@ -182,7 +182,7 @@ pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
 
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
 /// before the key's last reset.
-pub(super) fn take_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
+pub(super) fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
     let share = piece.share.min(WHOLE - entry.slice.share());
     // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
     // the piece's tokens are used, and not how many are left.

@@ -7,7 +7,7 @@
 //! that the store grants from its own slice. That may overdraw the slice, because the peers' slices keep their tokens.
 //!
 //! While the store is unreachable, the node decides by itself. It then *owes* the store those changes, and the next
-//! query for the key reports them ([`StoreQuery::owed`], [`StoreQuery::reset`]). Each query also has the usage that the
+//! query for the key carries them ([`StoreQuery::owed`], [`StoreQuery::reset`]). Each query also has the usage that the
 //! node knows of, in case the store has missed or lost some ([`StoreQuery::known`], [`Compare`]). An [`Agreement`]
 //! removes any difference that remains.
 //!
@@ -22,7 +22,7 @@
 //! | import | An administrator's request that raises a metered key's usage to a given number. |
 //! | debt | Refunds and resets that a stopping process still owes the store. See [`Debt`]. |
 //!
-//! [`crate::node::Store`] has the calls. `account` has the state of one key, and `link` that of the whole node.
+//! [`crate::node::Store`] has the calls. `account` has the state of one key, and `connection` that of the whole node.
 //!
 //! Memcached needs none of this, but only a [`SharedCount`] for each key.
 
@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
 pub use self::connection::{Changes, Decider, Heartbeat, Presences, Status, When};
-pub(crate) use self::connection::{Link, Report, Surroundings};
+pub(crate) use self::connection::{Connection, Scan, Surroundings};
 pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
@@ -104,7 +104,7 @@ impl StoreOp {
 /// What the store does with the usage that a node knows of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compare {
-    /// The store ignores the usage, because it may include tokens that other nodes are about to report.
+    /// The store ignores the usage, because it may include tokens that other nodes are about to sync.
     Never,
     /// The store adopts the usage if it has no state for the key.
     ///
@@ -114,7 +114,7 @@ pub enum Compare {
     Raise,
     /// The store has lost its data, and the usage comes from the store's own last response to this node.
     ///
-    /// Of the responses that the nodes send back, the store takes the newest. It adds what the nodes have reported
+    /// Of the responses that the nodes send back, the store takes the newest. It adds what the nodes have synced
     /// since the loss. A response from after the loss only raises the count.
     Restore,
     /// The store replaces its count with the usage, even if that is lower. The nodes have decided by themselves for a
@@ -140,7 +140,7 @@ pub enum Agreement {
     /// The store keeps its count. The cluster may never hear of the tokens that this query adds.
     #[default]
     Never,
-    /// The store keeps its count for now, because some node may have yet to report its changes.
+    /// The store keeps its count for now, because some node may have yet to sync its changes.
     Later,
     /// The store takes the cluster's count.
     Now,
@@ -159,7 +159,7 @@ pub struct Episode {
     /// Identifies the round of comparisons. The store compares its count of each key with the node's once in each
     /// round.
     pub round: u32,
-    /// Whether the store is just back, and the nodes are still reporting what they did without it.
+    /// Whether the store is just back, and the nodes are still syncing what they did without it.
     pub is_catching_up: bool,
     /// Whether the first comparison of a key is [`Compare::Replace`]. That is so in fallback mode, once the node has
     /// had its cluster's counts.
@@ -249,7 +249,7 @@ pub struct StoreQuery {
     pub answered: u64,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,
-    /// Like [`Self::owed`], but with the tokens that earlier queries report, and that have no response yet.
+    /// Like [`Self::owed`], but with the tokens that earlier queries carry, and that have no response yet.
     pub(crate) uncounted: i64,
     /// The mark of a reset that the store may have missed, or 0.
     ///
@@ -276,7 +276,7 @@ pub struct StoreQuery {
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
-    /// If the receipt is that of an earlier process of this node, what that process has left to report.
+    /// If the receipt is that of an earlier process of this node, what that process has left to sync.
     pub inherited: Option<Debt>,
     /// The id of the account that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,

@@ -105,7 +105,7 @@ impl Shard {
         }
         let may_move_rows = entry.running().period().includes(now.wall) && !entry.periods().is_ordinary(now);
         if may_move_rows && entry.edit_periods(now, |periods, running| periods.move_rows(running, is_future, now)) {
-            entry.take_carried(used, now);
+            entry.follow_carried(used, now);
             self.rename(index);
             self.note_unsaved(index);
         }

@@ -28,7 +28,7 @@ impl Shard {
     /// peer's plan if that was chosen later than this node's.
     ///
     /// Creates the key's entry if there is none. Does nothing if the text does not hash to `key`.
-    pub fn take_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, now: Now) {
+    pub fn handle_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, now: Now) {
         if !self.is_named(key, of, name) {
             return;
         }
@@ -68,7 +68,7 @@ impl Shard {
     /// A key without an entry gets one only if `may_add` is true, which means that this node may bring usage for it.
     pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, may_add: bool, now: Now) {
         if self.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
-            self.take_name(key, of, name, now);
+            self.handle_name(key, of, name, now);
             if let Some(index) = self.index_of(key) {
                 self.rename(index);
             }

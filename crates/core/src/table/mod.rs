@@ -102,7 +102,7 @@ pub struct Shard {
     /// Whether the current sweep drops the PN-counter cells of folded runs, that is, of ended runs whose cells no node
     /// needs any more.
     must_fold: bool,
-    /// Whether `take_step` has ever made all entries due for a sweep.
+    /// Whether `apply_step` has ever made all entries due for a sweep.
     has_woken_all: bool,
     /// The configured limits. Each shard has its own reference, so that a check takes no second lock.
     catalog: Arc<Catalog>,
@@ -365,7 +365,7 @@ impl Shard {
     }
 
     /// Adds a step of a recount. Each entry applies the step to its slice when it is next used.
-    pub fn take_step(&mut self, step: Step) {
+    pub fn apply_step(&mut self, step: Step) {
         if self.steps.taken().is_multiple_of(Steps::MISSED_MAX / 2) {
             // An entry must not miss more than `MISSED_MAX` steps. So after every half of that many, all entries are
             // made due, and the sweep brings them up to date. Those that it has not reached since the previous time are

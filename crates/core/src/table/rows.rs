@@ -142,7 +142,7 @@ impl Shard {
 
     /// Adds `moves` from a peer or from an earlier table to the key that has the count `id` under the rule `of`.
     /// Returns whether any of them was new.
-    pub fn take_moves(&mut self, id: KeyId, of: &Arc<Rule>, moves: &[Move], now: Now) -> bool {
+    pub fn handle_moves(&mut self, id: KeyId, of: &Arc<Rule>, moves: &[Move], now: Now) -> bool {
         let any = self.entries_of_key(id, of).next();
         let index = any.unwrap_or_else(|| self.index_for(id, of, now));
         let has_new_moves = self.add_moves(index, moves, now);
@@ -172,7 +172,7 @@ impl Shard {
         let before = entry.missing(now);
         let has_new_moves = entry.edit_periods(now, |periods, running| periods.add_moves(running, moves));
         if has_new_moves {
-            entry.take_carried(before, now);
+            entry.follow_carried(before, now);
             if entry.periods().is_moved_away(entry.running()) {
                 entry.flags.set(Flag::Stale, true);
             }
@@ -258,7 +258,7 @@ impl Shard {
         let text = self.entries[source].text.clone();
         let before = self.entries[source].missing(now);
         let stays = self.entries[source].edit_periods(now, |periods, _| periods.take(|row, _| row == period));
-        self.entries[source].take_carried(before, now);
+        self.entries[source].follow_carried(before, now);
         let entry = &mut self.entries[target];
         let before = entry.missing(now);
         entry.text = entry.text.take().or(text);
@@ -267,7 +267,7 @@ impl Shard {
                 periods.add(running, stay);
             }
         });
-        entry.take_carried(before, now);
+        entry.follow_carried(before, now);
         self.note_changed(source);
         // the stays may have grants or refunds that are still to be reported
         self.note_urgent(self.entries[target].key);
@@ -303,7 +303,7 @@ impl Shard {
         let row = rows.find(|row| row.period() == running.period())?;
         let mut entry = self.absent(id, Arc::clone(rule), now);
         entry.edit_periods(now, |periods, running| periods.add(running, &row));
-        entry.take_carried(Amount::ZERO, now);
+        entry.follow_carried(Amount::ZERO, now);
         Some(entry)
     }
 }

@@ -253,7 +253,7 @@ impl Shard {
             }
         } else if !entry.rule.is_metered() {
             // A metered key does not follow the peer's rule here. Its plan comes in a separate message with a timestamp
-            // (see `take_name`), so that all nodes agree on it.
+            // (see `handle_name`), so that all nodes agree on it.
             self.follow_peer(index, of, now);
         }
         index

@@ -135,10 +135,10 @@ impl Nodes {
     pub fn send_reports(&mut self, node: usize) {
         let one = &mut self.nodes[node];
         let _ = one.store().tick(self.now);
-        let Some(mut backlog) = one.store().begin_report() else { return };
-        while let Some(keys) = one.store().next_to_report(&mut backlog, self.now) {
+        let Some(mut backlog) = one.store().begin_sync() else { return };
+        while let Some(keys) = one.store().next_to_sync(&mut backlog, self.now) {
             for (rule, key) in keys {
-                one.send(one.store().report_query(&rule, &key, self.now).unwrap());
+                one.send(one.store().sync_query(&rule, &key, self.now).unwrap());
             }
         }
     }

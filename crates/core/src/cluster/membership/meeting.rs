@@ -47,7 +47,7 @@ impl Membership {
             return Verdict::Taken;
         }
         if self.is_out() {
-            return self.take_status(node, status, theirs, now);
+            return self.adopt_status(node, status, theirs, now);
         }
 
         if let Some(own) = self.own.table
@@ -67,7 +67,7 @@ impl Membership {
         } else if peer_ended {
             Verdict::Outdated
         } else {
-            self.take_status(node, status, theirs, now)
+            self.adopt_status(node, status, theirs, now)
         }
     }
 
@@ -89,7 +89,7 @@ impl Membership {
         self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs)
     }
 
-    fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+    fn adopt_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
         // Most statuses come with the same list as before, which need not be merged again.
         let is_known = self.peers.get_mut(node).is_some_and(|peer| Arc::ptr_eq(&peer.list, theirs));
         if !is_known {

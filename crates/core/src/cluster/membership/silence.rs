@@ -31,7 +31,7 @@ const OUT_AT_LEAST: Nanos = Nanos::SECOND;
 /// A node tells its peers of a member that has been silent for this long, or for a third of `forget_after` if that is
 /// shorter.
 const UNHEARD_AFTER: Nanos = Nanos::SECOND;
-/// A node without a table waits this long for each pair of members before it reports a member as unheard.
+/// A node without a table waits this long for each pair of members before it lists a member as unheard.
 ///
 /// All members may be starting, and each pair still has to connect. Without that wait, 60 nodes on two cores are ready
 /// after 17 s instead of 13 s.
@@ -109,11 +109,11 @@ impl Membership {
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
     ///
-    /// `report_delay` is how long a peer may take to report that it misses a member too. Until then, a dead member
+    /// `hearing_delay` is how long a peer may take to say that it misses a member too. Until then, a dead member
     /// looks like a broken link. `is_heard_outside` says whether a node that has stepped out hears a member.
     pub fn act_on_silence(
         &mut self,
-        report_delay: Nanos,
+        hearing_delay: Nanos,
         is_heard_outside: impl Fn(&str, u64) -> bool,
         now: Instant,
     ) -> bool {
@@ -166,8 +166,8 @@ impl Membership {
             self.adopt(&list, now);
         }
 
-        let report_timeout = report_delay.plus(self.unheard_after().max(UNHEARD_AFTER));
-        must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= report_timeout)
+        let hearing_timeout = hearing_delay.plus(self.unheard_after().max(UNHEARD_AFTER));
+        must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= hearing_timeout)
     }
 
     /// Ends this node's run and its use of the table, until [`Self::rejoin`]. The node still merges its peers' lists.

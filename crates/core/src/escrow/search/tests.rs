@@ -11,7 +11,7 @@ fn a_search_asks_ever_more_peers_and_pauses_after_a_failure() {
     for expected in [1, 2, 4, 2] {
         assert_eq!(search.batch(9, trip, 0), expected);
         search.note_asked(expected, false, Nanos::SECOND, Instant::START);
-        let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO, Amount::ZERO));
+        let last = (0..expected).position(|_| search.handle_response(false, Amount::ZERO, Amount::ZERO));
         assert!(last == Some(expected - 1) && !search.has_succeeded(Amount::ZERO));
     }
     assert_eq!(search.batch(9, trip, 0), 0);

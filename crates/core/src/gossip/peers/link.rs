@@ -127,12 +127,12 @@ impl Link {
     }
 
     /// Stores the peer's revision of the protocol.
-    pub const fn take_hello(&mut self, revision: Revision) {
+    pub const fn handle_hello(&mut self, revision: Revision) {
         self.revision = Some(revision);
     }
 
     /// Notes how many milliseconds the peer adds to its wall clock.
-    pub const fn take_correction(&mut self, millis: i64) {
+    pub const fn handle_correction(&mut self, millis: i64) {
         self.correction = millis;
     }
 

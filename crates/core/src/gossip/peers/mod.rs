@@ -64,7 +64,7 @@ pub struct Peers {
     links: Vec<Link>,
     /// The message numbers and other state that are kept of the links to vanished processes.
     gone: GoneLinks,
-    /// The unheard members that this node reports to its peers, and when they were last updated.
+    /// The unheard members that this node names to its peers, and when they were last updated.
     hearing: Arc<Hearing>,
     hearing_updated: Instant,
     /// How many milliseconds this node adds to its wall clock to get the cluster's time. The peers are told this value.

@@ -85,7 +85,7 @@ impl Peers {
 
     /// Notes which members a peer does not hear, and probes those members. Their links may be idle, so this node may
     /// not have noticed their silence.
-    pub fn take_hearing(&mut self, peer: PeerIndex, hearing: Hearing, now: Instant) {
+    pub fn handle_hearing(&mut self, peer: PeerIndex, hearing: Hearing, now: Instant) {
         for link in self.links.iter_mut().filter(|link| hearing.unheard.contains(&link.run_id())) {
             if link.channel.awaited().is_none() {
                 link.channel.probe(now);

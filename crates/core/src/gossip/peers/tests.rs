@@ -41,7 +41,7 @@ fn exchange(nodes: &mut [Peers], ms: u64) {
                 move |_| is_next
             }) {
                 if let Item::Status(listing, status) = item {
-                    assert_eq!(node.take_status(peer, listing, &status, at(ms).at), Verdict::Taken);
+                    assert_eq!(node.handle_status(peer, listing, &status, at(ms).at), Verdict::Taken);
                 }
             }
             node.end_message(peer, &header, at(ms).at);

@@ -86,7 +86,13 @@ impl Peers {
 
     /// Processes a peer's status, and its list of members if the list has changed. If the verdict requires this node's
     /// run to end, the caller must end the run, and then pass the status in again.
-    pub fn take_status(&mut self, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Instant) -> Verdict {
+    pub fn handle_status(
+        &mut self,
+        peer: PeerIndex,
+        listing: Option<Listing>,
+        status: &Status,
+        now: Instant,
+    ) -> Verdict {
         let link = &mut self.links[peer.0];
         if link.run != status.run {
             link.run = status.run;

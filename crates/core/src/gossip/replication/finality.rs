@@ -56,14 +56,14 @@ impl Replication {
     }
 
     /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
-    pub fn take_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+    pub fn handle_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
         peers[peer].feed_mut().counted_until = until;
         self.note_period_end(until);
         self.report_all_soon();
     }
 
     /// Takes in a peer's [`Item::MovedUntil`].
-    pub fn take_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+    pub fn handle_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
         peers[peer].feed_mut().moved_until = until;
         self.report_all_soon();
     }

@@ -184,7 +184,7 @@ impl Replication {
     }
 
     /// Takes in what the header of a peer's message says about reports.
-    pub fn take_header(&mut self, peers: &mut Peers, peer: PeerIndex, reports: Reports) {
+    pub fn handle_header(&mut self, peers: &mut Peers, peer: PeerIndex, reports: Reports) {
         if !peers.shares_counts(peer) {
             return;
         }
@@ -197,7 +197,7 @@ impl Replication {
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.
-    pub fn take_reported(&mut self, peers: &Peers, peer: PeerIndex, gap: Gap) {
+    pub fn handle_reported(&mut self, peers: &Peers, peer: PeerIndex, gap: Gap) {
         if !peers.shares_counts(peer) {
             return;
         }
@@ -212,7 +212,7 @@ impl Replication {
     ///
     /// Returns `None` for a rejected or already known cell. Otherwise passes the key's entry to `visit`, and returns
     /// whether the key's level has risen.
-    pub fn take_count(
+    pub fn handle_update(
         &mut self,
         (peers, peer): (&Peers, PeerIndex),
         shard: &mut Shard,

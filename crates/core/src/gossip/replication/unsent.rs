@@ -313,7 +313,7 @@ fn add_moves_and_cancellations(
     let moves = entry.periods().moves();
     let mut shard = table.lock(key);
     let needs_moves = has_updates || shard.entry(key).is_some();
-    if needs_moves && !moves.is_empty() && shard.take_moves(key, rule, moves, now) {
+    if needs_moves && !moves.is_empty() && shard.handle_moves(key, rule, moves, now) {
         shard.entry_for(key, rule, now).rename();
         shard.note_urgent(key);
     }

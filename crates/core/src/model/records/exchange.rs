@@ -193,7 +193,7 @@ impl<P: Ord + Clone> Exchange<P> {
     ) -> Option<PulledFrom> {
         let mut state = self.state.lock();
         let pull = state.pulls.iter_mut().find(|pull| pull.peer == *peer)?;
-        if let Some(request) = pull.take_response(records, label, next, now) {
+        if let Some(request) = pull.handle_response(records, label, next, now) {
             send(Some(peer), request);
         }
         let finished = state.pulls.extract_if(.., |pull| pull.step == Step::Finished).next();

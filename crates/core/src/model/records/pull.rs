@@ -54,7 +54,7 @@ impl<P> Pull<P> {
     }
 
     /// Takes the peer's response, which says where to continue. Returns the next request, if there is one.
-    pub fn take_response(
+    pub fn handle_response(
         &mut self,
         records: &Records,
         label: Option<Label>,

@@ -204,7 +204,14 @@ impl Queues {
     ///
     /// A `want` with a cost of 0 withdraws the peer's turn. A turn for a key without a queue is ignored if there are
     /// `QUEUES_MAX` queues.
-    pub fn take_want(&mut self, run: RunId, (key, rule): (KeyId, &Arc<Rule>), want: Want, reserved: u64, now: Instant) {
+    pub fn handle_want(
+        &mut self,
+        run: RunId,
+        (key, rule): (KeyId, &Arc<Rule>),
+        want: Want,
+        reserved: u64,
+        now: Instant,
+    ) {
         let may_add_queue = want.cost > 0 && self.queues.len() < QUEUES_MAX;
         if self.has_queue(key) || may_add_queue {
             self.queues.entry(key).or_default().hear(Wanted::new(run, want, reserved, rule, now));

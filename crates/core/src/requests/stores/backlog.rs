@@ -1,4 +1,4 @@
-//! What a node has done without its central store (Redis), and has yet to report to it.
+//! What a node has done without its central store (Redis), and has yet to sync to it.
 //!
 //! A key's *account* has what the node *owes* the store: grants, refunds, resets and imports. A `Debt` is what a
 //! process still owes when it writes a snapshot, and the next process inherits it. It is unrelated to being *in debt*,
@@ -17,7 +17,7 @@ use crate::requests::Limiter;
 use crate::store::{Debt, Episode, limit_of};
 use crate::table::{AtStore, Cursor, Entry};
 
-/// A scan for keys to report locks a shard for this many entries at a time.
+/// A scan for keys to sync locks a shard for this many entries at a time.
 const SEARCHED_PER_LOCK: usize = 4096;
 
 impl Limiter {
@@ -46,7 +46,7 @@ impl Limiter {
     }
 
     /// Drops the store's level from all entries, so that decisions use the replicated counts again. The peers have by
-    /// now reported the grants that only the store knew of.
+    /// now synced the grants that only the store knew of.
     pub(crate) fn forget_stored_levels(&self) {
         self.visit_all(Entry::forget_stored);
     }
@@ -252,8 +252,8 @@ impl Limiter {
         let mut keys = Vec::new();
         for index in cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
             let entry = shard.at(index, now);
-            let must_report = !entry.rule.is_concurrency() && AtStore(entry).must_report(episode, heard, lost, now);
-            if must_report && let Some(text) = &entry.text {
+            let must_sync = !entry.rule.is_concurrency() && AtStore(entry).must_sync(episode, heard, lost, now);
+            if must_sync && let Some(text) = &entry.text {
                 keys.push((Arc::clone(&entry.rule), text.clone()));
             }
         }

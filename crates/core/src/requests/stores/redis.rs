@@ -2,7 +2,7 @@
 //!
 //! While the store decides, it carries out each request first, and the node then makes the same change to its own
 //! counts. A key's *account* has what the node *owes* the store: the grants, refunds and resets that the store has not
-//! heard of. The next query reports them. See [`crate::store`].
+//! heard of. The next query carries them. See [`crate::store`].
 
 use std::sync::Arc;
 
@@ -112,7 +112,7 @@ impl Limiter {
         Ok(Some(query))
     }
 
-    /// Undoes a query that the store may not have received. The next query reports its owed tokens again.
+    /// Undoes a query that the store may not have received. The next query carries its owed tokens again.
     pub fn undo_query(&self, query: &StoreQuery) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
             entry.edit_account(|account, _| account.undo_query(query));

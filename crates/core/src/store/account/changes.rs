@@ -11,7 +11,7 @@ pub(super) struct Pending {
     pub reset: u64,
     /// See [`crate::store::StoreQuery::merged`].
     pub merged: Vec<u64>,
-    /// What an earlier process has left for this one to report.
+    /// What an earlier process has left for this one to sync.
     pub inherited: Option<Box<Debt>>,
     /// Whether this node has made a refund, a reset or an import without the store. The key's entry must be kept until
     /// the store has heard of it.

@@ -28,7 +28,7 @@ impl Account {
         Some(Debt { owed: debt.owed.wrapping_add(self.uncounted(granted)), reset: self.pending.reset, ..debt })
     }
 
-    /// Takes over the debt of an earlier process. The next query reports it.
+    /// Takes over the debt of an earlier process. The next query carries it.
     pub fn inherit(&mut self, debt: Debt) {
         self.pending.reset = debt.reset;
         self.pending.is_urgent = true;

@@ -12,7 +12,7 @@ pub(super) struct Imports {
     pub raised: i64,
     /// The tokens that this node owes the store as a refund, beyond those that it could refund to its own count.
     pub over_refunded: i64,
-    pub report_as: ReportAs,
+    pub sync_as: SyncAs,
 }
 
 /// The usage that an import has set, as of the last import or refund.
@@ -25,7 +25,7 @@ struct Least {
 
 /// How the store hears of imports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ReportAs {
+pub(super) enum SyncAs {
     /// The store raises its count to the imported usage.
     #[default]
     Usage,
@@ -75,13 +75,13 @@ impl Account {
         self.pending.is_urgent = true;
     }
 
-    /// Makes the node report the tokens that its imports have added, instead of the usage that they have set.
+    /// Makes the node sync the tokens that its imports have added, instead of the usage that they have set.
     ///
-    /// After an outage, the nodes report in any order. If the store were raised to a fixed usage, that would absorb the
-    /// later grants of peers that have already reported. And the earlier refunds of the other peers would be subtracted
+    /// After an outage, the nodes sync in any order. If the store were raised to a fixed usage, that would absorb the
+    /// later grants of peers that have already synced. And the earlier refunds of the other peers would be subtracted
     /// from it a second time.
     pub const fn owe_imported_tokens(&mut self) {
-        self.imports.report_as = ReportAs::AddedTokens;
+        self.imports.sync_as = SyncAs::AddedTokens;
     }
 
     /// Notes that the count was raised to `used` without a grant, for example by an import. `added` is the increase.

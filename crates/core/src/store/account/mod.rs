@@ -115,7 +115,7 @@ impl Account {
         granted.wrapping_sub(self.counted)
     }
 
-    /// The uncounted tokens that no query reports yet.
+    /// The uncounted tokens that no query carries yet.
     pub const fn owed(&self, granted: i64) -> i64 {
         self.uncounted(granted).wrapping_sub(self.queries.under_way)
     }

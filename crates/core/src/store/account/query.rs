@@ -1,7 +1,7 @@
 //! Fills in a query with what the node knows and owes.
 
 use super::Account;
-use super::imports::ReportAs;
+use super::imports::SyncAs;
 use super::receipt::receipt_part;
 use crate::crdt::reset::Reset;
 use crate::model::limit::Rule;
@@ -14,7 +14,7 @@ pub(super) struct Queries {
     /// The number of queries without a response. The key's entry must stay until all are answered, because a response
     /// may grant tokens.
     pub open: u32,
-    /// The tokens that the open queries report.
+    /// The tokens that the open queries carry.
     pub under_way: i64,
     /// See [`Account::take_ended_query`].
     pub has_ended: bool,
@@ -46,7 +46,7 @@ pub struct KeyCounts {
 }
 
 impl Account {
-    /// Adds to `query` what this node knows and owes under `rule`. The owed tokens count as reported from now on.
+    /// Adds to `query` what this node knows and owes under `rule`. The owed tokens count as synced from now on.
     pub fn complete_query(&mut self, query: &mut StoreQuery, rule: &Rule, own: &KeyCounts, granted: i64, now: Now) {
         let episode = query.episode;
         let has_receipt = episode.server > 0 && rule.is_slow();
@@ -134,7 +134,7 @@ impl Account {
         // `least` is capped at the current usage, because the period of an import may have ended meanwhile.
         query.least = self.imports.least_at(granted).min(own.missing);
         query.merged = self.pending.merged.clone();
-        if self.imports.report_as == ReportAs::AddedTokens && self.pending.merged.is_empty() {
+        if self.imports.sync_as == SyncAs::AddedTokens && self.pending.merged.is_empty() {
             // The store adds at most the imported tokens, and stops at the node's total before refunds. Peers may have
             // yet to report their refunds, so only a count above that total is sure to include the import.
             query.least = own.missing_before_refunds;

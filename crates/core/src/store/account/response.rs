@@ -64,7 +64,7 @@ impl Account {
         if query.account.is_none() {
             return true;
         }
-        self.forget_reported(query, reply, granted);
+        self.forget_synced(query, reply, granted);
         if !is_catching_up {
             self.round = Some(round);
         }
@@ -77,7 +77,7 @@ impl Account {
     }
 
     /// Forgets the changes of which the store has heard through `query`.
-    fn forget_reported(&mut self, query: &StoreQuery, reply: &StoreReply, granted: i64) {
+    fn forget_synced(&mut self, query: &StoreQuery, reply: &StoreReply, granted: i64) {
         let store_has_reset = reply.mark >= self.pending.reset || self.pending.reset == query.reset;
         if store_has_reset {
             self.pending.reset = 0;
@@ -120,7 +120,7 @@ impl Account {
         let mut then = Now { at: response.arrived, wall: response.wall };
         let is_counter = rule.algorithm() == Algorithm::ExpiringCounter;
         if is_counter {
-            // the store has reported the time that was left, which runs on this node's clock
+            // the store has returned the time that was left, which runs on this node's clock
             then.wall = now.wall.saturating_sub(now.at.since(response.arrived).0);
         }
         let meter = used.meter(rule, then);

@@ -7,7 +7,7 @@ const FAILURES_MAX: u32 = 3;
 /// They take about 300 ms. In that time, every node tells the store what it has granted without it. Otherwise, the
 /// first node that asks would get tokens that others have spent.
 const HEARTBEATS_LEAST: u32 = 6;
-/// If the node has not finished reporting its changes to the store, it waits for at most this many heartbeats, which
+/// If the node has not finished syncing its changes to the store, it waits for at most this many heartbeats, which
 /// take about 2 s.
 const HEARTBEATS_MOST: u32 = 40;
 
@@ -55,11 +55,11 @@ impl Breaker {
         self.heartbeats = 0;
     }
 
-    /// Notes that a heartbeat has succeeded. `has_reported` says whether the node has told the store what it did
+    /// Notes that a heartbeat has succeeded. `has_synced` says whether the node has told the store what it did
     /// without it.
-    pub const fn note_heartbeat(&mut self, has_reported: bool) {
+    pub const fn note_heartbeat(&mut self, has_synced: bool) {
         self.heartbeats = self.heartbeats.saturating_add(1);
-        let needed = if has_reported { HEARTBEATS_LEAST } else { HEARTBEATS_MOST };
+        let needed = if has_synced { HEARTBEATS_LEAST } else { HEARTBEATS_MOST };
         if !self.is_up && self.heartbeats >= needed {
             self.is_up = true;
             self.failures = 0;

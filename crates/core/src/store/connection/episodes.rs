@@ -11,7 +11,7 @@ use super::presences::Presences;
 use crate::model::time::{Instant, Nanos};
 use crate::store::{Episode, REPORTED_WITHIN};
 
-/// For this long after the store is back, other nodes may still be reporting what they did without it. A node's total
+/// For this long after the store is back, other nodes may still be syncing what they did without it. A node's total
 /// includes these tokens, so they would count twice if it were compared.
 const CATCHING_UP: Nanos = Nanos::from_secs(3);
 /// A running peer has sent a heartbeat within this time after the store is back.
@@ -25,7 +25,7 @@ pub(super) struct Episodes {
     current: Episode,
     /// Whether the store decides only at times, so that its counts may be out of date.
     is_fallback: bool,
-    /// The instant by which all nodes will have reported their changes. The next round of comparisons begins then.
+    /// The instant by which all nodes will have synced their changes. The next round of comparisons begins then.
     caught_up: Option<Instant>,
     /// The [`Presences::made`] of the last heartbeat.
     made: String,
@@ -128,7 +128,7 @@ impl Episodes {
         self.current.replaces = self.is_fallback;
     }
 
-    /// Begins the next round if that is due. Returns whether all nodes have had time to report since the store came
+    /// Begins the next round if that is due. Returns whether all nodes have had time to sync since the store came
     /// back.
     pub fn advance(&mut self, reset_stage: Option<Nanos>, now: Instant) -> bool {
         let episode = &mut self.current;

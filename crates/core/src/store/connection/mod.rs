@@ -1,7 +1,7 @@
 //! The state of a node's connection to the store: who decides, whether the store is up, and what it may have missed.
 //!
-//! [`Link`] takes events and touches no key. [`crate::node::Store`] passes it the events, and acts on the results. This
-//! type is unrelated to the links between nodes. [`crate::store`] defines the terms.
+//! [`Connection`] takes events and touches no key. [`crate::node::Store`] passes it the events, and acts on the results.
+//! [`crate::store`] defines the terms.
 
 mod breaker;
 mod episodes;
@@ -84,7 +84,7 @@ pub struct Changes {
 
 /// A scan of the table for keys with changes that the store may lack.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Report {
+pub(crate) struct Scan {
     /// If set, the store may have lost the writes that it has confirmed since this instant.
     pub lost: Option<Instant>,
     /// The [`Episode::server`] at the start of the scan.
@@ -93,7 +93,7 @@ pub(crate) struct Report {
 
 /// The state of a node's connection to the store.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct Connection {
     when: When,
     breaker: Breaker,
     switch: Switch,
@@ -113,11 +113,11 @@ pub(crate) struct Link {
     /// Whether the table may have keys with changes that the store lacks.
     is_behind: bool,
     /// Whether the table has been scanned for such keys since the store came back.
-    has_reported: bool,
+    has_synced: bool,
     switches: (u64, u64),
 }
 
-impl Link {
+impl Connection {
     /// `reset_stage` is `None` for a node without peers.
     pub fn new(when: When, reset_stage: Option<Nanos>) -> Self {
         let (decider, awaited_until) = match when {
@@ -138,7 +138,7 @@ impl Link {
             was_alone: false,
             awaited_until,
             is_behind: false,
-            has_reported: false,
+            has_synced: false,
             switches: (0, 0),
         }
     }
@@ -159,8 +159,8 @@ impl Link {
     /// Always false in fallback mode. Otherwise true if the process stops, or if the store is down and answers no
     /// heartbeats.
     pub const fn keeps_debts(&self, is_last: bool) -> bool {
-        let cannot_report = is_last || self.breaker.is_away();
-        matches!(self.when, When::Always { .. }) && cannot_report
+        let cannot_scan = is_last || self.breaker.is_away();
+        matches!(self.when, When::Always { .. }) && cannot_scan
     }
 
     pub const fn note_response(&mut self) {
@@ -190,13 +190,13 @@ impl Link {
         let is_back = self.breaker.is_away();
         let standing = Standing { is_back, is_whole: is_whole(peers), is_alone: self.is_alone };
         if self.episodes.note_heartbeat(&reply, standing, now) {
-            self.has_reported = false;
+            self.has_synced = false;
             self.is_behind = true;
             self.agreement = self.agreement.min(Agreement::Later);
         }
         self.others.note_heartbeat(reply, is_back);
         self.sends_totals &= self.others.are_all_heard(peers);
-        self.breaker.note_heartbeat(self.has_reported);
+        self.breaker.note_heartbeat(self.has_synced);
         if self.breaker.is_up() {
             self.awaited_until = None;
         }
@@ -271,23 +271,23 @@ impl Link {
         self.is_behind = true;
     }
 
-    /// Begins a scan for keys to report, if one is due and the store can be reached.
-    pub fn begin_report(&mut self) -> Option<Report> {
+    /// Begins a scan for keys to sync, if one is due and the store can be reached.
+    pub fn begin_sync(&mut self) -> Option<Scan> {
         if !self.breaker.is_reachable() || !self.is_behind {
             return None;
         }
         self.is_behind = false;
         if self.switch.decider() == Decider::Nodes {
-            self.has_reported = true;
+            self.has_synced = true;
             return None;
         }
-        Some(Report { lost: self.episodes.take_lost(), server: self.episodes.current().server })
+        Some(Scan { lost: self.episodes.take_lost(), server: self.episodes.current().server })
     }
 
     /// Returns whether the scan may go on. If it may not, a later scan repeats it.
-    pub fn continue_report(&mut self, report: Report) -> bool {
+    pub fn continue_sync(&mut self, scan: Scan) -> bool {
         if !self.breaker.is_reachable() {
-            if let Some(since) = report.lost {
+            if let Some(since) = scan.lost {
                 self.episodes.note_lost(since);
             }
             self.is_behind = true;
@@ -296,8 +296,8 @@ impl Link {
     }
 
     /// Notes that the scan has reached the end of the table.
-    pub const fn end_report(&mut self, report: Report) {
-        self.has_reported |= report.server == self.episodes.current().server;
+    pub const fn end_sync(&mut self, scan: Scan) {
+        self.has_synced |= scan.server == self.episodes.current().server;
     }
 }
 

@@ -6,7 +6,7 @@ const ALWAYS: When = When::Always { join_timeout: Nanos::from_secs(5) };
 
 /// A node with the peer `b`, and a store that responds with `reply`.
 struct Trial {
-    link: Link,
+    connection: Connection,
     around: Surroundings,
     reply: Presences,
     now: Instant,
@@ -34,7 +34,8 @@ impl Trial {
             cluster: 7,
             reset_stage,
         };
-        let mut trial = Self { link: Link::new(when, reset_stage), around, reply: Presences::default(), now };
+        let mut trial =
+            Self { connection: Connection::new(when, reset_stage), around, reply: Presences::default(), now };
         trial.hear("b", Decider::Store);
         trial
     }
@@ -43,25 +44,25 @@ impl Trial {
         self.reply.others.insert(node.to_owned(), (decider, Nanos::ZERO));
     }
 
-    /// Lets that many milliseconds pass, with heartbeats and reports.
+    /// Lets that many milliseconds pass, with heartbeats and syncs.
     fn run(&mut self, millis: u64) -> Agreement {
         for _ in 0..Nanos::from_millis(millis).0 / STEP.0 {
             self.now = self.now.plus(STEP);
-            self.link.note_heartbeat(self.reply.clone(), &self.around.peers, self.now);
-            self.link.tick(&self.around, self.now);
-            if let Some(report) = self.link.begin_report() {
-                self.link.end_report(report);
+            self.connection.note_heartbeat(self.reply.clone(), &self.around.peers, self.now);
+            self.connection.tick(&self.around, self.now);
+            if let Some(scan) = self.connection.begin_sync() {
+                self.connection.end_sync(scan);
             }
         }
-        self.link.episode().agreement
+        self.connection.episode().agreement
     }
 }
 
 #[test]
-fn the_store_takes_the_counts_of_a_cluster_once_all_nodes_have_had_time_to_report() {
+fn the_store_takes_the_counts_of_a_cluster_once_all_nodes_have_had_time_to_sync() {
     let mut trial = Trial::new(ALWAYS);
     assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
-    (0..3).for_each(|_| trial.link.note_failure());
+    (0..3).for_each(|_| trial.connection.note_failure());
     assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
     trial.hear("b", Decider::Nodes);
     assert_eq!(trial.run(100), Agreement::Later, "b owes the store its grants");
@@ -87,18 +88,18 @@ fn the_store_keeps_its_counts_while_a_node_uses_it_that_is_no_live_peer() {
 }
 
 #[test]
-fn a_report_that_began_before_the_store_has_lost_its_data_does_not_let_it_decide() {
+fn a_sync_that_began_before_the_store_has_lost_its_data_does_not_let_it_decide() {
     let mut trial = Trial::new(ALWAYS);
-    let (link, peers) = (&mut trial.link, &trial.around.peers);
-    link.note_heartbeat(trial.reply.clone(), peers, trial.now);
-    let outdated = link.begin_report().unwrap();
+    let (connection, peers) = (&mut trial.connection, &trial.around.peers);
+    connection.note_heartbeat(trial.reply.clone(), peers, trial.now);
+    let outdated = connection.begin_sync().unwrap();
     trial.reply.made = "later".to_owned();
-    link.note_heartbeat(trial.reply.clone(), peers, trial.now);
-    link.end_report(outdated);
-    (0..10).for_each(|_| link.note_heartbeat(trial.reply.clone(), peers, trial.now));
-    assert!(!link.status().is_up && link.status().is_awaited);
+    connection.note_heartbeat(trial.reply.clone(), peers, trial.now);
+    connection.end_sync(outdated);
+    (0..10).for_each(|_| connection.note_heartbeat(trial.reply.clone(), peers, trial.now));
+    assert!(!connection.status().is_up && connection.status().is_awaited);
     trial.run(100);
-    assert!(trial.link.status().is_up && !trial.link.status().is_awaited);
+    assert!(trial.connection.status().is_up && !trial.connection.status().is_awaited);
 }
 
 #[test]
@@ -106,15 +107,15 @@ fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too()
     let mut trial = Trial::new(When::CutOff { min_peers: 1, expected: true });
     trial.hear("b", Decider::Nodes);
     trial.run(4000);
-    assert_eq!(trial.link.heartbeat(&trial.around.peers, false).decider, Decider::Nodes);
+    assert_eq!(trial.connection.heartbeat(&trial.around.peers, false).decider, Decider::Nodes);
     trial.around.peers[0].state = PeerState::Silent;
     trial.run(1300);
     let status = Status { is_up: true, shares: true, switches: (1, 0), ..Status::default() };
     assert_eq!(
-        (trial.link.status(), trial.link.heartbeat(&trial.around.peers, false).decider),
+        (trial.connection.status(), trial.connection.heartbeat(&trial.around.peers, false).decider),
         (status, Decider::Store)
     );
     trial.hear("b", Decider::Store);
     trial.run(50);
-    assert_eq!(trial.link.status(), Status { shares: false, is_alone: true, ..status });
+    assert_eq!(trial.connection.status(), Status { shares: false, is_alone: true, ..status });
 }

@@ -85,7 +85,7 @@ impl Entry {
             if self.edit_periods(now, |periods, running| periods.move_into(running, left, since, now)) {
                 self.rename();
             }
-            self.take_carried(paid, now);
+            self.follow_carried(paid, now);
         }
     }
 
@@ -118,7 +118,7 @@ impl Entry {
     ///
     /// The running period gets the top-up of the stays in its row. The slice pays its share of the added usage, or gets
     /// its share of the removed usage back.
-    pub fn take_carried(&mut self, before: Amount, now: Now) {
+    pub fn follow_carried(&mut self, before: Amount, now: Now) {
         let extra = self.periods().extra(self.running().period());
         let added = self.missing(now) - before;
         if extra > self.rule.extra() {

@@ -30,7 +30,7 @@ impl Entry {
         if self.periods().is_moved_away(self.running()) {
             self.begin_stay(self.periods().next_time(0), now);
         }
-        self.take_carried(used, now);
+        self.follow_carried(used, now);
     }
 
     /// Resumes the period that the clock has returned to after a wrong jump. Returns whether any row has moved, which

@@ -193,10 +193,10 @@ impl Entry {
                 let used = Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members);
                 // the floor follows from the peer's level, which comes without the tokens that will lapse
                 let floor = used.floor.map(|floor| floor - self.lapsing());
-                self.take(Use { floor, ..used }, timing, now);
+                self.apply(Use { floor, ..used }, timing, now);
                 self.follow_lapse_of_peer(count, of, used.amount, now);
             } else {
-                self.take(Use { part, amount, floor: None }, timing, now);
+                self.apply(Use { part, amount, floor: None }, timing, now);
             }
             if cell.is_restored {
                 self.pay_for_base(amount, now);
@@ -284,7 +284,7 @@ impl Entry {
                 continue;
             }
             left -= refunded;
-            self.take_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
+            self.apply_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
             let own = refunded.saturating_sub(carried);
             carried -= refunded - own;
             if self.keeps_pending() && own > 0 {

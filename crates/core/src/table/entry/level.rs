@@ -215,7 +215,7 @@ impl Entry {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
             let floor = (is_sliced && levels.own.covers(amount)).then(|| -overshoot_max(&self.rule, members));
-            self.take_own(Use { part: self.part(), amount, floor }, timing, now);
+            self.apply_own(Use { part: self.part(), amount, floor }, timing, now);
         }
         self.granted = self.granted.saturating_add(cost);
         let before = u64::from(self.unreported);
@@ -230,8 +230,8 @@ impl Entry {
     /// Applies a grant or refund of this node. A central store will hear of it too, so this node's copy of the store's
     /// level changes as well.
     #[inline(never)]
-    pub(super) fn take_own(&mut self, used: Use, timing: Timing, now: Now) {
-        self.take(used, timing, now);
+    pub(super) fn apply_own(&mut self, used: Use, timing: Timing, now: Now) {
+        self.apply(used, timing, now);
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         if let Some(stored) = cold.and_then(|cold| cold.account.as_mut()?.level_mut()) {
             let whole = self.rule.whole();
@@ -240,7 +240,7 @@ impl Entry {
     }
 
     /// Applies a grant or refund to the level, and to the separate level that a recount under way will divide.
-    pub(super) fn take(&mut self, used: Use, timing: Timing, now: Now) {
+    pub(super) fn apply(&mut self, used: Use, timing: Timing, now: Now) {
         if timing != Timing::Open || self.cold().is_some_and(|cold| cold.division.has_level()) {
             let division = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().division;
             division.count(used, timing, &self.level, &self.rule, now);
@@ -283,7 +283,7 @@ impl Entry {
     pub fn pay_from_credit(&mut self, amount: Amount, timing: Timing, now: Now) {
         let paid = amount - self.after_credit(amount, now);
         if paid > Amount::ZERO {
-            self.take(Use { part: 0, amount: -paid, floor: None }, timing, now);
+            self.apply(Use { part: 0, amount: -paid, floor: None }, timing, now);
             if timing == Timing::Open {
                 self.slice.give_back(&self.rule, now, paid);
             }

@@ -104,7 +104,7 @@ struct ColdState {
     /// without a tolerance, see `Entry::doubt`.
     owes_until: Instant,
     lapse: Option<Box<Lapse>>,
-    /// What the node knows of the key's state in a central store, and has yet to report to that store.
+    /// What the node knows of the key's state in a central store, and has yet to sync to that store.
     account: Option<Box<Account>>,
     /// At a node without peers, the tokens refunded since the entry was made. A node with peers keeps its refunds in
     /// the PN-counter instead.
@@ -160,7 +160,7 @@ impl Entry {
             shared: None,
         };
         for step in steps.since_division() {
-            entry.take_step(step);
+            entry.apply_step(step);
         }
         entry
     }

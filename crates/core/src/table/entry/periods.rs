@@ -74,7 +74,7 @@ impl Entry {
         let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
         let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(Counter::empty(), Ended::counter));
         if amount != Amount::ZERO {
-            self.take(Use { part: self.part(), amount, floor: None }, timing, now);
+            self.apply(Use { part: self.part(), amount, floor: None }, timing, now);
         }
         if let Some(resumed) = resumed {
             self.convert(self.rule.with_extra(self.rule.extra().max(resumed.rule().extra())), now);
@@ -98,7 +98,7 @@ impl Entry {
         if is_later_stay {
             let before = self.missing(now);
             self.begin_stay(of.stay(), now);
-            self.take_carried(before, now);
+            self.follow_carried(before, now);
         }
         // Look for the cell only now, because the stay that has just ended above may have it. A table that was copied
         // from version 0.3.0 has all cells in the first stay.
@@ -168,7 +168,7 @@ impl Entry {
     /// Adds the usage, the cells and the unreported tokens of `other` to the running stay. The slice pays nothing.
     pub(super) fn add_running(&mut self, other: &Ended, now: Now) {
         let part = self.part();
-        self.take(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
+        self.apply(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
         for own in other.pending() {
             self.add_pending(part, own.counted, own.is_restored);
         }

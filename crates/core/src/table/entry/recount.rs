@@ -27,14 +27,14 @@ impl Entry {
     #[inline(never)]
     fn catch_up(&mut self, steps: &Steps, now: Now) {
         for step in steps.missed(self.steps_taken) {
-            self.take_step(step);
+            self.apply_step(step);
         }
         self.steps_taken = steps.taken();
         self.roll(now);
         self.lapse_if_due(now);
     }
 
-    pub(super) fn take_step(&mut self, step: &Step) {
+    pub(super) fn apply_step(&mut self, step: &Step) {
         let share = step.portion.share(self.key, &self.rule);
         let Step { recount, at, .. } = *step;
         match step.change {
@@ -142,7 +142,7 @@ impl Entry {
         let due: Vec<_> = self.counter().cells().filter(|cell| has_begun(cell.part)).collect();
         for cell in due {
             let amount = if cell.is_restored { self.beyond_base(&cell, now) } else { cell.counted.net() };
-            self.take(Use { part: cell.part, amount, floor: None }, super::Timing::Open, now);
+            self.apply(Use { part: cell.part, amount, floor: None }, super::Timing::Open, now);
         }
 
         // Drop the cells and the unreported tokens of the parts that have expired. If the clock was set back, drop all

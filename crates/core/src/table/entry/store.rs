@@ -1,4 +1,4 @@
-//! Tells a key's [`Account`] what the node has counted, and takes over the level that a central store (Redis) reports.
+//! Tells a key's [`Account`] what the node has counted, and takes over the level that a central store (Redis) returns.
 //!
 //! The *account* has what this node *owes* the store: the grants, refunds and resets that the store has not heard of.
 //! An account belongs to one *episode*. A new episode begins when what was owed no longer matters, because the store
@@ -124,7 +124,7 @@ impl AtStore<'_> {
     /// It must if it owes the store something. Owed grants are an exception if the key is full again and has no
     /// refunds. Under a slow limit, it also must if the store has responded for the key since the instant `lost`,
     /// because the store may have lost its writes since then.
-    pub fn must_report(&self, episode: &Episode, heard: Instant, lost: Option<Instant>, now: Now) -> bool {
+    pub fn must_sync(&self, episode: &Episode, heard: Instant, lost: Option<Instant>, now: Now) -> bool {
         let may_be_lost = self.0.account().zip(lost).is_some_and(|(account, lost)| account.may_be_lost(lost));
         let account = self.account_in(episode, heard, now);
         let owed = account.owed(self.0.granted.cast_signed());
@@ -135,7 +135,7 @@ impl AtStore<'_> {
         account.is_urgent() || must_repeat || owes_refunds || owes_grants
     }
 
-    /// Converts the usage that the store reports into a meter, and adds the tokens that this node still owes the store.
+    /// Converts the usage that the store returns into a meter, and adds the tokens that this node still owes the store.
     /// `wall` is the store's clock.
     pub fn meter_of(&self, used: StoreUsage, wall: u64, now: Now) -> Meter {
         let owed = self.0.account().map_or(0, |account| {
@@ -144,7 +144,7 @@ impl AtStore<'_> {
             let imported = if self.0.flags.has(Flag::Clustered) { 0 } else { account.imported() };
             account.uncounted(self.0.granted.cast_signed()).wrapping_add(imported)
         });
-        // for an expiring counter, the store reports the time that is left, so the store's clock is not needed
+        // for an expiring counter, the store returns the time that is left, so the store's clock is not needed
         let wall = if self.0.level.span().is_some() { now.wall } else { wall };
         used.less(-owed).meter(&self.0.rule, Now { wall, ..now })
     }

@@ -95,7 +95,7 @@ impl Entry {
         let cell = Cell { part, counted: Counted::grant(tokens), ..Cell::default() };
         let amount = self.beyond_base(&cell, now);
         if amount > Amount::ZERO {
-            self.take_earlier(part, amount, of, now);
+            self.apply_earlier(part, amount, of, now);
             self.pay_for_base(amount, now);
             if self.flags.has(Flag::Clustered) {
                 self.add_pending(part, cell.counted, true);
@@ -117,15 +117,15 @@ impl Entry {
         } else if own.is_restored {
             self.raise_base(of, own.part, own.counted.granted, now);
         } else if let Some(part) = self.part_for(own.part, of, own.counted, now) {
-            self.take_earlier(part, own.counted.net(), of, now);
+            self.apply_earlier(part, own.counted.net(), of, now);
             self.add_pending(part, own.counted, false);
         }
     }
 
     /// Applies an `amount` that was counted under the rule `of`.
-    fn take_earlier(&mut self, part: u64, amount: Amount, of: &Rule, now: Now) {
+    fn apply_earlier(&mut self, part: u64, amount: Amount, of: &Rule, now: Now) {
         let lasting = self.missing(now) - self.lapsing();
-        self.take(Use { part, amount, floor: None }, Timing::Open, now);
+        self.apply(Use { part, amount, floor: None }, Timing::Open, now);
 
         let are_buckets = !of.algorithm().windowed() && !self.rule.algorithm().windowed();
         if are_buckets && of.rate() != self.rule.rate() {

@@ -174,7 +174,7 @@ impl Spillgate {
         });
 
         if client.backlog.is_none() {
-            client.backlog = store_of(node).begin_report();
+            client.backlog = store_of(node).begin_sync();
         }
         self.report_backlog(world, at);
         world.timer(at, TICK_EVERY, REDIS_TICK);
@@ -186,13 +186,13 @@ impl Spillgate {
             && !client.exchanges.values().any(|exchange| matches!(exchange.task, Some(Task::Report)))
             && let Some(backlog) = &mut client.backlog
         {
-            let Some(keys) = store_of(node).next_to_report(backlog, now) else {
+            let Some(keys) = store_of(node).next_to_sync(backlog, now) else {
                 client.backlog = None;
                 return;
             };
             let query_of = |(rule, key): &(_, _)| {
                 let key = AsRef::<str>::as_ref(key);
-                Some((key.to_owned(), store_of(node).report_query(rule, key, now)?))
+                Some((key.to_owned(), store_of(node).sync_query(rule, key, now)?))
             };
             for query in Vec::from_iter(keys.iter().filter_map(query_of)) {
                 self.send_query(world, at, query, Task::Report);
@@ -304,7 +304,7 @@ impl Spillgate {
                     None => store.note_unapplied(query, &reply, now),
                 }
             }
-            (None, Some(words), Some(_)) => _ = client.heartbeats.take_reply(store, presences(words), now),
+            (None, Some(words), Some(_)) => _ = client.heartbeats.handle_reply(store, presences(words), now),
             (Some((_, query)), None, _) => store.note_unanswered(query),
             (None, ..) => {}
         }

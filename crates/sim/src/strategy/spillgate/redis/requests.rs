@@ -45,7 +45,7 @@ pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task:
     if query.op != StoreOp::Check {
         return store.apply_change(answer, now).ok().map(Ruling::Changed);
     }
-    if !store.take_replies(std::slice::from_ref(query), &[*reply], now) {
+    if !store.handle_replies(std::slice::from_ref(query), &[*reply], now) {
         return None;
     }
     let attempt = if let Task::Check { attempt, .. } = task { *attempt } else { Attempt::First };
