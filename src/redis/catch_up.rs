@@ -68,7 +68,7 @@ impl Session {
                 };
                 let Some(reply) = reply.ok().and_then(|mut replies| replies.pop()) else { return job.undo_query() };
                 // the limit may have been removed meanwhile
-                let _ = self.store().apply_change((key, &job.queries[0], &reply), self.now());
+                let _ = self.store().apply_change(key, &job.queries[0], &reply, self.now());
             });
         }
         join_all(reports).await;

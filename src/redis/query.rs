@@ -42,7 +42,7 @@ impl Session {
             return Ok(None);
         };
         self.redis.outcomes.count(Outcome::Allowed);
-        let result = self.store().apply_change((check.key, &query, &replies[0]), self.now())?;
+        let result = self.store().apply_change(check.key, &query, &replies[0], self.now())?;
         if result.doubt.is_some() {
             sleep(REPORTED_WITHIN.into()).await;
         }
@@ -62,7 +62,7 @@ impl Session {
     pub(super) async fn each(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
         let deadline = Instant::now() + self.redis.target.timeout;
         let apply = |index: usize, query: &StoreQuery, reply: &StoreReply| {
-            self.store().apply_check((checks[index].key, query, reply), attempts[index], true, self.now()).ok()
+            self.store().apply_check(checks[index].key, query, reply, attempts[index], true, self.now()).ok()
         };
 
         let mut decisions = vec![None; checks.len()];
@@ -182,10 +182,7 @@ impl Session {
         let mut decisions = Vec::with_capacity(checks.len());
         for (index, (check, attempt)) in checks.iter().zip(attempts).enumerate() {
             let decision = match batch.indices.binary_search(&index) {
-                Ok(i) => {
-                    let replied = (check.key, &batch.queries[i], &replies[i]);
-                    self.store().apply_check(replied, *attempt, is_granted, now)
-                }
+                Ok(i) => self.store().apply_check(check.key, &batch.queries[i], &replies[i], *attempt, is_granted, now),
                 Err(_) if is_granted => self.driver.node().check(check, now, *attempt),
                 Err(_) => self.decide_in_denied_batch(check, *attempt, now),
             };

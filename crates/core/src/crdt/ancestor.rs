@@ -1,5 +1,6 @@
 //! An ancestor of a cluster, and the pair of numbers in which messages and snapshots store it.
 
+use crate::model::time::WallNanos;
 /// The bit of the stored time that holds [`Ancestor::has_cells`].
 ///
 /// Version 0.3.0 does not know the flag, and reads a time in the far future. It therefore takes its own table from that
@@ -11,7 +12,7 @@ const WITH_CELLS: u64 = 1 << 63;
 pub(super) struct Ancestor {
     pub cluster: u64,
     /// The wall-clock time at which the included counts were saved.
-    pub saved: u64,
+    pub saved: WallNanos,
     /// Whether the cells of the ancestor's metered keys were kept, and not only their totals.
     pub has_cells: bool,
 }

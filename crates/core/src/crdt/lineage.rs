@@ -11,7 +11,7 @@
 use bincode::{Decode, Encode};
 
 use super::ancestor::Ancestor;
-use crate::model::time::Nanos;
+use crate::model::time::{Nanos, WallNanos};
 
 /// The most ancestors that a lineage remembers.
 pub const ANCESTORS_MAX: usize = 16;
@@ -51,7 +51,7 @@ pub enum Addition {
 impl Lineage {
     /// What a table of the lineage `other` adds to a table of this lineage. `saved` is the wall-clock time at which the
     /// other table was last current.
-    pub(crate) fn addition(&self, other: &Self, saved: u64) -> Addition {
+    pub(crate) fn addition(&self, other: &Self, saved: WallNanos) -> Addition {
         if other.cluster == self.cluster {
             return Addition::Cells;
         }
@@ -79,7 +79,7 @@ impl Lineage {
 
     /// Whether this cluster includes newer metered usage than a table of the lineage `other` that was saved at the
     /// wall-clock time `saved`.
-    pub(crate) fn has_later_usage(&self, other: &Self, saved: u64) -> bool {
+    pub(crate) fn has_later_usage(&self, other: &Self, saved: WallNanos) -> bool {
         self.included(other.cluster).is_some_and(|included| saved.saturating_add(USAGE_SAVED_WITHIN.0) <= included)
     }
 
@@ -88,7 +88,7 @@ impl Lineage {
     ///
     /// The result is false for a cluster that began from totals instead of cells, because a total does not show which
     /// cells it includes.
-    pub(crate) fn has_begun_without(&self, other: &Self, saved: u64) -> bool {
+    pub(crate) fn has_begun_without(&self, other: &Self, saved: WallNanos) -> bool {
         let is_earlier =
             |included: u64| self.has_cells_of(other) && included.saturating_add(USAGE_SAVED_WITHIN.0) < saved;
         let lacks_state = self.included(other.cluster).is_none_or(is_earlier);
@@ -159,7 +159,7 @@ impl Lineage {
     }
 
     /// Notes that a table of the lineage `other` is included, as it was when the wall clock showed `saved`.
-    pub(crate) fn include_table(&mut self, other: &Self, saved: u64) {
+    pub(crate) fn include_table(&mut self, other: &Self, saved: WallNanos) {
         self.include(other.ancestors.iter().copied().chain([(other.cluster, saved)]));
     }
 }

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+/// A time of the wall clock, like [`Now::wall`]: nanoseconds since the Unix epoch.
+pub(crate) type WallNanos = u64;
+
 /// A duration in nanoseconds.
 ///
 /// Arithmetic saturates; 2^64 ns are 584 years.

@@ -8,11 +8,11 @@ use crate::cluster::membership::{Listing, Status, Verdict};
 use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 use crate::escrow::policy::Ask;
-use crate::gossip::peers::{Gap, PeerIndex};
+use crate::gossip::peers::{Gap, PeerIndex, PeerRef};
 use crate::metering::{Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
-use crate::model::limit::Rule;
+use crate::model::limit::RuledKey;
 use crate::model::time::{Nanos, Now};
 use crate::requests::{Limiter, PendingRefund, Searcher, lend};
 
@@ -95,7 +95,13 @@ impl Cluster {
                 let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. })
                     || matches!(about, KeyItem::Name(_) | KeyItem::Move { .. } | KeyItem::Cancel(_));
                 if is_copied && replication.is_copying_from(peers, peer) {
-                    replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
+                    replication.copy_key(
+                        PeerRef { peers, index: peer },
+                        table,
+                        RuledKey { key: key.count(rule.count_tag()), rule: &rule },
+                        about,
+                        now,
+                    );
                     return None;
                 }
                 let tag = rule.count_tag();
@@ -106,7 +112,7 @@ impl Cluster {
                 {
                     table.lock(key).resume_with_peer(key, &rule, count.cell.part, now);
                 }
-                return self.handle_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
+                return self.handle_key_item(limiter, peer, RuledKey { key, rule: &rule }, about, now).then_some(key);
             }
             Item::CountedUntil(until) => replication.handle_counted_until(peers, peer, until),
             Item::MovedUntil(until) => replication.handle_moved_until(peers, peer, until),
@@ -159,7 +165,7 @@ impl Cluster {
         &mut self,
         limiter: &Limiter,
         peer: PeerIndex,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         item: KeyItem,
         now: Now,
     ) -> bool {
@@ -173,8 +179,13 @@ impl Cluster {
                 lend::respond((peers, peer), replication, &mut table.lock(key), (key, rule), ask, now);
             }
             KeyItem::Piece(piece) => {
-                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), (key, rule), &piece, now)
-                {
+                if Searcher::new(peers, replication).handle_piece(
+                    peer,
+                    &mut table.lock(key),
+                    RuledKey { key, rule },
+                    &piece,
+                    now,
+                ) {
                     self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;
@@ -199,13 +210,19 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                return replication.handle_update((peers, peer), shard, (key, rule), count, now, cover_debt)
-                    == Some(true);
+                return replication.handle_update(
+                    PeerRef { peers, index: peer },
+                    shard,
+                    RuledKey { key, rule },
+                    count,
+                    now,
+                    cover_debt,
+                ) == Some(true);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {
                 if peers.shares_counts(peer) {
-                    self.handle_member_item(limiter, peer, (key, rule), item, now);
+                    self.handle_member_item(limiter, peer, RuledKey { key, rule }, item, now);
                 }
             }
         }
@@ -217,7 +234,7 @@ impl Cluster {
         &mut self,
         limiter: &Limiter,
         peer: PeerIndex,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         item: KeyItem,
         now: Now,
     ) {
@@ -241,12 +258,14 @@ impl Cluster {
             }
             KeyItem::Lease(record, kept) => {
                 self.with_leases(limiter, |leases, cx| {
-                    leases.merge(cx, Some(peer), (key, rule), (*record, Nanos(kept)), now)
+                    leases.merge(cx, Some(peer), RuledKey { key, rule }, *record, Nanos(kept), now)
                 });
             }
-            KeyItem::Want(want) => self.queues.handle_want(peers[peer].run_id(), (key, rule), want, 0, now.at),
+            KeyItem::Want(want) => {
+                self.queues.handle_want(peers[peer].run_id(), RuledKey { key, rule }, want, 0, now.at)
+            }
             KeyItem::WantAbove(want, reserved) => {
-                self.queues.handle_want(peers[peer].run_id(), (key, rule), want, reserved, now.at);
+                self.queues.handle_want(peers[peer].run_id(), RuledKey { key, rule }, want, reserved, now.at);
             }
             // `handle_key_item` deals with these
             KeyItem::Ask { .. } | KeyItem::Piece(_) | KeyItem::Nothing { .. } | KeyItem::CellUpdate(_) => {}

@@ -46,7 +46,7 @@ impl Node {
     ) -> Merged {
         let merge = |records| self.merge(records, Source::Copy, now);
         let send = |to: Option<&_>, bytes| outbox.send_records(to, bytes);
-        let (merged, pulled) = self.exchange.receive(&self.records, (from, bytes), now.at, merge, send);
+        let (merged, pulled) = self.exchange.receive(&self.records, from, bytes, now.at, merge, send);
         if merged.updates.iter().any(|record| record.is_limit() || record.is_switch()) {
             follow_limits();
         }
@@ -89,9 +89,9 @@ impl Node {
             let mut shard = self.table().lock(hash.main_count());
             let has_new_top_up = are_updates && kind == Kind::TopUp;
             if has_new_top_up && let Some(top_up) = TopUp::decode(&value.content) {
-                shard.add_for_top_up(hash, (limit, key), &top_up, now);
+                shard.add_for_top_up(hash, limit, key, &top_up, now);
             }
-            shard.renew_key(hash, (limit, key), since, now, |entry| self.limiter.cover_debt(entry, now));
+            shard.renew_key(hash, limit, key, since, now, |entry| self.limiter.cover_debt(entry, now));
         }
     }
 

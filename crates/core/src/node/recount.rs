@@ -7,7 +7,7 @@ use crate::cluster::membership::{Action, List};
 use crate::escrow::{Step, StepKind};
 use crate::gossip::peers::PeerIndex;
 use crate::gossip::replication::Replication;
-use crate::model::time::{Instant, Now};
+use crate::model::time::{Instant, Now, WallNanos};
 use crate::requests::{Limiter, Refunds};
 use crate::table::{Table, Urgency};
 
@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// Begins a new run, which joins the members of `list`. The table was current when the wall clock showed `saved`.
-    pub fn rejoin(&mut self, limiter: &Limiter, list: &List, saved: u64, now: Now) {
+    pub fn rejoin(&mut self, limiter: &Limiter, list: &List, saved: WallNanos, now: Now) {
         self.end_run(limiter, saved, now);
         self.replication.begin_run(&mut self.peers, list, now);
         self.publish(limiter, now.at);
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Empties the slices, and reports this run's last counts. The next run brings along whatever the peers have
     /// missed.
-    fn end_run(&mut self, limiter: &Limiter, saved: u64, now: Now) {
+    fn end_run(&mut self, limiter: &Limiter, saved: WallNanos, now: Now) {
         self.apply_step(limiter, &Step::uniform(0, now));
         self.replication.end_run(&mut self.peers, limiter.table(), saved, now);
         self.refunds = Refunds::default();

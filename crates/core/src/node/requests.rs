@@ -67,7 +67,7 @@ impl Node {
     /// # Errors
     /// [`CheckError`].
     pub fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
-        self.refund_with((limit, key), cost, std::convert::identity, now)
+        self.refund_with(limit, key, cost, std::convert::identity, now)
     }
 
     /// Like [`Self::refund`], but refunds only tokens that this node knows to be used.
@@ -79,20 +79,21 @@ impl Node {
     /// [`CheckError`].
     #[doc(hidden)]
     pub fn refund_known(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
-        self.refund_with((limit, key), cost, PendingRefund::without_uncounted, now)
+        self.refund_with(limit, key, cost, PendingRefund::without_uncounted, now)
     }
 
     /// Makes a refund. The part that this node can't complete goes through the function `rest`, and then to the peers.
     fn refund_with(
         &self,
-        target: (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         cost: u64,
         rest: fn(PendingRefund) -> PendingRefund,
         now: Now,
     ) -> Result<Refunded, CheckError> {
         let mut cluster = self.limiter.is_clustered().then(|| self.lock());
         let (refunded, pending) =
-            self.limiter.refund(target, cost, cluster.as_ref().map(|cluster| &cluster.peers), now)?;
+            self.limiter.refund(limit, key, cost, cluster.as_ref().map(|cluster| &cluster.peers), now)?;
         if let Some(cluster) = cluster.as_deref_mut()
             && let Some(pending) = pending
         {
@@ -128,7 +129,7 @@ impl Node {
             && rule.is_metered()
         {
             let count = self.key_id(limit, key);
-            self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, (rule.limit(), key), count, now));
+            self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, rule.limit(), key, count, now));
         }
     }
 
@@ -173,7 +174,7 @@ impl Node {
     pub fn wait(&self, ticket: u64, checks: &[Check<'_>], denied: &[Decision], wait: Nanos, now: Now) -> bool {
         let mut cluster = self.lock();
         let is_added =
-            cluster.with_queues(&self.limiter, |queues, _, cx| queues.add(cx, ticket, (checks, denied), wait, now));
+            cluster.with_queues(&self.limiter, |queues, _, cx| queues.add(cx, ticket, checks, denied, wait, now));
         self.note_next_due(&cluster);
         is_added
     }

@@ -180,8 +180,8 @@ impl Metering<'_> {
             cluster.replication.note_saved_usage();
         }
         cluster.replication.restore_cells(&mut counters, part.wall, now);
-        self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
-        Ok(self.0.table().restore_usage((&part, &counters), &rules, now))
+        self.0.restore_leases(cluster, std::mem::take(&mut part.leases), &rules, part.wall, now);
+        Ok(self.0.table().restore_usage(&part, &counters, &rules, now))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::crdt::Lineage;
 use crate::crdt::lease_state::{LeaseId, REMEMBERED};
 use crate::gossip::replication::Replication;
 use crate::model::key::KeyHash;
-use crate::model::limit::Rule;
+use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Nanos, Now};
 use crate::requests::leases::Lease;
 use crate::table::Cursor;
@@ -78,12 +78,10 @@ impl SavedParts<'_> {
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         loop {
             let mut part = PartBuilder::new(now.wall);
-            let has_more = self.node.table().save(
-                &mut self.cursor,
-                (KEYS_MAX, self.with_metered),
-                now,
-                |key, rule, used, lapse| part.add_key(key, rule, used, lapse),
-            );
+            let has_more =
+                self.node.table().save(&mut self.cursor, KEYS_MAX, self.with_metered, now, |key, rule, used, lapse| {
+                    part.add_key(key, rule, used, lapse)
+                });
             if !has_more {
                 let next = self.next_leases(now).or_else(|| self.next_unsent(now));
                 return next.or_else(|| self.next_debts(now)).or_else(|| self.next_members(now));
@@ -245,7 +243,7 @@ impl Node {
             }
         }
 
-        restored.keys += self.restore_leases(cluster, (leases, &rules), part.wall, now);
+        restored.keys += self.restore_leases(cluster, leases, &rules, part.wall, now);
         Ok(restored)
     }
 
@@ -254,7 +252,8 @@ impl Node {
     pub(super) fn restore_leases(
         &self,
         cluster: &mut Cluster,
-        (leases, rules): (Vec<SavedLease>, &[Option<Arc<Rule>>]),
+        leases: Vec<SavedLease>,
+        rules: &[Option<Arc<Rule>>],
         saved: u64,
         now: Now,
     ) -> usize {
@@ -268,8 +267,9 @@ impl Node {
                 && let Some(Some(rule)) = rules.get(usize::from(rule))
             {
                 let key = KeyHash::from_bytes(key).count(rule.count_tag());
-                cluster
-                    .with_leases(&self.limiter, |leases, cx| leases.merge(cx, None, (key, rule), (record, kept), now));
+                cluster.with_leases(&self.limiter, |leases, cx| {
+                    leases.merge(cx, None, RuledKey { key, rule }, record, kept, now)
+                });
                 restored += 1;
             }
         }

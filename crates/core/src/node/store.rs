@@ -233,7 +233,9 @@ impl Store<'_> {
     /// The limit has been removed meanwhile.
     pub fn apply_check(
         &self,
-        (key, query, reply): (&str, &StoreQuery, &StoreReply),
+        key: &str,
+        query: &StoreQuery,
+        reply: &StoreReply,
         attempt: Attempt,
         is_batch_granted: bool,
         now: Now,
@@ -249,7 +251,9 @@ impl Store<'_> {
     /// The limit has been removed meanwhile.
     pub fn apply_change(
         &self,
-        (key, query, reply): (&str, &StoreQuery, &StoreReply),
+        key: &str,
+        query: &StoreQuery,
+        reply: &StoreReply,
         now: Now,
     ) -> Result<StoreResult, CheckError> {
         self.node.used_up.lock().note_response(query, reply, now.at);
@@ -308,10 +312,11 @@ impl Store<'_> {
     /// what the request has changed.
     pub(super) fn note_done_without(&self, check: &Check<'_>, op: StoreOp, now: Now) {
         let limiter = &self.node.limiter;
-        let of = (check.limit, check.key);
         let _ = match op {
-            StoreOp::Refund if check.cost > 0 => limiter.owe_refund(of, check.cost, &self.episode(), now),
-            StoreOp::Reset => limiter.owe_reset(of, &self.episode(), now),
+            StoreOp::Refund if check.cost > 0 => {
+                limiter.owe_refund(check.limit, check.key, check.cost, &self.episode(), now)
+            }
+            StoreOp::Reset => limiter.owe_reset(check.limit, check.key, &self.episode(), now),
             _ => Ok(()),
         };
         self.fall_behind();
@@ -320,14 +325,14 @@ impl Store<'_> {
     /// Notes that an import has raised the key's usage at the node to the cost of `check`.
     pub fn note_import(&self, check: &Check<'_>, now: Now) {
         let is_down = !self.status().is_up;
-        let _ = self.node.limiter.owe_import((check.limit, check.key), check.cost, is_down, &self.episode(), now);
+        let _ = self.node.limiter.owe_import(check.limit, check.key, check.cost, is_down, &self.episode(), now);
     }
 
     /// Like [`Self::note_done_without`], for a settlement that has `refunded` so many tokens at this node.
     pub(super) fn note_settled_without(&self, of: &Settlement, refunded: u64, now: Now) {
         if !of.op.takes() {
-            let key = (limit_of(&of.rule), &*of.key);
-            let _ = self.node.limiter.owe_settlement(key, of.cost, refunded, &self.episode(), now);
+            let _ =
+                self.node.limiter.owe_settlement(limit_of(&of.rule), &of.key, of.cost, refunded, &self.episode(), now);
         }
         self.fall_behind();
     }

@@ -160,7 +160,7 @@ impl Limiter {
         let (index, copy) = self.locate_or_copy(shard, request)?;
         let (entry, queued) = shard.at_with_queued(index, now);
         let entry = copy.as_ref().unwrap_or(entry);
-        let plan = plan((entry, queued), index, request, if check.cost > 0 { *earlier } else { 0 })?;
+        let plan = plan(entry, queued, index, request, if check.cost > 0 { *earlier } else { 0 })?;
         if plan.result.is_ok() || plan.counts_denial {
             *earlier += check.cost;
         }

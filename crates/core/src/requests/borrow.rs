@@ -18,7 +18,7 @@ use crate::gossip::replication::has_announcement;
 use crate::gossip::replication::{Replication, reset_stage};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::Rule;
+use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now};
 use crate::table::{Entry, Flag, Levels, Shard};
 
@@ -70,7 +70,7 @@ impl<'a> Searcher<'a> {
         &mut self,
         peer: PeerIndex,
         shard: &mut Shard,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         piece: &Piece,
         now: Now,
     ) -> bool {

@@ -123,7 +123,8 @@ impl Limiter {
                 None => self.locate(shard, id, check.limit, check.key, now)?,
             },
         };
-        let plan = plan(shard.at_with_queued(index, now), index, &request, 0)?;
+        let (entry, queued) = shard.at_with_queued(index, now);
+        let plan = plan(entry, queued, index, &request, 0)?;
         Ok(self.carry_out(shard, &request, plan))
     }
 
@@ -392,7 +393,8 @@ impl Limiter {
 /// checks of the same batch want of this key.
 #[inline(always)]
 pub(super) fn plan(
-    (entry, queued): (&Entry, &QueuedTokens),
+    entry: &Entry,
+    queued: &QueuedTokens,
     index: EntryIndex,
     request: &Request<'_>,
     earlier: u64,
@@ -408,7 +410,7 @@ pub(super) fn plan(
         request.attempt == Attempt::First && throttle::denies(entry, need, summary, now)
     };
     let result = if ahead > 0 {
-        decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result, summary)
+        decide_behind(entry, levels, check.cost + earlier, reserved, ahead, result, summary)
     } else if result == Err(Reason::Unconfirmed) && is_throttled() {
         Err(Reason::OverLimit)
     } else {

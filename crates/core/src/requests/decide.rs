@@ -193,7 +193,8 @@ fn reason_after_search(entry: &Entry, levels: Levels, need: Amount, summary: Clu
 pub(super) fn decide_behind(
     entry: &Entry,
     levels: Levels,
-    (cost, reserved): (u64, u64),
+    cost: u64,
+    reserved: u64,
     ahead: u64,
     result: Result<Amount, Reason>,
     summary: ClusterSummary,

@@ -176,7 +176,8 @@ impl Limiter {
     /// which the caller has to pass on.
     pub(crate) fn refund(
         &self,
-        (limit, key): (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         cost: u64,
         peers: Option<&Peers>,
         now: Now,

@@ -118,7 +118,7 @@ impl Shard {
     /// are not added twice if the clock returns.
     ///
     /// Nothing is kept for a full key, for a concurrency limit, or if periods are kept for `entries_max` keys already.
-    pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, (before, after): (Now, Now)) {
+    pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, before: Now, after: Now) {
         let whole = rule.whole();
         let is_left = level.is_current(rule, before) && !level.is_current(rule, after);
         let until = after.at.plus(level.wait_for(rule, whole, before, whole));
@@ -166,7 +166,7 @@ impl Shard {
                 self.left_periods.wrong.push((key, wrong));
             }
             if !jump.is_return {
-                self.keep_period(key, &rule, &level, (before, after));
+                self.keep_period(key, &rule, &level, before, after);
             }
         }
     }

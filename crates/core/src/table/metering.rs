@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// Makes an entry for a key that has got a top-up, so that the top-up is listed even if the key uses nothing.
-    pub fn add_for_top_up(&mut self, hash: KeyHash, (limit, key): (&str, &str), top_up: &TopUp, now: Now) {
+    pub fn add_for_top_up(&mut self, hash: KeyHash, limit: &str, key: &str, top_up: &TopUp, now: Now) {
         let limit = LimitRef::Named(limit).or_plan(top_up.plan.as_deref());
         let Ok(rule) = self.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
         let id = hash.count(rule.count_tag());
@@ -262,7 +262,7 @@ impl Table {
     pub(crate) fn rows_of(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
         let hash = self.hash(limit, Origin::Configured, key);
         let mut shard = self.lock(hash.main_count());
-        shard.renew_key(hash, (limit, key), now.wall, now, |_| {});
+        shard.renew_key(hash, limit, key, now.wall, now, |_| {});
         let mut rows = Vec::new();
         for count in shard.counts_of(hash, limit) {
             if let Some(entry) = shard.current(count, now) {

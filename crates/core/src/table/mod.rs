@@ -64,7 +64,7 @@ use crate::escrow::{Step, StepKind, Steps};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Catalog, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 ///
@@ -111,7 +111,7 @@ pub struct Shard {
     /// The keys of those entries since [`Self::take_evicted`]. `None` until its first call.
     evicted: Option<Vec<KeyId>>,
     /// The wall-clock time at which the node last began to copy a member's table, or 0.
-    copied_at: u64,
+    copied_at: WallNanos,
     /// Whether a share has been lost with an entry that was evicted or merged into another. Only a recount brings it
     /// back.
     needs_recount: bool,

@@ -14,12 +14,12 @@ use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::{Period, Rule};
-use crate::model::time::Now;
+use crate::model::limit::{Period, Rule, RuledKey};
+use crate::model::time::{Now, WallNanos};
 
 impl Shard {
     /// Corrects the plan and the rate in ended rows, because a change from the wall-clock time `changed` has arrived late.
-    pub(super) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: u64, now: Now) {
+    pub(super) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: WallNanos, now: Now) {
         let entry = &mut self.entries[index];
 
         // The key has only had its plan since the last change of its settings, or since a request has named it.
@@ -94,8 +94,9 @@ impl Shard {
     /// that it does not lower the ended row in their place.
     pub fn count_unreported(
         &mut self,
-        (id, rule): (KeyId, &Arc<Rule>),
-        (of, mut own): (&Arc<Rule>, Pending),
+        RuledKey { key: id, rule }: RuledKey<'_>,
+        of: &Arc<Rule>,
+        mut own: Pending,
         redirected: &mut u64,
         now: Now,
     ) {
@@ -106,7 +107,7 @@ impl Shard {
             let late = Counted { granted, refunded: refunded.min(redirected.saturating_add(granted)) };
             *redirected = redirected.saturating_add(granted) - late.refunded;
             own.counted = Counted { granted: 0, refunded: refunded - late.refunded };
-            self.count_late((id, rule), (of, Pending { counted: late, ..own }), now);
+            self.count_late(RuledKey { key: id, rule }, of, Pending { counted: late, ..own }, now);
         }
         if own.is_restored || own.counted != Counted::default() {
             let holder = self.holder_of(id, stay, now);
@@ -117,7 +118,7 @@ impl Shard {
 
     /// Counts tokens whose own row has ended in the running period, or in a new stay of their own period if that is
     /// longer.
-    fn count_late(&mut self, (id, rule): (KeyId, &Arc<Rule>), (of, own): (&Arc<Rule>, Pending), now: Now) {
+    fn count_late(&mut self, RuledKey { key: id, rule }: RuledKey<'_>, of: &Arc<Rule>, own: Pending, now: Now) {
         if own.counted == Counted::default() {
             return;
         }
@@ -155,7 +156,7 @@ impl Shard {
     ///
     /// The old table was outdated by then, and the members have made their own moves for the same change. A move is
     /// kept if the members don't know the period that it leaves, because they have then made no move for that period.
-    pub fn forget_outdated_moves(&self, previous: &mut Entry, saved: u64, now: Now) {
+    pub fn forget_outdated_moves(&self, previous: &mut Entry, saved: WallNanos, now: Now) {
         let mut known = Vec::new();
         for own in self.entries_of_key(previous.key, &previous.rule).map(|index| &self.entries[index]) {
             known.extend(own.metered_period());

@@ -14,7 +14,7 @@ use super::{Entry, EntryIndex, Flag, Shard, Urgency};
 use crate::model::decision::{CheckError, LimitRef};
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Catalog, Limit, Origin, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 impl Shard {
     /// Whether the entry at `index` is known to have the rule that `limit` asks for, so that a check need not look the
@@ -343,8 +343,9 @@ impl Shard {
     pub fn renew_key(
         &mut self,
         hash: KeyHash,
-        (limit, key): (&str, &str),
-        since: u64,
+        limit: &str,
+        key: &str,
+        since: WallNanos,
         now: Now,
         mut visit: impl FnMut(&mut Entry),
     ) {
@@ -377,7 +378,7 @@ impl Shard {
     /// [`Self::apply`].
     ///
     /// The entries of a removed limit keep their rule, but new requests for them are rejected.
-    pub(super) fn renew(&mut self, index: EntryIndex, since: u64, now: Now) -> EntryIndex {
+    pub(super) fn renew(&mut self, index: EntryIndex, since: WallNanos, now: Now) -> EntryIndex {
         self.at(index, now).flags.set(Flag::Stale, true);
         let entry = &self.entries[index];
         match self.catalog.renewed(&entry.rule, entry.text.as_deref(), now) {
@@ -390,7 +391,7 @@ impl Shard {
     ///
     /// If the rule has another count tag, the entry is merged into the key's entry for that tag. Returns the index of
     /// the entry that has the usage afterwards.
-    pub(super) fn apply(&mut self, mut index: EntryIndex, rule: Arc<Rule>, since: u64, now: Now) -> EntryIndex {
+    pub(super) fn apply(&mut self, mut index: EntryIndex, rule: Arc<Rule>, since: WallNanos, now: Now) -> EntryIndex {
         let since = since.min(now.wall);
         let tally = self.catalog.tally(&rule);
         let entry = &mut self.entries[index];
@@ -427,7 +428,7 @@ impl Shard {
     }
 
     /// Merges the entry at `index`, which had the count tag `before`, into the count of its new rule.
-    fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: u64, now: Now) -> EntryIndex {
+    fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: WallNanos, now: Now) -> EntryIndex {
         let other = self.entries[index].clone();
         let id = other.key.key_hash(before).count(other.rule.count_tag());
         let rule = other.rule.plain();

@@ -19,7 +19,7 @@ use crate::model::algorithm::usage::{self, Reading, Used};
 use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::Rule;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Nanos, Now, WallNanos};
 
 impl Table {
     /// Passes the usage of the next keys from `cursor` on, at most `most` of them, to `save`. Returns false at the end
@@ -27,7 +27,8 @@ impl Table {
     pub(crate) fn save(
         &self,
         cursor: &mut Cursor,
-        (most, with_metered): (usize, bool),
+        most: usize,
+        with_metered: bool,
         now: Now,
         mut save: impl FnMut(KeyId, &Arc<Rule>, Used, Option<SavedLapse>),
     ) -> bool {
@@ -57,7 +58,7 @@ impl Table {
     /// its usage belongs to another kind of algorithm than `rule`.
     ///
     /// Returns true without a change if the key's usage has been restored from a log of usage that is at least as new.
-    pub(crate) fn restore(&self, key: KeyId, rule: &Arc<Rule>, state: &SavedKey, saved: u64, now: Now) -> bool {
+    pub(crate) fn restore(&self, key: KeyId, rule: &Arc<Rule>, state: &SavedKey, saved: WallNanos, now: Now) -> bool {
         let passed = Nanos(now.wall).since(Nanos(saved));
         let used = match state.used {
             Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(passed).0),
@@ -76,7 +77,7 @@ impl Table {
         if let Some(level) = usage::meter_for(rule, then, used) {
             // The clock may be wrong when the node starts. Keep the saved period's usage, in case a correction takes
             // the clock back into that period.
-            shard.keep_period(key, rule, &level, (then, now));
+            shard.keep_period(key, rule, &level, then, now);
         }
 
         // A metered key is restored as of the time of the snapshot. If its period is over by now, the next use of the
@@ -132,7 +133,8 @@ impl Table {
     /// index, with `None` for an invalid one. Returns the number of keys that had valid rules.
     pub(crate) fn restore_usage(
         &self,
-        (part, counters): (&UsagePart, &Counters),
+        part: &UsagePart,
+        counters: &Counters,
         rules: &[Option<Arc<Rule>>],
         now: Now,
     ) -> usize {
@@ -144,13 +146,14 @@ impl Table {
             self.restore_forgotten(forgotten, now);
         }
 
-        (0..part.keys.len()).filter_map(|index| self.restore_metered_key((part, counters), index, rules, now)).count()
+        (0..part.keys.len()).filter_map(|index| self.restore_metered_key(part, counters, index, rules, now)).count()
     }
 
     /// Restores the key with that `index` in `part`. Returns `None` if the rule of its running period is invalid.
     fn restore_metered_key(
         &self,
-        (part, counters): (&UsagePart, &Counters),
+        part: &UsagePart,
+        counters: &Counters,
         index: usize,
         rules: &[Option<Arc<Rule>>],
         now: Now,
@@ -265,7 +268,7 @@ impl Shard {
             // The clock has left the saved period, but it may be wrong when the node starts. So drop no rows for their
             // age yet, and keep the level in case the clock is corrected.
             self.left_periods.distrust(now.at);
-            self.keep_period(key, rule, level, (then, now));
+            self.keep_period(key, rule, level, then, now);
         }
 
         let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
@@ -301,9 +304,9 @@ fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<S
     } else {
         (Amount::ZERO, Counter::empty())
     };
-    let running = builder.period((&entry.rule, entry.part()), used, counter, runs);
+    let running = builder.period(&entry.rule, entry.part(), used, counter, runs);
     let ended = entry.periods().ended().iter().rev();
-    let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.counter(), runs));
+    let ended = ended.map(|ended| builder.period(ended.rule(), ended.part(), ended.used(), ended.counter(), runs));
     [running].into_iter().chain(ended).unzip()
 }
 

@@ -10,7 +10,7 @@ use crate::escrow::policy::return_after;
 use crate::escrow::share::Share;
 use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 
 /// A node without peers keeps a full key for this long after its last request, so that operators can see it.
 const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
@@ -30,10 +30,10 @@ pub struct Sweep<'a> {
     pub runs: &'a Runs,
     pub members: usize,
     /// All members have reported their usage of the metered periods that ended by this wall-clock time.
-    pub closed_until: u64,
+    pub closed_until: WallNanos,
     /// A row of metered usage may only be dropped for its age if it ended by this wall-clock time. A silent member may
     /// have moved the tokens of a later row into a longer period, which is still kept.
-    pub expire_until: u64,
+    pub expire_until: WallNanos,
     pub now: Now,
 }
 

@@ -30,7 +30,7 @@ fn refunded(meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
             receipt_life: Nanos::ZERO,
             wall: now.wall,
         };
-        store.apply_change(("k", &query, &reply), now).unwrap()
+        store.apply_change("k", &query, &reply, now).unwrap()
     });
     meanwhile(cluster);
     cluster.call(2, |node, now, _| node.charge(API, "k", 300, now)).unwrap();

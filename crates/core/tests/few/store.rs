@@ -255,7 +255,7 @@ fn an_import_outlives_the_response_to_an_earlier_query() {
     node.metering().import("api", &[Import { key: "k", plan: None, used: 58 }], now, &mut 0).unwrap();
     let answer = StoreResponse { key: "k", query: earlier, reply: &reply(earlier, 10, now), is_alone: true };
     node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
-    node.limiter().owe_import((check.limit, "k"), 58, false, &earlier.episode, now).unwrap();
+    node.limiter().owe_import(check.limit, "k", 58, false, &earlier.episode, now).unwrap();
     let next = query(&node, &check, 1, now);
     assert_eq!(next.least, 68);
     assert!(matches!(next.known, StoreUsage::Window { current: 10, .. }), "{:?}", next.known);

@@ -106,7 +106,7 @@ impl Nodes {
             one.send(query);
             return None;
         };
-        Some(one.store().apply_check((KEY, &query, &replies[0]), Attempt::First, true, self.now).unwrap())
+        Some(one.store().apply_check(KEY, &query, &replies[0], Attempt::First, true, self.now).unwrap())
     }
 
     /// Counts a denied check at the node, which then owes its cost.
@@ -163,10 +163,10 @@ impl Nodes {
 
         let reply = replies(std::slice::from_ref(&query), &words).unwrap()[0];
         if matches!(query.op, StoreOp::Check | StoreOp::Try) {
-            return Some(one.store().apply_check((KEY, &query, &reply), Attempt::First, true, self.now).unwrap().used);
+            return Some(one.store().apply_check(KEY, &query, &reply, Attempt::First, true, self.now).unwrap().used);
         }
 
-        let result = one.store().apply_change((KEY, &query, &reply), self.now).unwrap();
+        let result = one.store().apply_change(KEY, &query, &reply, self.now).unwrap();
         if query.op == StoreOp::Refund {
             one.node.finish_refund(Node::refund, &check(query.cost), Some(result), self.now).unwrap();
         }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{List, Membership, Peer, Phase, Run, RunState, Slices, Status, TableId, run_after};
-use crate::model::time::{Instant, Nanos};
+use crate::model::time::{Instant, Nanos, WallNanos};
 
 /// What a node has to do after it has received a peer's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Membership {
 
     /// Begins a new run without a table. `list` is the list of the side that this node joins. `saved` is the wall-clock
     /// time at which the counts that this node brings along were current.
-    pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
+    pub fn rejoin(&mut self, list: &List, saved: WallNanos, now: Instant) {
         let known = list.run(&self.me).map_or(0, |run| run.number);
         let mut ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
         // Some peers on this node's old side have runs that the other side doesn't know. Their tables lack the other
@@ -144,7 +144,7 @@ impl Membership {
     }
 
     /// Sets the wall-clock time at which the counts that this node brings along were current.
-    pub const fn set_saved(&mut self, saved: u64) {
+    pub const fn set_saved(&mut self, saved: WallNanos) {
         self.own.saved = saved;
     }
 

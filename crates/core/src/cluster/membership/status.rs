@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::crdt::Progress;
 use crate::model::limit::LimitId;
+use crate::model::time::WallNanos;
 
 /// How far a node has come in the recount for its list of members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -51,7 +52,7 @@ pub struct Status {
     pub is_discovering: bool,
     /// For a node without a table, the wall-clock time at which the counts that it brings along were current. 0 if the
     /// node has no such counts.
-    pub saved: u64,
+    pub saved: WallNanos,
     /// How far the node has come in the recount.
     pub stage: Stage,
     /// The node's own number for the current recount.

@@ -175,7 +175,8 @@ impl UsageBuilder {
     /// `used` is the period's whole usage, and `counter` has its cells. The cells of folded runs are left out.
     pub fn period(
         &mut self,
-        (rule, part): (&Arc<Rule>, u64),
+        rule: &Arc<Rule>,
+        part: u64,
         used: Amount,
         counter: &Counter,
         runs: &Runs,

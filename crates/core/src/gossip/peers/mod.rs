@@ -55,6 +55,19 @@ const BACKLOG_MIN: usize = 2 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIndex(usize);
 
+/// One of the peers, with its link.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerRef<'p> {
+    pub peers: &'p Peers,
+    pub index: PeerIndex,
+}
+
+impl<'p> PeerRef<'p> {
+    pub fn link(self) -> &'p Link {
+        &self.peers[self.index]
+    }
+}
+
 /// The members, and the links to other processes.
 #[derive(Debug)]
 pub struct Peers {

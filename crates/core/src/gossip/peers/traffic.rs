@@ -7,7 +7,7 @@ use super::{PeerIndex, Peers, WATCHED_MEMBERS_MAX};
 use crate::cluster::membership::{List, Listing, Status, Verdict};
 use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{Header, Reports};
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 
 /// In a large cluster, a node announces a list once the list has stayed the same for this time multiplied by the number
 /// of members. When many nodes start at once, every node would otherwise send every intermediate list to every other
@@ -113,7 +113,7 @@ impl Peers {
 
     /// Begins a new run under `list`, see [`crate::cluster::membership::Membership::rejoin`]. Each link's [`Feed`] starts over,
     /// because the peers have no counts of the new run.
-    pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
+    pub fn rejoin(&mut self, list: &List, saved: WallNanos, now: Instant) {
         self.membership.rejoin(list, saved, now);
         for link in &mut self.links {
             link.feed = Feed::default();

@@ -13,7 +13,7 @@ use super::Replication;
 use crate::cluster::wire::Item;
 use crate::gossip::peers::{Flow, PeerIndex, Peers};
 use crate::model::algorithm::CLOCK_TOLERANCE;
-use crate::model::time::{Instant, Now};
+use crate::model::time::{Instant, Now, WallNanos};
 use crate::table::Entry;
 
 /// How far the two rounds have come. The times are wall-clock times, and cover the periods that have ended by then.
@@ -39,7 +39,7 @@ impl Replication {
     }
 
     /// Notes that a metered period has ended at the wall-clock time `ends`.
-    pub fn note_period_end(&mut self, ends: u64) {
+    pub fn note_period_end(&mut self, ends: WallNanos) {
         self.finality.wanted = self.finality.wanted.max(ends);
     }
 
@@ -56,14 +56,14 @@ impl Replication {
     }
 
     /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
-    pub fn handle_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+    pub fn handle_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: WallNanos) {
         peers[peer].feed_mut().counted_until = until;
         self.note_period_end(until);
         self.report_all_soon();
     }
 
     /// Takes in a peer's [`Item::MovedUntil`].
-    pub fn handle_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+    pub fn handle_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: WallNanos) {
         peers[peer].feed_mut().moved_until = until;
         self.report_all_soon();
     }

@@ -12,12 +12,12 @@ use super::unsent::{Previous, UnsentPart};
 use crate::cluster::membership::{List, TableId};
 use crate::cluster::wire::{CopyHead, Item, KeyItem};
 use crate::crdt::{Addition, Cell, Lineage, Progress, RunId};
-use crate::gossip::peers::{PeerIndex, Peers};
+use crate::gossip::peers::{PeerIndex, PeerRef, Peers};
 use crate::metering::{Ended, Move, Numbered};
 use crate::model::amount::Amount;
-use crate::model::key::{KeyId, fnv};
-use crate::model::limit::Rule;
-use crate::model::time::Now;
+use crate::model::key::fnv;
+use crate::model::limit::RuledKey;
+use crate::model::time::{Now, WallNanos};
 use crate::table::{Entry, Table};
 
 /// How many entries of the previous table are added in one call.
@@ -30,7 +30,7 @@ pub(super) struct Joining {
     /// The number of the last request for a copy.
     attempt: u32,
     /// The wall-clock time at which the previous table was current. 0 if there is no previous table.
-    saved: u64,
+    saved: WallNanos,
     /// Whether the previous table comes from an earlier run of this process, and not from a snapshot.
     is_rejoining: bool,
     /// Whether the snapshot has leases that the cluster may lack.
@@ -98,7 +98,7 @@ impl Replication {
     }
 
     /// Notes that a part of the snapshot was current when the wall clock showed `saved`.
-    pub fn note_saved(&mut self, peers: &mut Peers, saved: u64) {
+    pub fn note_saved(&mut self, peers: &mut Peers, saved: WallNanos) {
         if let Some(joining) = &mut self.joining {
             joining.saved = joining.saved.max(saved);
             peers.membership_mut().set_saved(joining.saved);
@@ -106,7 +106,7 @@ impl Replication {
     }
 
     /// Keeps a part of the snapshot with unsent counts, until the node has joined. See [`crate::cluster::wire::saved::Unsent`].
-    pub fn restore_unsent(&mut self, saved: u64, part: &[u8], has_leases: bool, now: Now) {
+    pub fn restore_unsent(&mut self, saved: WallNanos, part: &[u8], has_leases: bool, now: Now) {
         if let Some(joining) = &mut self.joining {
             joining.has_unsent_leases |= has_leases;
         }
@@ -200,8 +200,14 @@ impl Replication {
             // A copy that was never finished has replaced the node's own table. The copy is dropped, and the own
             // entries are added back like those of any previous table.
             self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
-            let of = (&previous.lineage, &*previous.digest);
-            joining.metered = Some(self.metered_addition(Addition::Both, of, joining.saved_cells, now));
+
+            joining.metered = Some(self.metered_addition(
+                Addition::Both,
+                &previous.lineage,
+                &previous.digest,
+                joining.saved_cells,
+                now,
+            ));
         }
 
         // The cluster gets a new id, unless the table has reports from an earlier run of this process. Such a table
@@ -282,9 +288,9 @@ impl Replication {
     /// node's limits say.
     pub fn copy_key(
         &self,
-        (peers, peer): (&Peers, PeerIndex),
+        PeerRef { peers, index: peer }: PeerRef<'_>,
         table: &Table,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         item: KeyItem,
         now: Now,
     ) {
@@ -333,7 +339,7 @@ impl Replication {
         let unmetered = if is_behind && !self.unsent.is_empty() { Some(Addition::Cells) } else { addition };
         joining.stage = Stage::Adding(id, unmetered.unwrap_or(Addition::Nothing));
         joining.metered = previous.zip(addition).map(|(previous, addition)| {
-            self.metered_addition(addition, (&previous.lineage, &previous.digest), joining.saved_cells, now)
+            self.metered_addition(addition, &previous.lineage, &previous.digest, joining.saved_cells, now)
         });
         // Leases from an old snapshot are out of date. They may have ended since, and the cluster may no longer
         // remember that they have.
@@ -438,7 +444,7 @@ impl Replication {
     }
 
     /// Reports the last counts of this run, which ends. The table was current when the wall clock showed `saved`.
-    pub fn end_run(&mut self, peers: &mut Peers, table: &Table, saved: u64, now: Now) {
+    pub fn end_run(&mut self, peers: &mut Peers, table: &Table, saved: WallNanos, now: Now) {
         self.report(peers, table, crate::table::Urgency::All, now);
         let joining = self.joining.get_or_insert_default();
         if peers.membership().table().is_some() {

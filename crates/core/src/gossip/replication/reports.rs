@@ -8,11 +8,11 @@ use super::{Replication, reset_stage};
 use crate::cluster::membership::{Membership, Peer};
 use crate::cluster::wire::{KeyItem, Reports};
 use crate::crdt::{Cell, CellUpdate, Counted, Reporter, RunIndex, Runs};
-use crate::gossip::peers::{Flow, Gap, PeerIndex, Peers};
+use crate::gossip::peers::{Flow, Gap, PeerIndex, PeerRef, Peers};
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::Rule;
+use crate::model::limit::{Rule, RuledKey};
 use crate::model::pace::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
 use crate::model::time::{Instant, Nanos, Now};
 use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
@@ -106,27 +106,27 @@ impl Replication {
 
             let is_metadata_due = take_metadata_due(entry, self.own);
             if is_metadata_due && let Some(item) = entry.cancellations_item() {
-                sender.send((key, &entry.rule), &item);
+                sender.send(RuledKey { key, rule: &entry.rule }, &item);
             }
             if is_metadata_due && let Some(name) = entry.name() {
                 // The moves must be sent before the name. The name may announce a new plan, and a peer without the
                 // moves would make a move of its own for that change.
                 entry.edit_periods_only(|periods, _| {
-                    periods.report_moves(|one| sender.send((key, one.target().rule), &one.item()));
+                    periods.report_moves(|one| sender.send(RuledKey { key, rule: one.target().rule }, &one.item()));
                 });
-                sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
+                sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::Name(Box::new(name)));
             }
 
             if entry.has_history() {
                 let reset = entry.reset().mark_to_send(now.at);
                 let mut send = |rule: &Arc<Rule>, cell: Cell| {
                     let count = CellUpdate { cell, increase: Some(cell.counted), missing: Amount::ZERO, reset };
-                    sender.send((key, rule), &KeyItem::CellUpdate(count));
+                    sender.send(RuledKey { key, rule }, &KeyItem::CellUpdate(count));
                 };
                 entry.edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
             }
             entry.report(&mut reporter, now, |entry, count| {
-                sender.send((key, &entry.rule), &KeyItem::CellUpdate(count))
+                sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::CellUpdate(count))
             });
         }
 
@@ -214,9 +214,9 @@ impl Replication {
     /// whether the key's level has risen.
     pub fn handle_update(
         &mut self,
-        (peers, peer): (&Peers, PeerIndex),
+        PeerRef { peers, index: peer }: PeerRef<'_>,
         shard: &mut Shard,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         mut count: CellUpdate,
         now: Now,
         visit: impl FnOnce(&mut Entry),
@@ -314,7 +314,7 @@ impl<'a> Sender<'a> {
         Self { peers, runs, has_sent: false }
     }
 
-    fn send(&mut self, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem) {
+    fn send(&mut self, RuledKey { key, rule }: RuledKey<'_>, item: &KeyItem) {
         self.has_sent = true;
         for peer in self.peers.all() {
             let link = &mut self.peers[peer];

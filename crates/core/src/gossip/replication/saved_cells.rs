@@ -24,14 +24,14 @@ use crate::gossip::peers::Peers;
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::limit::Period;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Nanos, Now, WallNanos};
 use crate::table::{Entry, Table};
 
 /// What is known about cells that were restored from this node's disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SavedCells {
     /// The wall-clock time at which the digest of the cells was saved.
-    saved: u64,
+    saved: WallNanos,
     /// See [`SavedDigest::have_all_cells`].
     have_all_cells: bool,
 }
@@ -112,7 +112,7 @@ impl Replication {
     ///
     /// Replaces the part's run indices in `counters` by this node's. Removes the cells from `counters` unless the node
     /// is joining a cluster.
-    pub fn restore_cells(&mut self, counters: &mut Counters, saved: u64, now: Now) {
+    pub fn restore_cells(&mut self, counters: &mut Counters, saved: WallNanos, now: Now) {
         let has_cells = !counters.runs.is_empty() || counters.digest.is_some();
         let mut runs = Vec::new();
         if has_cells && let Some(joining) = &mut self.joining {
@@ -193,7 +193,8 @@ impl Replication {
     pub(super) fn metered_addition(
         &self,
         addition: Addition,
-        (lineage, digest): (&Lineage, &[Progress]),
+        lineage: &Lineage,
+        digest: &[Progress],
         cells: Option<SavedCells>,
         now: Now,
     ) -> MeteredAddition {

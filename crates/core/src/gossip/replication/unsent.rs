@@ -16,8 +16,8 @@ use crate::gossip::peers::Peers;
 use crate::metering::{Ended, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
-use crate::model::limit::Rule;
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::limit::{Rule, RuledKey};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::table::{Cursor, Entry, Table, Timing};
 
 /// A part of a snapshot with unsent counts.
@@ -25,13 +25,13 @@ use crate::table::{Cursor, Entry, Table, Timing};
 pub(super) struct UnsentPart {
     bytes: Vec<u8>,
     /// The wall-clock time at which it was saved.
-    saved: u64,
+    saved: WallNanos,
     /// When the part expires, computed from the wall clock at the time of the restore.
     expires: Instant,
 }
 
 impl UnsentPart {
-    pub fn new(saved: u64, bytes: &[u8], now: Now) -> Self {
+    pub fn new(saved: WallNanos, bytes: &[u8], now: Now) -> Self {
         let expires = now.at.plus(AWAY_MAX.since(Nanos(now.wall).since(Nanos(saved))));
         Self { bytes: bytes.to_vec(), saved, expires }
     }
@@ -48,7 +48,7 @@ impl UnsentPart {
 pub(super) struct Previous<'a> {
     pub addition: Addition,
     /// Roughly the wall-clock time at which the previous table's cluster began.
-    pub began: u64,
+    pub began: WallNanos,
     /// Whether the cluster has a later state of the metered usage. The later usage wins even if it is lower, as it is
     /// after a refund or a settlement.
     pub is_usage_outdated: bool,
@@ -64,7 +64,7 @@ struct Brought<'a> {
     /// Whether this node made the reset while it had no run in which to report it.
     is_reset_unreported: bool,
     /// A wall-clock time before which none of the cells were counted.
-    began: u64,
+    began: WallNanos,
     /// See [`Entry::bases`].
     bases: Vec<(u64, u64)>,
     /// The cells, each with the rule under which it was counted.
@@ -112,7 +112,7 @@ impl Replication {
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_updates || !self.unsent.is_empty(), now);
         }
-        add_moves_and_cancellations(table, (*key, rule), &entry, has_updates, now);
+        add_moves_and_cancellations(table, RuledKey { key: *key, rule }, &entry, has_updates, now);
         if !has_updates {
             return;
         }
@@ -128,7 +128,7 @@ impl Replication {
             let stay = Numbered { rule: &of, part: own.part };
             // a charge or a refund at a joining node counts as made now, after all resets
             let of = if own.is_restored { of } else { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) };
-            shard.count_unreported((key, rule), (&of, own), &mut redirected, now);
+            shard.count_unreported(RuledKey { key, rule }, &of, own, &mut redirected, now);
         }
         if has_import {
             repeat_import(shard.entry_for(key, rule, now), &entry, now);
@@ -305,7 +305,7 @@ impl Replication {
 /// Adds the moves and cancellations of the previous table's `entry`, if it `has_updates` or the key is known here.
 fn add_moves_and_cancellations(
     table: &Table,
-    (key, rule): (KeyId, &Arc<Rule>),
+    RuledKey { key, rule }: RuledKey<'_>,
     entry: &Entry,
     has_updates: bool,
     now: Now,

@@ -10,7 +10,7 @@ use super::{Numbered, Periods};
 use crate::cluster::wire::{CANCELLATIONS_MAX, Cancellation};
 use crate::metering::Ended;
 use crate::model::limit::{Period, Rule};
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Nanos, Now, WallNanos};
 
 impl Cancellation {
     /// Whether the stays of both are in one period, without a gap between them.
@@ -124,7 +124,7 @@ impl Periods {
     }
 
     /// Forgets the cancellations whose tokens would have been dropped by now. `expire_until` is as for [`Self::prune`].
-    pub(super) fn prune_cancellations(&mut self, expire_until: u64, now: Now) {
+    pub(super) fn prune_cancellations(&mut self, expire_until: WallNanos, now: Now) {
         let is_needed = |one: &&Cancellation| {
             let has_moved = || self.moves.iter().any(|moved| moved.from == one.period);
             one.kept_until > now.wall || one.period.ends > expire_until || has_moved()

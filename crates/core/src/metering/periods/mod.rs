@@ -24,7 +24,7 @@ use crate::cluster::wire::{Cancellation, CopiedPeriod, MOVES_KEPT};
 use crate::crdt::{Cell, Counted, Pending, Reporter};
 use crate::model::amount::Amount;
 use crate::model::limit::{Period, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 /// The ended stays of one count of a key, and the moves that say in which period's row each stay is billed.
 ///
@@ -259,7 +259,7 @@ impl Periods {
     ///
     /// `rule` has been the key's since the wall-clock time `since`. The rows that have ended since then, and that have
     /// the same calendar, now show its plan and its rate.
-    pub fn apply_late_rule(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, since: u64, now: Now) -> bool {
+    pub fn apply_late_rule(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, since: WallNanos, now: Now) -> bool {
         let rows = self.merged(running, None);
         let has_ended_since = |row: &&Ended| since < row.period().ends && row.period().ends <= now.wall;
         let late = rows.iter().filter(has_ended_since).filter(|row| row.rule().has_same_parts(rule));
@@ -272,7 +272,7 @@ impl Periods {
 
     /// Applies a reset that was made at the wall-clock time `made`, in a period other than the running one. Clears the
     /// usage of that period's row.
-    pub fn reset(&mut self, running: Numbered<'_>, made: u64, now: Now) {
+    pub fn reset(&mut self, running: Numbered<'_>, made: WallNanos, now: Now) {
         let mut rows = self.ended.iter().map(|ended| self.row_of(ended.numbered()).period());
         if let Some(row) = rows.find(|row| self.is_hit_by_reset(running, *row, made, now)) {
             self.edit_row(row, Ended::clear);
@@ -298,7 +298,7 @@ impl Periods {
     ///
     /// A row that the key has left for a shorter period (a resting row) may include that time too. It is spared,
     /// because the reset was meant for the shorter period.
-    pub fn is_hit_by_reset(&self, running: Numbered<'_>, period: Period, made: u64, now: Now) -> bool {
+    pub fn is_hit_by_reset(&self, running: Numbered<'_>, period: Period, made: WallNanos, now: Now) -> bool {
         (self.began(period)..period.ends).contains(&made) && self.resting(running, now).all(|row| row != period)
     }
 

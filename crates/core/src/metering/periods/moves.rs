@@ -20,7 +20,7 @@ use crate::cluster::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
 use crate::metering::Ended;
 use crate::model::amount::Amount;
 use crate::model::limit::{Period, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 impl Rule {
     /// Whether usage under this rule remains in its own row when the key gets the rule `other`, instead of moving into
@@ -145,7 +145,7 @@ impl Periods {
     /// The candidates are the row `left`, which the key has just left, and the rows in which peers have counted under
     /// another calendar. A row moves only if its period includes the present and is not longer than the running one.
     /// The key has had its new rule since the wall-clock time `since`.
-    pub fn move_into(&mut self, running: Numbered<'_>, left: Option<Period>, since: u64, now: Now) -> bool {
+    pub fn move_into(&mut self, running: Numbered<'_>, left: Option<Period>, since: WallNanos, now: Now) -> bool {
         let at = self.next_time(since);
         let mut moves = Vec::new();
         for position in 0..self.ended.len() {
@@ -186,7 +186,13 @@ impl Periods {
     ///
     /// The key has had that rule since the wall-clock time `since`. `before` is the rule that the row has shown so far,
     /// if no move leads into it.
-    pub fn set_terms(&mut self, running: Numbered<'_>, own: Numbered<'_>, before: Option<&Rule>, since: u64) -> bool {
+    pub fn set_terms(
+        &mut self,
+        running: Numbered<'_>,
+        own: Numbered<'_>,
+        before: Option<&Rule>,
+        since: WallNanos,
+    ) -> bool {
         let known = self.rule_by_moves(own.period()).map(|last| &**last.rule).or(before);
         let is_new = known.is_none_or(|known| known.row_terms() != own.rule.row_terms());
         is_new && self.add_moves(running, &[Move::new(self.next_time(since), own.period(), own)])
@@ -207,7 +213,7 @@ impl Periods {
     }
 
     /// The time to give a new move or stay. That is `since`, unless a known move or the stay after a reset is as late.
-    pub fn next_time(&self, since: u64) -> u64 {
+    pub fn next_time(&self, since: WallNanos) -> u64 {
         let stays = self.cancellations.iter().map(|one| one.stays.end);
         let last = stays.chain(self.moves.last().map(|last| last.at)).max();
         last.map_or(since, |last| since.max(last.saturating_add(1)))
@@ -215,7 +221,7 @@ impl Periods {
 
     /// Follows the tokens that were in `period` at the time `since` through all later moves, and returns the last of
     /// these moves. `None` if the tokens have not moved.
-    fn last_move(&self, mut period: Period, mut since: u64) -> Option<&Move> {
+    fn last_move(&self, mut period: Period, mut since: WallNanos) -> Option<&Move> {
         let mut last = None;
         for one in &self.moves {
             if one.at > since && one.leaves(period) {
@@ -243,13 +249,13 @@ impl Periods {
     }
 
     /// The period whose row now has whatever was added to `period` at the wall-clock time `wall`, such as a top-up.
-    pub fn row_at(&self, running: Numbered<'_>, period: Period, wall: u64) -> Period {
+    pub fn row_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> Period {
         self.last_move(period, self.stay_at(running, period, wall)).map_or(period, |last| last.into)
     }
 
     /// The number of the last stay in `period` that had begun by the wall-clock time `wall`. The first stay has the
     /// number 0.
-    pub fn stay_at(&self, running: Numbered<'_>, period: Period, wall: u64) -> u64 {
+    pub fn stay_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> u64 {
         let stays = self.ended.iter().map(Ended::numbered).chain([running]);
         let begun = stays.filter(|stay| (1..=wall).contains(&stay.rule.stay()) && stay.period() == period);
         begun.map(|stay| stay.rule.stay()).max().unwrap_or(0)

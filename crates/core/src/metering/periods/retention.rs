@@ -10,7 +10,7 @@ use crate::crdt::Runs;
 use crate::metering::{Age, Ended, Row};
 use crate::model::amount::Amount;
 use crate::model::limit::{HISTORY_MAX, Period};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 impl Periods {
     /// Adds the stay `ended`, which was the running one until its period ended. May drop the oldest row to make room.
@@ -64,7 +64,14 @@ impl Periods {
     /// Both bounds are wall-clock times. All members have reported their usage of the periods that ended by
     /// `closed_until`, so the cells of those periods can go. A row that is too old is only dropped if it ended by
     /// `expire_until`.
-    pub fn prune(&mut self, running: Numbered<'_>, runs: &Runs, closed_until: u64, expire_until: u64, now: Now) {
+    pub fn prune(
+        &mut self,
+        running: Numbered<'_>,
+        runs: &Runs,
+        closed_until: WallNanos,
+        expire_until: WallNanos,
+        now: Now,
+    ) {
         self.retain_cells(|ends, cell| ends > closed_until || !runs.is_stable(cell) || runs.may_return(cell.run));
         let rows = Rows { periods: self, running, all: self.merged(running, None) };
         let is_needed = |row: &&Ended| {

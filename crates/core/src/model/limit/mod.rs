@@ -39,3 +39,10 @@ pub use self::spec::{
     KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve,
     RuleSpec,
 };
+
+/// A count of a key, with the rule under which a node has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RuledKey<'r> {
+    pub key: crate::model::key::KeyId,
+    pub rule: &'r std::sync::Arc<Rule>,
+}

@@ -97,7 +97,8 @@ impl Bucket {
         let (known, known_value) = self.record(&record.name)?;
         let mut both = [(record, value), (&known, &known_value)];
         both.sort_by_key(|(record, value)| (value.version, &record.value));
-        patches::merge(both[0], both[1])
+        let [(earlier, earlier_value), (later, later_value)] = both;
+        patches::merge(earlier, earlier_value, later, later_value)
     }
 
     /// Stores the record unless a later one is known. Returns whether the bucket has changed. `value` is the record's

@@ -142,7 +142,8 @@ impl<P: Ord + Clone> Exchange<P> {
     pub fn receive(
         &self,
         records: &Records,
-        (from, bytes): (&P, &[u8]),
+        from: &P,
+        bytes: &[u8],
         now: Instant,
         merge: impl FnOnce(Vec<Record>) -> Merged,
         mut send: impl Transmit<P>,

@@ -103,10 +103,7 @@ impl Settings {
 
 /// Returns a record with the latest settings of two records of one name. `None` if the `later` record has them already, or
 /// if the records have no settings.
-pub(super) fn merge(
-    (earlier, earlier_value): (&Record, &Value),
-    (later, later_value): (&Record, &Value),
-) -> Option<Record> {
+pub(super) fn merge(earlier: &Record, earlier_value: &Value, later: &Record, later_value: &Value) -> Option<Record> {
     let has_patch = || stored_versions(later).or_else(|| stored_versions(earlier)).is_some();
     if later.subject()?.kind != Kind::Settings || !has_patch() {
         return None;

@@ -42,7 +42,7 @@ fn respond(records: &Records, requests: Vec<(Option<u8>, Vec<u8>)>) -> Vec<Vec<u
     peer.note_started();
     let mut responses = Vec::new();
     for (_, request) in requests {
-        peer.receive(records, (&0, &request), Instant::START, |_| Merged::default(), into(&mut responses));
+        peer.receive(records, &0, &request, Instant::START, |_| Merged::default(), into(&mut responses));
     }
     responses.into_iter().map(|(_, response)| response).collect()
 }
@@ -65,7 +65,7 @@ fn pull_through(
                 received += records.len();
                 to.merge(records, now)
             };
-            let (merged, pulled) = joiner.receive(to, (&1, &response), now.at, merge, into(&mut requests));
+            let (merged, pulled) = joiner.receive(to, &1, &response, now.at, merge, into(&mut requests));
             assert_eq!(merged.rejected, None);
             if pulled == Some(PulledFrom::Running) {
                 return (trips, received);

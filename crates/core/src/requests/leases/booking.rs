@@ -97,7 +97,7 @@ impl Leases {
     ///
     /// The table could not answer that later. An entry remembers only its last reset, and may be merged with another.
     /// A reset that names its stays needs no notes.
-    pub fn note_reset(&mut self, cx: &mut Context<'_>, (limit, key): (&str, &str), count: KeyId, now: Now) {
+    pub fn note_reset(&mut self, cx: &mut Context<'_>, limit: &str, key: &str, count: KeyId, now: Now) {
         let names_stays = |entry: &Entry| entry.periods().knows_reset(entry.reset().mark());
         if cx.table().lock(count).entry(count).is_some_and(names_stays) {
             return;
@@ -180,14 +180,14 @@ impl Leases {
             if has_ended && !is_cancelled && rest.granted > 0 {
                 entry.count_again(Pending { part, counted: rest, is_restored: false }, &of, now);
             }
-            written_to = charge_lease(cx, &mut shard, index, (lease, stay), due.granted, now);
+            written_to = charge_lease(cx, &mut shard, index, lease, stay, due.granted, now);
         } else if has_ended && !is_cancelled {
             // A refund may exceed the usage of an ended stay, because the report of the grant may have yet to arrive. A
             // charge here undoes a refund that two nodes have made.
             entry.count_again(Pending { part, counted: unbooked, is_restored: false }, &of, now);
             written = unbooked;
         } else if !has_ended && due.refunded > 0 {
-            written.refunded = refund_lease(cx, &mut shard, index, (lease, stay), due, now);
+            written.refunded = refund_lease(cx, &mut shard, index, lease, stay, due, now);
         }
 
         let run = booker(&cx.peers.membership().run_id());
@@ -418,7 +418,8 @@ fn charge_lease(
     cx: &Context<'_>,
     shard: &mut Shard,
     index: EntryIndex,
-    (lease, granted_in): (&Lease, Numbered<'_>),
+    lease: &Lease,
+    granted_in: Numbered<'_>,
     tokens: u64,
     now: Now,
 ) -> Option<u64> {
@@ -452,7 +453,8 @@ fn refund_lease(
     cx: &mut Context<'_>,
     shard: &mut Shard,
     index: EntryIndex,
-    (of, granted_in): (&Lease, Numbered<'_>),
+    of: &Lease,
+    granted_in: Numbered<'_>,
     due: Counted,
     now: Now,
 ) -> u64 {

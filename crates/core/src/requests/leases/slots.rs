@@ -13,7 +13,7 @@ use crate::escrow::policy::overdraft;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, Decision, Reason};
 use crate::model::key::KeyId;
-use crate::model::limit::{CONFIRM_WAIT_DEFAULT, OnPartition, Rule};
+use crate::model::limit::{CONFIRM_WAIT_DEFAULT, OnPartition, Rule, RuledKey};
 use crate::model::time::{Nanos, Now};
 use crate::requests::concurrency::decision;
 use crate::requests::{Attempt, banned, count, undecided};
@@ -78,9 +78,9 @@ impl Leases {
     pub fn conclude(
         &mut self,
         cx: &mut Context<'_>,
-        key: KeyId,
-        (check, terms): (&Check<'_>, &Terms),
-        rule: &Arc<Rule>,
+        RuledKey { key, rule }: RuledKey<'_>,
+        check: &Check<'_>,
+        terms: &Terms,
         decision: Decision,
         now: Now,
     ) -> Decision {

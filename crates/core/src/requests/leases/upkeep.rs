@@ -12,7 +12,7 @@ use crate::escrow::share::WHOLE;
 use crate::gossip::peers::PeerIndex;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::Rule;
+use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Nanos, Now};
 
 /// A lease that waits for its keeper or for a silent node is reviewed this often.
@@ -163,8 +163,9 @@ impl Leases {
         &mut self,
         cx: &mut Context<'_>,
         from: Option<PeerIndex>,
-        (key, rule): (KeyId, &Arc<Rule>),
-        (record, kept): (LeaseState, Nanos),
+        RuledKey { key, rule }: RuledKey<'_>,
+        record: LeaseState,
+        kept: Nanos,
         now: Now,
     ) {
         let id = record.id;

@@ -5,6 +5,7 @@ use super::waiter::Waiter;
 use crate::crdt::lease_state::{Acquired, LeaseError, LeaseRequest};
 use crate::model::decision::{Decision, Reason};
 use crate::model::key::KeyId;
+use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::Attempt;
 use crate::requests::leases::{Ahead, Context, Leases};
@@ -31,7 +32,14 @@ impl Queues {
         let may_wait = hold_time(&decision, *wait) > Nanos::ZERO;
         let ticket = if may_wait { ticket } else { None };
         let Some(ticket) = ticket else {
-            return Ok(Acquired::Decided(leases.conclude(cx, key, (check, terms), &rule, decision, now)));
+            return Ok(Acquired::Decided(leases.conclude(
+                cx,
+                RuledKey { key, rule: &rule },
+                check,
+                terms,
+                decision,
+                now,
+            )));
         };
         let mut waiter = Waiter::new(cx.table(), &[*check], Some(terms.clone()), vec![decision], *wait, now);
         let places = waiter.find_places(cx, now);
@@ -101,8 +109,11 @@ impl Queues {
         let waited = now.at.since(waiter.start.at);
         let decision = leases.decide(cx, key, &check, &rule, Ahead { here, elsewhere, waited }, now);
         let is_final = waited >= hold_time(&decision, waiter.wait);
-        let decision =
-            if is_final { leases.conclude(cx, key, (&check, terms), &rule, decision, now) } else { decision };
+        let decision = if is_final {
+            leases.conclude(cx, RuledKey { key, rule: &rule }, &check, terms, decision, now)
+        } else {
+            decision
+        };
         waiter.denied[0] = decision;
         if is_final { None } else { waiter.next(now.at) }
     }

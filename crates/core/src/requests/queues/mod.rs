@@ -24,7 +24,6 @@ mod turns;
 mod waiter;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use self::queue::{Queue, Wanted};
 use self::waiter::{QueueEntry, Waiter};
@@ -32,7 +31,7 @@ use crate::crdt::RunId;
 use crate::crdt::lease_state::{LeaseId, Want};
 use crate::model::decision::{Check, Decision};
 use crate::model::key::KeyId;
-use crate::model::limit::Rule;
+use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::leases::{Context, Leases};
 use crate::table::Table;
@@ -76,7 +75,8 @@ impl Queues {
         &mut self,
         cx: &Context<'_>,
         ticket: u64,
-        (checks, denied): (&[Check<'_>], &[Decision]),
+        checks: &[Check<'_>],
+        denied: &[Decision],
         wait: Nanos,
         now: Now,
     ) -> bool {
@@ -207,7 +207,7 @@ impl Queues {
     pub fn handle_want(
         &mut self,
         run: RunId,
-        (key, rule): (KeyId, &Arc<Rule>),
+        RuledKey { key, rule }: RuledKey<'_>,
         want: Want,
         reserved: u64,
         now: Instant,

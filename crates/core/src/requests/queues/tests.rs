@@ -20,7 +20,7 @@ fn crowd(queues: &mut Queues, cx: &Context<'_>, burst: u64, requests: u64) {
     assert!(cx.limiter.check(&check(burst), at(0), Attempt::First).unwrap().allowed);
     for ticket in 1..=requests {
         let denied = cx.limiter.check(&check(1), at(0), Attempt::First).unwrap();
-        assert!(queues.add(cx, ticket, (&[check(1)], &[denied]), Nanos::from_secs(60), at(0)));
+        assert!(queues.add(cx, ticket, &[check(1)], &[denied], Nanos::from_secs(60), at(0)));
     }
 }
 

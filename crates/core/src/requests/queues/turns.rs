@@ -14,7 +14,7 @@ use crate::crdt::lease_state::Want;
 use crate::escrow::share::{Share, WHOLE, part_of, share_for};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::{COST_MAX, Rule};
+use crate::model::limit::{COST_MAX, Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::leases::{Context, Leases, rounding};
 use crate::requests::lend::{cut, queue_piece};
@@ -61,7 +61,7 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
     for wanted in queue.wanted.iter_mut().take(earlier).filter(|wanted| wanted.want.need > Amount::ZERO) {
         let Some(peer) = cx.partner(&wanted.run, now.at) else { continue };
         let mut shard = cx.table().lock(key);
-        let entry = entry_of(leases, cx, &mut shard, (key, &wanted.rule), now);
+        let entry = entry_of(leases, cx, &mut shard, RuledKey { key, rule: &wanted.rule }, now);
         if !entry.rule.is_sliced() {
             return;
         }
@@ -95,7 +95,7 @@ fn entry_of<'a>(
     leases: &Leases,
     cx: &Context<'_>,
     shard: &'a mut Shard,
-    (key, rule): (KeyId, &Arc<Rule>),
+    RuledKey { key, rule }: RuledKey<'_>,
     now: Now,
 ) -> &'a mut Entry {
     if rule.is_concurrency() { leases.slots_of(cx, shard, key, rule, now) } else { shard.entry_for(key, rule, now) }
@@ -189,7 +189,7 @@ pub fn tell(
             if told.is_none() && is_too_early {
                 return earliest;
             }
-            let turn = turn(leases, cx, queue, (place, request), trip, now);
+            let turn = turn(leases, cx, queue, place, request, trip, now);
             // Under a rate, refill changes the need all the time. Such a change alone is not worth a message to all
             // peers.
             let is_same = |told: &&Told| told.want == turn.want || !place.rule.is_concurrency();
@@ -224,7 +224,8 @@ fn turn(
     leases: &Leases,
     cx: &Context<'_>,
     queue: &Queue,
-    (QueueEntry { key, rule, .. }, first): (&QueueEntry, &Queued),
+    QueueEntry { key, rule, .. }: &QueueEntry,
+    first: &Queued,
     trip: Nanos,
     now: Now,
 ) -> Told {
@@ -245,7 +246,7 @@ fn turn(
     }
 
     let mut shard = cx.table().lock(*key);
-    let entry = entry_of(leases, cx, &mut shard, (*key, rule), now);
+    let entry = entry_of(leases, cx, &mut shard, RuledKey { key: *key, rule }, now);
     let levels = entry.levels(now);
     let need = if rule.is_concurrency() {
         let need = Amount::tokens(queue.cost().min(levels.remaining()).max(cost)) - levels.own;

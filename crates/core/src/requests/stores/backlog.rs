@@ -99,12 +99,13 @@ impl Limiter {
     /// [`CheckError`].
     pub(crate) fn owe_refund(
         &self,
-        (limit, key): (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         tokens: u64,
         episode: &Episode,
         now: Now,
     ) -> Result<(), CheckError> {
-        self.with_account((limit, key), episode, now, |entry| {
+        self.with_account(limit, key, episode, now, |entry| {
             entry.edit_account(|account, granted| account.note_given_back(tokens, granted));
         })
     }
@@ -117,7 +118,8 @@ impl Limiter {
     /// [`CheckError`].
     pub(crate) fn owe_settlement(
         &self,
-        of: (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         unused: u64,
         refunded: u64,
         episode: &Episode,
@@ -126,7 +128,7 @@ impl Limiter {
         // A node without peers owes all unused tokens. Other nodes may share the store, so the store may have more
         // usage to refund than this node knows of.
         let owed = if self.clustered { refunded } else { unused };
-        self.with_account(of, episode, now, |entry| {
+        self.with_account(limit, key, episode, now, |entry| {
             entry.edit_account(|account, granted| {
                 account.note_given_back(owed, granted);
                 if owed > refunded {
@@ -140,8 +142,14 @@ impl Limiter {
     ///
     /// # Errors
     /// [`CheckError`].
-    pub(crate) fn owe_reset(&self, of: (LimitRef<'_>, &str), episode: &Episode, now: Now) -> Result<(), CheckError> {
-        self.with_account(of, episode, now, |entry| {
+    pub(crate) fn owe_reset(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        episode: &Episode,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        self.with_account(limit, key, episode, now, |entry| {
             if !self.clustered {
                 // The key may have had no entry when it was reset, and so no mark of that reset. The store needs one.
                 entry.make_reset(None, now);
@@ -161,7 +169,8 @@ impl Limiter {
     /// [`CheckError`].
     pub fn owe_import(
         &self,
-        of: (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         used: u64,
         is_store_down: bool,
         episode: &Episode,
@@ -169,7 +178,7 @@ impl Limiter {
     ) -> Result<(), CheckError> {
         let summary = self.summary.get();
         let knows_total = summary.members > 1 && summary.silent == 0;
-        self.with_account(of, episode, now, |entry| {
+        self.with_account(limit, key, episode, now, |entry| {
             entry.edit_account(|account, granted| {
                 account.note_import(used, granted);
                 if is_store_down && knows_total {
@@ -189,7 +198,8 @@ impl Limiter {
 
     fn with_account(
         &self,
-        (limit, key): (LimitRef<'_>, &str),
+        limit: LimitRef<'_>,
+        key: &str,
         episode: &Episode,
         now: Now,
         change: impl FnOnce(&mut Entry),
@@ -229,7 +239,7 @@ impl Limiter {
     /// Takes over what an earlier process of this node still owed the store. Nothing is owed for a limit that has been
     /// removed meanwhile.
     pub(crate) fn inherit_debt(&self, rule: &Arc<Rule>, debt: &Debt, episode: &Episode, now: Now) {
-        let _ = self.with_account((limit_of(rule), &debt.key), episode, now, |entry| {
+        let _ = self.with_account(limit_of(rule), &debt.key, episode, now, |entry| {
             AtStore(entry).inherit(debt.clone(), episode, now)
         });
     }

@@ -286,7 +286,7 @@ fn entry_for(shard: &mut Shard, request: &SharedRequest, changes: bool, now: Now
     if !is_shared || !uses_entry {
         return None;
     }
-    locate(shard, (*id, key), rule, changes, now).ok().map(|(index, _)| index)
+    locate(shard, *id, key, rule, changes, now).ok().map(|(index, _)| index)
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ impl Limiter {
             shard.entry_for(id, &query.rule, now).flags.set(Flag::Superseded, true);
         }
         if needs_entry || shard.index_of(id).is_some() {
-            let (index, rule) = locate(&mut shard, (id, key), &query.rule, false, now)?;
+            let (index, rule) = locate(&mut shard, id, key, &query.rule, false, now)?;
             query.rule = rule;
             AtStore(shard.at(index, now)).complete_query(&mut query, self.silent_since(), now);
         } else if let Some(resumed) = shard.preview_resumed(id, &query.rule, now) {
@@ -343,7 +343,7 @@ impl Limiter {
             StoreOp::ChargeLease | StoreOp::RefundLease { .. } => false,
             _ => true,
         };
-        let (index, _) = locate(shard, (id, key), &query.rule, changes, now)?;
+        let (index, _) = locate(shard, id, key, &query.rule, changes, now)?;
         let entry = shard.at(index, now);
         let is_unreported = is_reset || !self.clustered || query.episode.is_unreported_reset(reply.mark, now);
         if is_unreported && reply.mark > entry.reset().mark() {
@@ -420,7 +420,8 @@ impl Limiter {
 /// A request that names another plan switches the entry to that plan only if it `changes` the count.
 pub(crate) fn locate(
     shard: &mut Shard,
-    (id, key): (KeyId, &str),
+    id: KeyId,
+    key: &str,
     rule: &Arc<Rule>,
     changes: bool,
     now: Now,

@@ -7,14 +7,7 @@ use crate::store::{Debt, Episode, Receipt};
 impl Account {
     /// What a snapshot has to keep if this node owes the store a refund or a reset. `owner` names this
     /// process, and `part` is the running period.
-    pub fn debt(
-        &self,
-        (owner, key): (&str, &str),
-        part: u64,
-        episode: &Episode,
-        granted: i64,
-        now: Now,
-    ) -> Option<Debt> {
+    pub fn debt(&self, owner: &str, key: &str, part: u64, episode: &Episode, granted: i64, now: Now) -> Option<Debt> {
         if !self.pending.is_urgent || !self.has_lowered {
             return None;
         }

@@ -9,11 +9,11 @@ use super::{Entry, Flag};
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 impl Entry {
     /// Shows the plan and the rate of `rule` in the rows that have ended after the wall-clock time `since`.
-    pub(in crate::table) fn apply_late_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+    pub(in crate::table) fn apply_late_rule(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
         if self.edit_periods_only(|periods, running| periods.apply_late_rule(running, rule, since, now)) {
             self.rename();
         }
@@ -21,7 +21,7 @@ impl Entry {
 
     /// Switches the entry to `rule`, which has been the key's since the wall-clock time `since`. Either the entry's
     /// current rule or `rule` must be metered.
-    pub(super) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+    pub(super) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
         debug_assert!(self.rule.is_metered() || rule.is_metered(), "one of the two rules must be metered");
         let before = Arc::clone(&self.rule);
         let has_changed = self.rule.row_terms() != rule.row_terms();
@@ -53,7 +53,7 @@ impl Entry {
     ///
     /// The tokens used so far move into the new period's row, and count against its quota. If their own period is
     /// longer or already over, they remain in its row, and the key begins with a full slice.
-    fn change_period(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+    fn change_period(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
         let left = self.rule.is_metered().then(|| self.periods().row_of(self.running()));
         let begins_anew = left.is_some_and(|left| left.rule.outlasts(rule) || left.period().ends <= now.wall);
         let left = left.map(Numbered::period);
@@ -99,7 +99,7 @@ impl Entry {
 
     /// Begins a new stay in the running period if a move has taken the running stay to another period's row. Otherwise
     /// new grants would be billed in that row too.
-    pub fn enter_period(&mut self, since: u64, now: Now) {
+    pub fn enter_period(&mut self, since: WallNanos, now: Now) {
         if self.periods().is_moved_away(self.running()) {
             self.begin_stay(self.periods().next_time(since), now);
             self.rename();

@@ -10,7 +10,7 @@ use crate::crdt::Counted;
 use crate::metering::Row;
 use crate::model::amount::Amount;
 use crate::model::limit::Period;
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 
 impl Entry {
     /// Whether the entry's usage is kept for billing: its rule is metered, or it still has ended stays. True for a
@@ -49,7 +49,7 @@ impl Entry {
         self.cold().map_or(0, |cold| cold.named_at)
     }
 
-    pub fn set_named_at(&mut self, wall: u64) {
+    pub fn set_named_at(&mut self, wall: WallNanos) {
         if wall != self.named_at() {
             self.cold_mut().named_at = wall;
         }

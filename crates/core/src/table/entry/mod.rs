@@ -39,7 +39,7 @@ use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Rule, TallyId};
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::store::Account;
 
 /// A key's state. It fills exactly two cache lines, because cache misses take most of a check's time in a large table.
@@ -96,7 +96,7 @@ struct ColdState {
     reset: Reset,
     /// The wall-clock time at which a request last switched this metered key to another plan. See
     /// [`crate::cluster::wire::Name::named_at`].
-    named_at: u64,
+    named_at: WallNanos,
     division: Division,
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
@@ -280,7 +280,7 @@ impl Entry {
     /// or is not metered. In that case they remain in the row of the old period.
     ///
     /// Does nothing if `rule` counts nothing, or if only one of the two rules is a concurrency limit.
-    pub fn set_rule(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
+    pub fn set_rule(&mut self, rule: Arc<Rule>, since: WallNanos, now: Now) {
         if !rule.can_replace(&self.rule) {
             return;
         }

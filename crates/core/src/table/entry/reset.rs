@@ -11,7 +11,7 @@ use crate::metering::Numbered;
 use crate::model::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Nanos, Now, WallNanos};
 
 impl Entry {
     /// The last reset that the entry knows of.
@@ -75,7 +75,7 @@ impl Entry {
 
     /// Applies a reset that names no stays, and was `made` at that wall-clock time. Such resets come from a node without
     /// peers, and from version 0.4.0.
-    fn clear_period(&mut self, made: u64, now: Now) {
+    fn clear_period(&mut self, made: WallNanos, now: Now) {
         let running = self.running().period();
         // If this node's clock is slightly behind, the reset was made in a period that has yet to begin here. It must not
         // clear the running one.
@@ -109,7 +109,7 @@ impl Entry {
 
     /// The rule of the stay for tokens that another table has counted in `stay`, after the wall-clock time `began`. No
     /// earlier reset has meant those tokens.
-    pub fn stay_since(&self, began: u64, stay: Numbered<'_>) -> Arc<Rule> {
+    pub fn stay_since(&self, began: WallNanos, stay: Numbered<'_>) -> Arc<Rule> {
         match self.periods().cancellation_of(stay) {
             Some(one) if Nanos::from_millis(one.mark).0 <= began => self.periods().skip_cancelled(stay),
             _ => Arc::clone(stay.rule),

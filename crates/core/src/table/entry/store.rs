@@ -12,7 +12,7 @@ use super::{Entry, Flag};
 use crate::model::algorithm::{Meter, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::store::{
     Account, Agreement, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part,
 };
@@ -137,7 +137,7 @@ impl AtStore<'_> {
 
     /// Converts the usage that the store returns into a meter, and adds the tokens that this node still owes the store.
     /// `wall` is the store's clock.
-    pub fn meter_of(&self, used: StoreUsage, wall: u64, now: Now) -> Meter {
+    pub fn meter_of(&self, used: StoreUsage, wall: WallNanos, now: Now) -> Meter {
         let owed = self.0.account().map_or(0, |account| {
             // A node without peers replaces its own level with this meter. So the meter must include the imports that
             // the store has not heard of, or they would be undone.
@@ -230,7 +230,7 @@ impl AtStore<'_> {
         }
         let key = entry.text.as_deref()?;
         let part = receipt_part(&entry.rule, entry.part());
-        entry.account()?.debt((owner, key), part, episode, entry.granted.cast_signed(), now)
+        entry.account()?.debt(owner, key, part, episode, entry.granted.cast_signed(), now)
     }
 
     /// Takes over what an earlier process of this node still owed the store for the key, unless that belongs to a

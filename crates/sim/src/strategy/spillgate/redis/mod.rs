@@ -300,7 +300,7 @@ impl Spillgate {
             (Some((key, query)), Some(words), task) => {
                 let reply = replies(std::slice::from_ref(query), words).expect("the script has written it")[0];
                 match task {
-                    Some(task) => ruling = requests::apply(node, (key, query, &reply), task, now),
+                    Some(task) => ruling = requests::apply(node, key, query, &reply, task, now),
                     None => store.note_unapplied(query, &reply, now),
                 }
             }

@@ -31,9 +31,15 @@ pub(in super::super) enum Task {
 }
 
 /// Applies a reply that has come in time. Returns `None` if the node must still carry the request out.
-pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task: &Task, now: Now) -> Option<Ruling> {
+pub(super) fn apply(
+    node: &Node,
+    key: &str,
+    query: &StoreQuery,
+    reply: &StoreReply,
+    task: &Task,
+    now: Now,
+) -> Option<Ruling> {
     let store = store_of(node);
-    let (_, query, reply) = answer;
     if !matches!(task, Task::Report) {
         store.note_response();
     }
@@ -43,13 +49,13 @@ pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task:
         return None;
     }
     if query.op != StoreOp::Check {
-        return store.apply_change(answer, now).ok().map(Ruling::Changed);
+        return store.apply_change(key, query, reply, now).ok().map(Ruling::Changed);
     }
     if !store.handle_replies(std::slice::from_ref(query), &[*reply], now) {
         return None;
     }
     let attempt = if let Task::Check { attempt, .. } = task { *attempt } else { Attempt::First };
-    store.apply_check(answer, attempt, true, now).ok().map(Ruling::Decided)
+    store.apply_check(key, query, reply, attempt, true, now).ok().map(Ruling::Decided)
 }
 
 impl Spillgate {
@@ -75,7 +81,7 @@ impl Spillgate {
             if let Task::Check { attempt, .. } = task
                 && let Some(replies) = store_of(node).predict_denial(std::slice::from_ref(&query), load, now)
             {
-                let decision = store_of(node).apply_check((check.key, &query, &replies[0]), attempt, true, now);
+                let decision = store_of(node).apply_check(check.key, &query, &replies[0], attempt, true, now);
                 return self.finish(world, at, task, decision.ok().map(Ruling::Decided));
             }
 
