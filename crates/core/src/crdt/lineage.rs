@@ -5,7 +5,7 @@
 //! table with the cluster's, to find out what it can add without counting tokens twice.
 //!
 //! The usage of metered keys can be saved in two ways. With the *cells* of their PN-counters, two tables can be merged
-//! exactly. With only the *totals*, as version 0.3.0 saves them, the higher total wins. `gossip/replication/saved_cells.rs`
+//! exactly. With only the *totals*, as version 0.3.0 saves them, the higher total wins. `gossip/replication/metering/saved_cells.rs`
 //! has the details.
 
 use bincode::{Decode, Encode};

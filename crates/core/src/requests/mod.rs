@@ -10,7 +10,7 @@
 //!
 //! | file | does |
 //! | --- | --- |
-//! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
+//! | `check.rs`, `batch.rs`, `charge.rs` | one check, several checks together, and a charge |
 //! | `decide.rs` | whether a request is granted |
 //! | `throttle.rs` | when a request for an empty bucket is denied without a search |
 //! | `denial.rs` | whether a key's counts justify a denial |
@@ -27,6 +27,7 @@
 pub mod bans;
 mod batch;
 mod borrow;
+mod charge;
 mod check;
 pub(crate) mod concurrency;
 mod decide;

@@ -4,12 +4,20 @@ use std::sync::Arc;
 
 use super::{Entry, Shard};
 use crate::cluster::view::{TopBy, TopKey};
+use crate::crdt::Runs;
 use crate::escrow::portion::Portion;
 use crate::model::key::KeyId;
 use crate::model::limit::{Origin, Rule};
 use crate::model::time::{Instant, Now};
 
 impl Shard {
+    /// Drops the PN-counter cells of the ended runs that `runs` marks as folded. Their tokens stay in the usage.
+    pub fn fold(&mut self, runs: &Runs) {
+        for index in self.indices() {
+            self.entries[index].retain_cells(|cell| !runs.is_folded(cell.run));
+        }
+    }
+
     /// Calls `give_back` for each entry that has borrowed a share from peers. The second argument says which share of
     /// each key the last recount has given this node.
     ///

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Replication;
-use super::reports::SILENT_BACKLOG_MAX;
+use super::report::SILENT_BACKLOG_MAX;
 use crate::cluster::membership::Stage;
 use crate::cluster::wire::{CELLS_MAX, Copied, CopiedPeriod, CopyHead, Item, KeyItem};
 use crate::crdt::{Cell, CellUpdate, Progress};

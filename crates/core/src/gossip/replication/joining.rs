@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::Replication;
-use super::saved_cells::{MeteredAddition, SavedCells};
+use super::metering::saved_cells::{MeteredAddition, SavedCells};
 use super::unsent::{Previous, UnsentPart};
 use crate::cluster::membership::{List, TableId};
 use crate::cluster::wire::{CopyHead, Item, KeyItem};

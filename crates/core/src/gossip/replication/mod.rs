@@ -7,28 +7,28 @@
 //!
 //! | file | does |
 //! | --- | --- |
-//! | `reports.rs` | sends this run's new counts to all peers, and takes in those of other runs |
+//! | `report.rs` | sends this run's new counts to all peers |
+//! | `merge.rs` | takes in the counts of other runs |
 //! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
-//! | `finality.rs` | finds out which ended periods have all their counts |
 //! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
-//! | `saved_cells.rs` | merges the metered usage on the nodes' disks |
+//! | `metering` | all that only the keys of metered limits need |
 //! | `unsent.rs` | adds the counts that this node could not send before it joined |
 //!
 //! [`Replication`] owns the state that these files share: the digest, the table's lineage, and the progress of a join.
 //! The counts themselves are in the entries of the table.
 
 mod catch_up;
-mod finality;
 mod joining;
-mod reports;
-mod saved_cells;
+mod merge;
+mod metering;
+mod report;
 #[cfg(test)]
 mod tests;
 mod unsent;
 
-use self::finality::Finality;
 use self::joining::Joining;
-pub use self::reports::has_announcement;
+use self::metering::finality::Finality;
+pub use self::report::has_announcement;
 use crate::cluster::membership::List;
 use crate::crdt::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::gossip::peers::{PeerIndex, Peers};

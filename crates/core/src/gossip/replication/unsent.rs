@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use super::catch_up::ended_counts;
-use super::reports::has_announcement;
-use super::saved_cells::{DroppedCells, MeteredAddition};
+use super::metering::saved_cells::{DroppedCells, MeteredAddition};
+use super::report::has_announcement;
 use super::{Replication, reset_stage};
 use crate::cluster::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, SavedCells, Unsent, decode_all};
 use crate::crdt::{AWAY_MAX, Addition, Cell, CellUpdate, Counted, Pending, RunId, RunIndex};

@@ -4,14 +4,11 @@
 //! [`crate::crdt`]. For a window, that delay makes no difference in the end. For a bucket, it can leave the level
 //! slightly too low, see `Use::apply`.
 
-use std::sync::Arc;
-
 use super::{Entry, Flag, Levels};
 use crate::crdt::{CellUpdate, Counted};
 use crate::escrow::Step;
 use crate::escrow::policy::overshoot_max;
 use crate::escrow::share::Share;
-use crate::metering::Numbered;
 use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
@@ -116,37 +113,6 @@ impl Entry {
     /// The number of the level's current part. 0 for a bucket.
     pub fn part(&self) -> u64 {
         self.level.uses().0
-    }
-
-    /// Whether tokens that were granted in the given `part` of a window under the rule `of` are still part of the
-    /// level's usage.
-    ///
-    /// `end` is the wall-clock time at which that window was expected to end. For a bucket, the result is true unless
-    /// the tokens were metered.
-    pub fn counts_in(&mut self, of: &Arc<Rule>, part: u64, end: u64, now: Now) -> bool {
-        let both_have_periods = self.rule.has_periods() && of.has_periods();
-        if of.is_metered() || both_have_periods {
-            let stay = Numbered { rule: of, part };
-            return !self.running().excludes(stay, now) || self.periods().is_carried(self.running(), stay, now);
-        }
-        if !self.rule.algorithm().windowed() {
-            return true;
-        }
-        if now.wall >= end {
-            return false;
-        }
-        if !self.rule.has_same_parts(of) {
-            // a change of the rule has moved the tokens into the new rule's window
-            return true;
-        }
-        match self.level.span() {
-            // An expiring counter's end may have moved since the grant, when nodes merged their windows. It is taken to
-            // be the same window if it ends less than half a period after `end`.
-            Some(span) => {
-                span.is_running() && Nanos::from_millis(span.end()).since(Nanos(end)).times(2) < self.rule.window()
-            }
-            None => self.level.used_in(part).is_some(),
-        }
     }
 
     /// Sets the level of a concurrency limit to the whole limit minus the `held` tokens of all leases.

@@ -4,17 +4,17 @@
 //! that this node knows of. The *slice* is the part of the limit that this node may grant without asking its peers.
 //! [`crate::table`] says where the other terms are defined.
 
-mod calendar;
-mod clock;
 mod counts;
 mod division;
 mod flags;
 mod lapse;
 mod level;
+mod merge;
 mod metering;
-mod periods;
 mod recount;
+mod report;
 mod reset;
+mod roll;
 mod store;
 mod transfer;
 mod window;

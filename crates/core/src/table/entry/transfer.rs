@@ -132,12 +132,4 @@ impl Entry {
             self.let_rest_lapse(lasting + in_same_time(amount, of, &self.rule), now);
         }
     }
-
-    /// Moves `tokens` that this node has just granted from the running stay to an ended `stay`, which the level must
-    /// include. The level and the slice remain as they are.
-    pub fn bill_in(&mut self, stay: Numbered<'_>, tokens: u64, now: Now) {
-        let own = |part, counted| Pending { part, counted, is_restored: false };
-        self.count_again(own(self.part(), Counted { granted: 0, refunded: tokens }), &Arc::clone(&self.rule), now);
-        self.count_again(own(stay.part, Counted::grant(tokens)), stay.rule, now);
-    }
 }

@@ -9,16 +9,16 @@
 //!
 //! Nothing is sent while no period ends. For *row*, *stay* and *move*, see the terms in `internals.rs`.
 
-use super::Replication;
 use crate::cluster::wire::Item;
 use crate::gossip::peers::{Flow, PeerIndex, Peers};
+use crate::gossip::replication::Replication;
 use crate::model::algorithm::CLOCK_TOLERANCE;
 use crate::model::time::{Instant, Now, WallNanos};
 use crate::table::Entry;
 
 /// How far the two rounds have come. The times are wall-clock times, and cover the periods that have ended by then.
 #[derive(Debug, Default)]
-pub(super) struct Finality {
+pub(crate) struct Finality {
     /// The latest end of a period that this node or a peer knows of.
     wanted: u64,
     /// This node has reported its counts up to this time.
@@ -74,7 +74,7 @@ impl Replication {
     }
 
     /// Advances both rounds, and tells the peers of any progress. All counts must just have been reported.
-    pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
+    pub(crate) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
         let Finality { wanted, reported, moved, complete, awaits_members_until } = &mut self.finality;
         // A node that has stepped out still counts charges, and reports them only when it is a member again.
         let may_lack_counts = now.at < *awaits_members_until

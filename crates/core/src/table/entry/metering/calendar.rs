@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use super::{Entry, Flag};
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Now, WallNanos};
+use crate::table::entry::{Entry, Flag};
 
 impl Entry {
     /// Shows the plan and the rate of `rule` in the rows that have ended after the wall-clock time `since`.
@@ -21,7 +21,7 @@ impl Entry {
 
     /// Switches the entry to `rule`, which has been the key's since the wall-clock time `since`. Either the entry's
     /// current rule or `rule` must be metered.
-    pub(super) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
+    pub(crate) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
         debug_assert!(self.rule.is_metered() || rule.is_metered(), "one of the two rules must be metered");
         let before = Arc::clone(&self.rule);
         let has_changed = self.rule.row_terms() != rule.row_terms();
@@ -107,7 +107,7 @@ impl Entry {
     }
 
     /// Ends the running stay, and begins another one in the same period. `stay` is the number of the new stay.
-    pub(super) fn begin_stay(&mut self, stay: u64, now: Now) {
+    pub(crate) fn begin_stay(&mut self, stay: u64, now: Now) {
         self.end_stay();
         self.convert(self.rule.plain().with_stay(stay), now);
         self.edit_periods(now, |_, _| {});

@@ -4,10 +4,10 @@
 //! tell whether the clock was wrong before a jump or is wrong after it. If it moved the tokens into a wrong period in
 //! the past, their row could be dropped for its age. So tokens only move once the node knows which time is right.
 
-use super::{Entry, Flag};
 use crate::model::algorithm::Meter;
 use crate::model::limit::Period;
 use crate::model::time::Now;
+use crate::table::entry::{Entry, Flag};
 
 impl Entry {
     /// Ends the running stay after the clock was set back, and begins one in the earlier period that the clock now
@@ -15,7 +15,7 @@ impl Entry {
     ///
     /// The tokens used so far remain in the later period's row, but count against the quota until the earlier period
     /// ends.
-    pub(super) fn enter_earlier_period(&mut self, now: Now) {
+    pub(crate) fn enter_earlier_period(&mut self, now: Now) {
         let used = self.missing(now);
         let left = self.periods().row_of(self.running()).period();
         self.end_period();

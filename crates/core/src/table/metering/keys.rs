@@ -7,8 +7,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::eviction::billed_tokens;
-use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 use crate::cluster::wire::{Forgotten, Name};
 use crate::metering::{Row, TopUp};
 use crate::model::amount::Amount;
@@ -17,6 +15,8 @@ use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Origin, Rule};
 use crate::model::records::{Kind, Subject};
 use crate::model::time::{Nanos, Now};
+use crate::table::eviction::billed_tokens;
+use crate::table::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 
 /// How long an entry is kept after a peer has sent the key's text, if no usage follows.
 const COUNT_AWAITED: Nanos = Nanos::from_secs(60);
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Gives the entry at `index` the top-up that its key has, if there is one.
-    pub(super) fn apply_top_up(&mut self, index: EntryIndex, now: Now) {
+    pub(crate) fn apply_top_up(&mut self, index: EntryIndex, now: Now) {
         let entry = &mut self.entries[index];
         if !entry.is_billed() {
             return;
@@ -137,7 +137,7 @@ impl Shard {
 
     /// Adds the metered usage of the entry at `index` to the shard's total of lost usage, because the entry is about to
     /// be evicted.
-    pub(super) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
+    pub(crate) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
         if tokens > 0 {

@@ -4,13 +4,13 @@
 //! (`Name`), which has the key's text and the time at which its plan was chosen. [`crate::metering`] defines the other
 //! terms.
 
-use super::{Entry, Flag};
 use crate::cluster::wire::Name;
 use crate::crdt::Counted;
 use crate::metering::Row;
 use crate::model::amount::Amount;
 use crate::model::limit::Period;
 use crate::model::time::{Now, WallNanos};
+use crate::table::entry::{Entry, Flag};
 
 impl Entry {
     /// Whether the entry's usage is kept for billing: its rule is metered, or it still has ended stays. True for a

@@ -16,11 +16,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Replication;
 use crate::cluster::membership::TableId;
 use crate::cluster::wire::usage::{Counters, SavedDigest};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
 use crate::gossip::peers::Peers;
+use crate::gossip::replication::Replication;
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::limit::Period;
@@ -29,7 +29,7 @@ use crate::table::{Entry, Table};
 
 /// What is known about cells that were restored from this node's disk.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SavedCells {
+pub(crate) struct SavedCells {
     /// The wall-clock time at which the digest of the cells was saved.
     saved: WallNanos,
     /// See [`SavedDigest::have_all_cells`].
@@ -38,7 +38,7 @@ pub(super) struct SavedCells {
 
 /// How the metered keys of a joining node's previous table are added to the cluster's table.
 #[derive(Debug)]
-pub(super) struct MeteredAddition {
+pub(crate) struct MeteredAddition {
     pub addition: Addition,
     /// If the cells come from a disk, the runs whose cells can be compared with the cluster's.
     pub comparable: Option<BTreeSet<RunIndex>>,
@@ -61,7 +61,7 @@ pub(super) struct MeteredAddition {
 /// The previous table has these tokens in its usage outside cells. They are subtracted from that usage before it is
 /// added, or they would count twice.
 #[derive(Debug, Default)]
-pub(super) struct DroppedCells(Vec<(Period, Amount)>);
+pub(crate) struct DroppedCells(Vec<(Period, Amount)>);
 
 impl DroppedCells {
     /// Compares the `previous` entry of a key with the cluster's `own`. `highest` is as in [`MeteredAddition`].
@@ -145,7 +145,7 @@ impl Replication {
     ///
     /// While the status of one of these members is awaited, the cluster is assumed to lack too many of them. The node
     /// must then neither copy nor replace the table.
-    pub(super) fn outdated_table(
+    pub(crate) fn outdated_table(
         &self,
         cells: SavedCells,
         last_members: &[Arc<str>],
@@ -167,7 +167,7 @@ impl Replication {
     /// Prepares a table from this node's disk to be the first table of a new cluster.
     ///
     /// Returns whether the table keeps its cells. It does only if all nodes of the last cluster have saved theirs.
-    pub(super) fn begin_with_cells(&mut self, cells: SavedCells, peers: &mut Peers, table: &Table, now: Now) -> bool {
+    pub(crate) fn begin_with_cells(&mut self, cells: SavedCells, peers: &mut Peers, table: &Table, now: Now) -> bool {
         if !cells.have_all_cells {
             self.runs.restore(&[], self.own, now.at);
         }
@@ -180,7 +180,7 @@ impl Replication {
     }
 
     /// Keeps the cells of `runs` from being folded, because their nodes may yet start with newer states of those cells.
-    pub(super) fn await_runs(&self, runs: impl Iterator<Item = RunIndex>, peers: &mut Peers, now: Now) {
+    pub(crate) fn await_runs(&self, runs: impl Iterator<Item = RunIndex>, peers: &mut Peers, now: Now) {
         for run in runs.filter_map(|run| self.runs.id(run)) {
             peers.membership_mut().note_absent(run, now.at);
         }
@@ -190,7 +190,7 @@ impl Replication {
     ///
     /// `addition` is the decision for the table's other keys. `lineage` and `digest` belong to the previous table.
     /// `cells` is set if its cells come from a disk.
-    pub(super) fn metered_addition(
+    pub(crate) fn metered_addition(
         &self,
         addition: Addition,
         lineage: &Lineage,

@@ -7,14 +7,14 @@ use std::sync::{Arc, LazyLock};
 
 use crdts::CvRDT as _;
 
-use super::level::Use;
-use super::{Entry, Flag, Timing};
-use crate::crdt::Cell;
 use crate::crdt::Counter;
+use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Numbered, Periods};
 use crate::model::amount::Amount;
 use crate::model::limit::{Period, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Nanos, Now};
+use crate::table::entry::level::Use;
+use crate::table::entry::{Entry, Flag, Timing};
 
 impl Entry {
     /// Identifies the running period and stay: the entry's rule, with the number of the period that the level is in.
@@ -63,7 +63,7 @@ impl Entry {
 
     /// Makes the level include exactly the ended stays that count against the running quota. If the key has returned to
     /// a stay that had ended, that stay becomes the running one again. See [`Periods::update_carried`].
-    pub(super) fn update_carried(&mut self, timing: Timing, now: Now) {
+    pub(crate) fn update_carried(&mut self, timing: Timing, now: Now) {
         if !self.has_history() || !self.level.is_current(&self.rule, now) {
             return;
         }
@@ -92,7 +92,7 @@ impl Entry {
     ///
     /// `of` is the rule under which the cell was counted. A cell that this node already has remains in the stay that
     /// has it. If the peer has begun a later stay in the running period, this node begins that stay too.
-    pub(super) fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
+    pub(crate) fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
         let stay = Numbered { rule: of, part: cell.part };
         let is_later_stay = of.stay() > self.rule.stay() && self.runs_in(stay.period());
         if is_later_stay {
@@ -112,6 +112,77 @@ impl Entry {
         holder.or_else(|| is_other.then(|| (Arc::clone(of), cell.part)))
     }
 
+    /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
+    /// sender's clock was wrong, unless its period lies beyond the range of the clock.
+    pub(crate) fn count_in_stay(
+        &mut self,
+        of: Numbered<'_>,
+        cell: Cell,
+        increase: Option<Counted>,
+        timing: Timing,
+        now: Now,
+    ) {
+        let used = self.missing(now);
+        if of.period().ends < u64::MAX {
+            self.edit_periods_only(|periods, running| {
+                periods.count(running, of, cell, increase);
+                periods.note_foreign(running, of, now);
+            });
+        }
+        self.update_carried(timing, now);
+        let added = self.missing(now) - used;
+        if cell.is_restored && added > Amount::ZERO {
+            self.pay_for_base(added, now);
+        }
+    }
+
+    /// Makes this node's slice pay its share of `amount`, which an import or a snapshot has added to a metered key's
+    /// usage. No node has granted those tokens, so no slice has paid for them yet.
+    pub(crate) fn pay_for_base(&mut self, amount: Amount, now: Now) {
+        if self.rule.is_metered() {
+            self.slice.pay(&self.rule, now, self.slice.part_of(amount));
+        }
+    }
+
+    /// Whether tokens that were granted in the given `part` of a window under the rule `of` are still part of the
+    /// level's usage.
+    ///
+    /// `end` is the wall-clock time at which that window was expected to end. For a bucket, the result is true unless
+    /// the tokens were metered.
+    pub fn counts_in(&mut self, of: &Arc<Rule>, part: u64, end: u64, now: Now) -> bool {
+        let both_have_periods = self.rule.has_periods() && of.has_periods();
+        if of.is_metered() || both_have_periods {
+            let stay = Numbered { rule: of, part };
+            return !self.running().excludes(stay, now) || self.periods().is_carried(self.running(), stay, now);
+        }
+        if !self.rule.algorithm().windowed() {
+            return true;
+        }
+        if now.wall >= end {
+            return false;
+        }
+        if !self.rule.has_same_parts(of) {
+            // a change of the rule has moved the tokens into the new rule's window
+            return true;
+        }
+        match self.level.span() {
+            // An expiring counter's end may have moved since the grant, when nodes merged their windows. It is taken to
+            // be the same window if it ends less than half a period after `end`.
+            Some(span) => {
+                span.is_running() && Nanos::from_millis(span.end()).since(Nanos(end)).times(2) < self.rule.window()
+            }
+            None => self.level.used_in(part).is_some(),
+        }
+    }
+
+    /// Moves `tokens` that this node has just granted from the running stay to an ended `stay`, which the level must
+    /// include. The level and the slice remain as they are.
+    pub fn bill_in(&mut self, stay: Numbered<'_>, tokens: u64, now: Now) {
+        let own = |part, counted| Pending { part, counted, is_restored: false };
+        self.count_again(own(self.part(), Counted { granted: 0, refunded: tokens }), &Arc::clone(&self.rule), now);
+        self.count_again(own(stay.part, Counted::grant(tokens)), stay.rule, now);
+    }
+
     /// The running stay with its usage, but without its cells and unreported tokens.
     pub fn running_stay(&self) -> Ended {
         let used = self.level.uses().1.first().copied().unwrap_or_default();
@@ -120,7 +191,7 @@ impl Entry {
 
     /// Takes the cells and the unreported tokens of the running stay out of the entry, and returns them as an ended
     /// stay. The level remains as it is.
-    pub(super) fn take_running(&mut self) -> Ended {
+    pub(crate) fn take_running(&mut self) -> Ended {
         let mut ended = self.running_stay();
         let part = self.part();
         if self.flags.has(Flag::Clustered) {
@@ -139,7 +210,7 @@ impl Entry {
 
     /// Ends the running stay of a metered key although its period goes on. The stay's tokens remain in the level, as
     /// carried tokens.
-    pub(super) fn end_stay(&mut self) {
+    pub(crate) fn end_stay(&mut self) {
         if self.rule.is_metered() {
             let ended = self.take_running();
             self.edit_periods_only(|periods, running| {
@@ -151,7 +222,7 @@ impl Entry {
 
     /// Moves the running stay to the ended ones, because the clock has just left its period. The caller must then begin
     /// the new period in the level.
-    pub(super) fn end_period(&mut self) {
+    pub(crate) fn end_period(&mut self) {
         debug_assert!(self.rule.is_metered(), "only a metered key has a running stay");
         let ended = self.take_running();
         self.flags.set(Flag::Reopened, false);
@@ -166,7 +237,7 @@ impl Entry {
     }
 
     /// Adds the usage, the cells and the unreported tokens of `other` to the running stay. The slice pays nothing.
-    pub(super) fn add_running(&mut self, other: &Ended, now: Now) {
+    pub(crate) fn add_running(&mut self, other: &Ended, now: Now) {
         let part = self.part();
         self.apply(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
         for own in other.pending() {

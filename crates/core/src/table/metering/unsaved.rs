@@ -1,11 +1,11 @@
 //! Tracks which metered keys have changed, so that a node can save these alone.
 
-use super::{EntryIndex, Flag, Shard};
 use crate::model::key::KeyId;
+use crate::table::{EntryIndex, Flag, Shard};
 
 /// The metered keys of a shard that have changed since they were last saved.
 #[derive(Debug, Default)]
-pub(super) struct Unsaved {
+pub(crate) struct Unsaved {
     /// Whether the node saves its usage. If not, nothing is tracked.
     pub is_tracked: bool,
     /// The keys with [`Flag::Unsaved`], and some that have been removed since.
@@ -24,7 +24,7 @@ impl Unsaved {
 impl Shard {
     /// Removes the entry at `index`. If it has metered usage, also notes the removal for the next save, so that a
     /// restart does not bring that usage back.
-    pub(super) fn remove_for_good(&mut self, index: EntryIndex) {
+    pub(crate) fn remove_for_good(&mut self, index: EntryIndex) {
         let entry = &self.entries[index];
         // The list only reaches this bound while writes to the disk fail. All usage is saved anew after that, so
         // further removals need not be listed.
@@ -37,7 +37,7 @@ impl Shard {
 
     /// Notes that the entry at `index` may have changed.
     #[inline(always)]
-    pub(super) fn note_unsaved(&mut self, index: EntryIndex) {
+    pub(crate) fn note_unsaved(&mut self, index: EntryIndex) {
         if self.entries[index].rule.is_metered() {
             self.note_unsaved_usage(index);
         } else {
@@ -47,7 +47,7 @@ impl Shard {
 
     /// Notes that the metered usage of the entry at `index` may have changed.
     #[inline(always)]
-    pub(super) fn note_unsaved_usage(&mut self, index: EntryIndex) {
+    pub(crate) fn note_unsaved_usage(&mut self, index: EntryIndex) {
         if self.unsaved.is_tracked && !self.entries[index].flags.set(Flag::Unsaved, true) {
             self.list_unsaved(index);
         }

@@ -9,17 +9,17 @@
 
 use std::sync::Arc;
 
-use super::{Entry, EntryIndex, Flag, Shard};
 use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Period, Rule, RuledKey};
 use crate::model::time::{Now, WallNanos};
+use crate::table::{Entry, EntryIndex, Flag, Shard};
 
 impl Shard {
     /// Corrects the plan and the rate in ended rows, because a change from the wall-clock time `changed` has arrived late.
-    pub(super) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: WallNanos, now: Now) {
+    pub(crate) fn correct_ended_rows(&mut self, index: EntryIndex, rule: &Arc<Rule>, changed: WallNanos, now: Now) {
         let entry = &mut self.entries[index];
 
         // The key has only had its plan since the last change of its settings, or since a request has named it.
@@ -32,7 +32,7 @@ impl Shard {
     }
 
     /// The entries of all counts of one key. The key is given by the `id` and the `rule` of any of its counts.
-    pub(super) fn entries_of_key(&self, id: KeyId, rule: &Rule) -> impl Iterator<Item = EntryIndex> {
+    pub(crate) fn entries_of_key(&self, id: KeyId, rule: &Rule) -> impl Iterator<Item = EntryIndex> {
         self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter_map(|count| self.index_of(count))
     }
 
@@ -185,7 +185,7 @@ impl Shard {
     /// Completes a metered entry that has just been made at `index`.
     ///
     /// It gets the moves and cancellations of the key's other counts, and takes over their tokens in its running period.
-    pub(super) fn begin_count(&mut self, index: EntryIndex, now: Now) {
+    pub(crate) fn begin_count(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         if self.may_have_stays_elsewhere(&entry.rule) {
             for other in Vec::from_iter(self.entries_of_key(entry.key, &entry.rule)) {
@@ -203,7 +203,7 @@ impl Shard {
     ///
     /// A peer's move may have taken the running stay to such a row. The entry then begins a new stay. With any other
     /// row, it keeps the flag `Stale`, so that each request takes the slow path and repeats this test.
-    pub(super) fn leave_ended_row(&mut self, index: EntryIndex, now: Now) {
+    pub(crate) fn leave_ended_row(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         if !entry.periods().is_moved_away(entry.running()) {
             return;
@@ -223,7 +223,7 @@ impl Shard {
 
     /// Gives all counts of the key at `index` the same moves, and collects the stays of each row in one count. That is
     /// the count that is running in the row's period, or else the first one that has a stay of the row.
-    pub(super) fn gather_rows(&mut self, index: EntryIndex, now: Now) {
+    pub(crate) fn gather_rows(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         if !self.catalog.has_own_counts() || !entry.is_billed() {
             return;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{EntryIndex, Shard};
 use crate::cluster::wire::Cancellation;
 use crate::model::key::KeyId;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
+use crate::table::{EntryIndex, Shard};
 
 impl Shard {
-    /// Resets the count at `index` under that `mark`. `stage` is as for [`super::Entry::make_reset`].
+    /// Resets the count at `index` under that `mark`. `stage` is as for [`crate::table::Entry::make_reset`].
     pub fn reset(&mut self, index: EntryIndex, mark: u64, stage: Option<Nanos>, now: Now) {
         let entry = self.at(index, now);
         let id = entry.key;

@@ -1,0 +1,85 @@
+//! A merge, for one key: applies the grants and refunds in a peer's cell to the PN-counter and to the level.
+
+use std::sync::Arc;
+
+use crdts::CmRDT as _;
+
+use super::level::{Use, error_max};
+use super::{Entry, Timing};
+use crate::crdt::{Cell, CellUpdate};
+use crate::metering::Numbered;
+use crate::model::amount::Amount;
+use crate::model::limit::Rule;
+use crate::model::time::Now;
+
+/// An update is ignored if its part of the window is more than this many parts in the future, because the sender's
+/// clock must be wrong.
+const PARTS_AHEAD_MAX: u64 = 32;
+
+impl Entry {
+    /// Applies an update from another run to the PN-counter and to the level.
+    ///
+    /// `of` is the rule that the sender has for the key. This node has all reports of the other run up to the number
+    /// `complete`.
+    ///
+    /// An update for a part of the window that has expired is ignored, unless it is kept for billing. One for a future
+    /// part changes the level only when that part begins. An update for the running stay that is not ignored also drops
+    /// a central store's level.
+    pub fn count(&mut self, count: &CellUpdate, of: &Arc<Rule>, complete: u64, timing: Timing, members: u16, now: Now) {
+        if let Some(cold) = self.cold_if_any() {
+            cold.reset.note_carrier(count);
+        }
+
+        let is_next_report = count.cell.report == complete.wrapping_add(1);
+        let increase = if is_next_report { count.increase } else { None };
+        if let Some((rule, part)) = self.stay_for_cell(of, &count.cell, now) {
+            return self.count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
+        }
+
+        let Some(part) = self.part_for(count.cell.part, of, count.cell.counted, now) else { return };
+        let present = self.part();
+        let is_bucket = !self.rule.algorithm().windowed();
+        let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
+        if has_expired || part > present.saturating_add(PARTS_AHEAD_MAX) {
+            return;
+        }
+
+        self.forget_stored();
+        let cell = Cell { part, ..count.cell }.changed(now.at);
+        let known = self.counter().find(&cell).map(|known| known.counted);
+        let amount = match (known, increase) {
+            (Some(_), _) if cell.is_restored => Amount::ZERO,
+            (None, _) if cell.is_restored => self.beyond_base(&cell, now),
+            (Some(known), _) => cell.counted.since(known).net(),
+            (None, Some(increase)) => increase.net(),
+            // This node may have applied the cell's earlier grants, and dropped the key once they were refilled. So as
+            // not to apply them twice, take no more than the sender says is missing, plus a tolerance.
+            (None, None) if is_bucket => cell.counted.net().min(count.missing + error_max(&self.rule)),
+            (None, None) => cell.counted.net(),
+        };
+
+        let counter = &mut self.shared.get_or_insert_default().counter;
+        if is_bucket && known.is_none() {
+            // A new cell shows that its run has dropped the key in between. The run's earlier cells won't change again,
+            // so those whose reports are complete here can go.
+            counter.retain(|old| old.run != cell.run || old.report > complete);
+        }
+        counter.apply(cell);
+        self.note_count_in_search(amount, now.at);
+
+        if part <= present {
+            if is_bucket {
+                let used = Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members);
+                // the floor follows from the peer's level, which comes without the tokens that will lapse
+                let floor = used.floor.map(|floor| floor - self.lapsing());
+                self.apply(Use { floor, ..used }, timing, now);
+                self.follow_lapse_of_peer(count, of, used.amount, now);
+            } else {
+                self.apply(Use { part, amount, floor: None }, timing, now);
+            }
+            if cell.is_restored {
+                self.pay_for_base(amount, now);
+            }
+        }
+    }
+}
