@@ -213,7 +213,7 @@ impl Metering<'_> {
                 let index = shard.locate_under(id, rule, import.key, now).map_err(|error| (*i, error.into()))?;
                 let entry = shard.at(index, now);
                 entry.retain_cells(|cell| !cluster.replication.runs().is_folded(cell.run));
-                if entry.raise(import.used, now) {
+                if entry.metered().raise(import.used, now) {
                     *raised += 1;
                     shard.note_urgent(id);
                 }

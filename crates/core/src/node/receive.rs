@@ -110,7 +110,7 @@ impl Cluster {
                     && rule.is_metered()
                     && rule.count_tag() == tag
                 {
-                    table.lock(key).resume_with_peer(key, &rule, count.cell.part, now);
+                    table.lock(key).metered().resume_with_peer(key, &rule, count.cell.part, now);
                 }
                 return self.handle_key_item(limiter, peer, RuledKey { key, rule: &rule }, about, now).then_some(key);
             }
@@ -244,10 +244,10 @@ impl Cluster {
         match item {
             KeyItem::Move { at, from, part } => {
                 let moves = rule.is_metered().then(|| Move::new(at, from, Numbered { rule, part }));
-                table.lock(key).handle_moves(key, rule, moves.as_slice(), now);
+                table.lock(key).metered().handle_moves(key, rule, moves.as_slice(), now);
             }
-            KeyItem::Cancel(all) => table.lock(key).cancel(key, rule, &all, now),
-            KeyItem::Name(name) => table.lock(key).handle_name(key, rule, &name, now),
+            KeyItem::Cancel(all) => table.lock(key).metered().cancel(key, rule, &all, now),
+            KeyItem::Name(name) => table.lock(key).metered().handle_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {
                     // A recount has come between the sender's division and this node's. The refunded tokens were part

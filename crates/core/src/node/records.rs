@@ -89,7 +89,7 @@ impl Node {
             let mut shard = self.table().lock(hash.main_count());
             let has_new_top_up = are_updates && kind == Kind::TopUp;
             if has_new_top_up && let Some(top_up) = TopUp::decode(&value.content) {
-                shard.add_for_top_up(hash, limit, key, &top_up, now);
+                shard.metered().add_for_top_up(hash, limit, key, &top_up, now);
             }
             shard.renew_key(hash, limit, key, since, now, |entry| self.limiter.cover_debt(entry, now));
         }

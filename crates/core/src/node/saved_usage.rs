@@ -50,7 +50,7 @@ impl Metering<'_> {
         let digest = self.digest(now);
 
         let mut has_changes = false;
-        for (mut keys, gone) in self.0.table().each_shard().map(|mut shard| shard.take_unsaved()) {
+        for (mut keys, gone) in self.0.table().each_shard().map(|mut shard| shard.metered().take_unsaved()) {
             has_changes |= !keys.is_empty() || !gone.is_empty();
             for key in gone {
                 save_if_full(&mut builder, now, &mut save);
@@ -141,7 +141,7 @@ impl Metering<'_> {
             && !builder.is_full()
             && let Some(key) = keys.pop()
         {
-            shard.save_usage(key, are_changes, builder, cluster.replication.runs(), now);
+            shard.metered().save_usage(key, are_changes, builder, cluster.replication.runs(), now);
         }
     }
 

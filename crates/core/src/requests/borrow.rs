@@ -79,7 +79,7 @@ impl<'a> Searcher<'a> {
         let is_kept = self.peers.shares_division(peer);
         if is_kept {
             let entry = shard.entry_for(key, rule, now);
-            entry.spare_rows(piece.reset, rule);
+            entry.metered().spare_rows(piece.reset, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
             add_piece(entry, piece, rule, is_current, now);
             if has_announcement(entry) {

@@ -104,8 +104,10 @@ impl Shard {
             entry.move_back(now);
         }
         let may_move_rows = entry.running().period().includes(now.wall) && !entry.periods().is_ordinary(now);
-        if may_move_rows && entry.edit_periods(now, |periods, running| periods.move_rows(running, is_future, now)) {
-            entry.follow_carried(used, now);
+        if may_move_rows
+            && entry.metered().edit_periods(now, |periods, running| periods.move_rows(running, is_future, now))
+        {
+            entry.metered().follow_carried(used, now);
             self.rename(index);
             self.note_unsaved(index);
         }
@@ -178,7 +180,7 @@ impl Shard {
         self.has_changed = true;
         for (key, wrong) in std::mem::take(&mut self.left_periods.wrong) {
             let Some(index) = self.index_of(key) else { continue };
-            if self.at(index, now).follow_return(wrong, now) {
+            if self.at(index, now).metered().follow_return(wrong, now) {
                 self.rename(index);
             }
             self.note_unsaved(index);

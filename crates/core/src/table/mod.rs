@@ -47,21 +47,20 @@ pub use self::entries::EntryIndex;
 pub use self::entry::{AtStore, Entry, Flag, Levels, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
+use self::metering::MeteringState;
 pub use self::metering::log::with_merged_stays;
-use self::metering::unsaved::Unsaved;
 use self::plans::Peeks;
 pub use self::queued::QueuedTokens;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
-use crate::cluster::wire::Forgotten;
 use crate::escrow::portion::Portion;
 use crate::escrow::share::{Share, WHOLE};
 use crate::escrow::{Step, StepKind, Steps};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Catalog, Rule};
-use crate::model::time::{Now, WallNanos};
+use crate::model::time::{Nanos, Now};
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 ///
@@ -89,9 +88,7 @@ pub struct Shard {
     eviction: Eviction,
     left_periods: LeftPeriods,
     peeks: Peeks,
-    unsaved: Unsaved,
-    /// The metered usage that evictions have dropped, by limit.
-    forgotten: Vec<Forgotten>,
+    metering: MeteringState,
     hasher: Arc<Hasher>,
     /// The value of [`crate::crdt::Runs::folds`] at the last sweep. If it has changed, there are cells of ended runs
     /// to drop.
@@ -107,8 +104,6 @@ pub struct Shard {
     evictions: u64,
     /// The keys of those entries since [`Self::take_evicted`]. `None` until its first call.
     evicted: Option<Vec<KeyId>>,
-    /// The wall-clock time at which the node last began to copy a member's table, or 0.
-    copied_at: WallNanos,
     /// Whether a share has been lost with an entry that was evicted or merged into another. Only a recount brings it
     /// back.
     needs_recount: bool,
@@ -133,8 +128,7 @@ impl Shard {
             eviction: Eviction::default(),
             left_periods: LeftPeriods::default(),
             peeks: Peeks::default(),
-            unsaved: Unsaved::default(),
-            forgotten: Vec::new(),
+            metering: MeteringState::default(),
             hasher,
             folds: 0,
             must_fold: false,
@@ -142,7 +136,6 @@ impl Shard {
             catalog,
             evictions: 0,
             evicted: None,
-            copied_at: 0,
             needs_recount: false,
             has_merged: false,
         }
@@ -288,7 +281,7 @@ impl Shard {
         self.note_unsaved(index);
         if !self.entries[index].rule.is_metered() && self.entries[index].is_billed() {
             // The key is no longer metered, but still has usage from when it was. That usage may change too.
-            self.note_unsaved_usage(index);
+            self.metered().note_unsaved_usage(index);
         }
     }
 
@@ -302,6 +295,22 @@ impl Shard {
             entry.make_shared();
         }
         self.entries.insert(entry)
+    }
+
+    /// Removes the entry at `index`, so that no restart brings it back.
+    fn remove_for_good(&mut self, index: EntryIndex) {
+        self.metered().note_removed(index);
+        self.remove(index);
+    }
+
+    /// Notes that the entry at `index` may have changed.
+    #[inline(always)]
+    fn note_unsaved(&mut self, index: EntryIndex) {
+        if self.entries[index].rule.is_metered() {
+            self.metered().note_unsaved_usage(index);
+        } else {
+            self.has_changed = true;
+        }
     }
 
     fn remove(&mut self, index: EntryIndex) {
@@ -323,7 +332,7 @@ impl Shard {
                 evicted.push(key);
             }
         }
-        self.note_forgotten(index, now);
+        self.metered().note_forgotten(index, now);
         if has_moved {
             self.eviction.note_moved(key, self.entries_max);
             self.needs_recount = true;
@@ -349,6 +358,16 @@ impl Shard {
         if self.clustered {
             self.dirty.note_grant(entry.key, &entry.rule, before, cost);
         }
+    }
+
+    /// Resets the count at `index` under that `mark`. `stage` is as for [`Entry::make_reset`].
+    pub fn reset(&mut self, index: EntryIndex, mark: u64, stage: Option<Nanos>, now: Now) {
+        let key = self.at(index, now).key;
+        if stage.is_some() {
+            self.metered().cancel_for_reset(index, mark, now);
+        }
+        self.entries[index].repeat_reset(mark, stage, now);
+        self.note_urgent(key);
     }
 
     /// Notes that the key's counts have changed, and lists the key to be reported with the next tick.
@@ -387,13 +406,11 @@ impl Shard {
 
     /// Removes all entries, to make room for the copy of another table.
     pub fn take_entries(&mut self, now: Now) -> Vec<Entry> {
-        self.copied_at = now.wall;
+        self.metering.begin_copy(now);
         self.dirty = DirtyKeys::default();
         self.surplus = Vec::new();
         self.eviction = Eviction::default();
         self.peeks = Peeks::default();
-        self.forgotten = Vec::new();
-        self.unsaved.clear();
         self.entries.take()
     }
 }

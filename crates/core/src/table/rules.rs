@@ -125,7 +125,8 @@ impl Shard {
         let must_tell_peers = is_new_plan && self.entries[index].rule.is_metered() && self.clustered;
         if must_tell_peers {
             let entry = &mut self.entries[index];
-            entry.set_named_at(now.wall.max(entry.named_at().saturating_add(1)));
+            let named_at = now.wall.max(entry.named_at().saturating_add(1));
+            entry.metered().set_named_at(named_at);
             self.rename(index);
         }
         self.note_changed(index);
@@ -153,14 +154,14 @@ impl Shard {
     fn find_or_begin(&mut self, id: KeyId, rule: &Arc<Rule>, now: Now) -> EntryIndex {
         self.index_of(id).unwrap_or_else(|| {
             let index = self.insert(id, Arc::clone(rule), now);
-            self.begin_count(index, now);
+            self.metered().begin_count(index, now);
             index
         })
     }
 
     /// Queues a metered key for the next report, which then tells the peers its text, plan and moves.
     pub(super) fn rename(&mut self, index: EntryIndex) {
-        self.entries[index].rename();
+        self.entries[index].metered().rename();
         self.dirty.add(self.entries[index].key, Urgency::Urgent);
     }
 
@@ -235,7 +236,7 @@ impl Shard {
             let needs_lookup = own.is_none() || text.is_some();
             self.entries[index].flags.set(Flag::Stale, needs_lookup && of.origin() == Origin::Configured);
             self.entries[index].text = text;
-            self.begin_count(index, now);
+            self.metered().begin_count(index, now);
             index
         });
 
@@ -406,7 +407,7 @@ impl Shard {
         if !Arc::ptr_eq(before.plain(), &rule) {
             self.eviction.note_changed(&before, &rule);
             if since < now.wall && rule.is_metered() {
-                self.correct_ended_rows(index, &rule, since, now);
+                self.metered().correct_ended_rows(index, &rule, since, now);
             }
             self.entries[index].set_rule(rule, since, now);
         }
@@ -418,9 +419,9 @@ impl Shard {
         if before.count_tag() != self.entries[index].rule.count_tag() {
             index = self.merge_into_count(index, before.count_tag(), since, now);
         }
-        self.gather_rows(index, now);
-        self.leave_ended_row(index, now);
-        self.apply_top_up(index, now);
+        self.metered().gather_rows(index, now);
+        self.metered().leave_ended_row(index, now);
+        self.metered().apply_top_up(index, now);
         if self.entries[index].flags.has(Flag::Renamed) {
             self.dirty.add(self.entries[index].key, Urgency::Urgent);
         }

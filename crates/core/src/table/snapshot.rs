@@ -84,7 +84,7 @@ impl Table {
             }
             // The snapshot's level already includes the ended stays in the running row. This empty edit marks them as
             // carried before the level is replaced, so that they are not added again.
-            entry.edit_periods(then, |_, _| {});
+            entry.metered().edit_periods(then, |_, _| {});
         }
 
         if shard.entry(key).is_none_or(|entry| *entry.level() != level) {

@@ -115,7 +115,7 @@ impl Shard {
         }
         if entry.has_history() {
             let expire_until = if self.left_periods.is_trusted(sweep.now.at) { sweep.expire_until } else { 0 };
-            entry.edit_periods(sweep.now, |periods, running| {
+            entry.metered().edit_periods(sweep.now, |periods, running| {
                 periods.prune(running, sweep.runs, sweep.closed_until, expire_until, sweep.now);
             });
         }
@@ -251,7 +251,7 @@ mod tests {
             (Arc::clone(limit.rule()), Table::new(Limits::new([limit]).expect("limits"), [1; 16], 99, 1, true));
         let id = table.hash("api", Origin::Configured, "k").main_count();
         let (mut shard, name) = (table.lock(id), Name { text: "k".into(), named_at: 0, moves: Vec::new() });
-        shard.handle_name(id, &rule, &name, Now::at(Nanos::ZERO));
+        shard.metered().handle_name(id, &rule, &name, Now::at(Nanos::ZERO));
         visits(&mut shard, 1);
         assert_eq!(shard.entry(id).and_then(Entry::name), Some(name));
         visits(&mut shard, 61);

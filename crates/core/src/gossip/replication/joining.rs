@@ -310,20 +310,25 @@ impl Replication {
                 period.cells.retain_mut(renumber_if_known);
                 shard
                     .entry_for(key, rule, now)
+                    .metered()
                     .edit_periods(now, |periods, running| periods.install(running, rule, &period));
             }
             KeyItem::Excess { part, tokens } => {
                 let excess = Ended::new(Arc::clone(rule), part, Amount::tokens(tokens));
-                shard.entry_for(key, rule, now).edit_periods(now, |periods, running| periods.add(running, &excess));
+                shard
+                    .entry_for(key, rule, now)
+                    .metered()
+                    .edit_periods(now, |periods, running| periods.add(running, &excess));
             }
             KeyItem::Move { at, from, part } if rule.is_metered() => {
                 let moves = [Move::new(at, from, Numbered { rule, part })];
                 shard
                     .entry_for(key, rule, now)
+                    .metered()
                     .edit_periods(now, |periods, running| periods.add_moves(running, &moves));
             }
-            KeyItem::Cancel(all) => _ = shard.entry_for(key, rule, now).cancel(&all, now),
-            KeyItem::Name(name) => shard.install_name(key, rule, &name),
+            KeyItem::Cancel(all) => _ = shard.entry_for(key, rule, now).metered().cancel(&all, now),
+            KeyItem::Name(name) => shard.metered().install_name(key, rule, &name),
             _ => {}
         }
     }

@@ -44,7 +44,7 @@ impl Replication {
             &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.cell.part) } else { Arc::clone(rule) };
 
         let stay = Numbered { rule, part: count.cell.part };
-        let holder = shard.holder_of_cell(key, stay, &count.cell, now);
+        let holder = shard.metered().holder_of_cell(key, stay, &count.cell, now);
         // The cell may belong to another of the key's counts than the one that the peer has named. Each count has its
         // own resets, so the peer's reset mark is ignored in that case.
         let has_moved = holder != key;
@@ -60,7 +60,7 @@ impl Replication {
         }
 
         let before = entry.levels(now).total;
-        entry.spare_rows(count.reset, rule);
+        entry.metered().spare_rows(count.reset, rule);
         let survives_resets = has_moved
             || entry.follow_reset(count.reset, reset_stage(peers), now)
             || entry.cancelled_until(rule, count.cell.part, now) == 0;
@@ -70,7 +70,7 @@ impl Replication {
         }
         if entry.periods().is_cancelled(stay) {
             // the peer may have evicted the key, and forgotten the reset
-            entry.rename();
+            entry.metered().rename();
         }
 
         visit(entry);

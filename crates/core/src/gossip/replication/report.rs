@@ -110,7 +110,7 @@ impl Replication {
             if is_metadata_due && let Some(name) = entry.name() {
                 // The moves must be sent before the name. The name may announce a new plan, and a peer without the
                 // moves would make a move of its own for that change.
-                entry.edit_periods_only(|periods, _| {
+                entry.metered().edit_periods_only(|periods, _| {
                     periods.report_moves(|one| sender.send(RuledKey { key, rule: one.target().rule }, &one.item()));
                 });
                 sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::Name(Box::new(name)));
@@ -122,7 +122,7 @@ impl Replication {
                     let count = CellUpdate { cell, increase: Some(cell.counted), missing: Amount::ZERO, reset };
                     sender.send(RuledKey { key, rule }, &KeyItem::CellUpdate(count));
                 };
-                entry.edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
+                entry.metered().edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
             }
             entry.report(&mut reporter, now, |entry, count| {
                 sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::CellUpdate(count))

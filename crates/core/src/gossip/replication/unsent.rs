@@ -110,7 +110,7 @@ impl Replication {
         let has_updates = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
 
         if let Some(name) = entry.name() {
-            table.lock(*key).bring_name(*key, rule, &name, has_updates || !self.unsent.is_empty(), now);
+            table.lock(*key).metered().bring_name(*key, rule, &name, has_updates || !self.unsent.is_empty(), now);
         }
         add_moves_and_cancellations(table, RuledKey { key: *key, rule }, &entry, has_updates, now);
         if !has_updates {
@@ -128,7 +128,7 @@ impl Replication {
             let stay = Numbered { rule: &of, part: own.part };
             // a charge or a refund at a joining node counts as made now, after all resets
             let of = if own.is_restored { of } else { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) };
-            shard.count_unreported(RuledKey { key, rule }, &of, own, &mut redirected, now);
+            shard.metered().count_unreported(RuledKey { key, rule }, &of, own, &mut redirected, now);
         }
         if has_import {
             repeat_import(shard.entry_for(key, rule, now), &entry, now);
@@ -149,7 +149,7 @@ impl Replication {
         let lacks_reset = is_unheard && reset.matters(rule, now);
         let brings_reset = lacks_reset || counts.iter().any(|(_, count)| count.reset > 0);
         if brings_reset && reset.mark > entry.reset().mark() {
-            entry.spare_rows(reset.mark, rule);
+            entry.metered().spare_rows(reset.mark, rule);
             entry.repeat_reset(reset.mark, Some(reset_stage(peers)), now);
         }
 
@@ -163,7 +163,7 @@ impl Replication {
         for (of, count) in counts {
             self.runs.note(count.cell.run, count.cell.report);
             let stay = Numbered { rule: &of.with_tag_of(rule), part: count.cell.part };
-            let holder = shard.holder_of_cell(key, stay, &count.cell, now);
+            let holder = shard.metered().holder_of_cell(key, stay, &count.cell, now);
             let entry = shard.entry_for(holder, rule, now);
             let complete = self.runs.complete(count.cell.run);
             // the cells of a known run are older than the other cluster, which has them from a disk
@@ -313,12 +313,12 @@ fn add_moves_and_cancellations(
     let moves = entry.periods().moves();
     let mut shard = table.lock(key);
     let needs_moves = has_updates || shard.entry(key).is_some();
-    if needs_moves && !moves.is_empty() && shard.handle_moves(key, rule, moves, now) {
-        shard.entry_for(key, rule, now).rename();
+    if needs_moves && !moves.is_empty() && shard.metered().handle_moves(key, rule, moves, now) {
+        shard.entry_for(key, rule, now).metered().rename();
         shard.note_urgent(key);
     }
     if needs_moves {
-        shard.cancel(key, rule, entry.periods().cancellations(), now);
+        shard.metered().cancel(key, rule, entry.periods().cancellations(), now);
     }
 }
 
@@ -335,7 +335,7 @@ fn run_in_same_row(one: &Entry, other: &Entry) -> bool {
 /// usage, which would then count twice. Or the cluster's usage would hide it.
 fn repeat_import(own: &mut Entry, previous: &Entry, now: Now) {
     if run_in_same_row(own, previous) && own.reset().mark() <= previous.reset().mark() {
-        own.raise(previous.missing(now).ceil(), now);
+        own.metered().raise(previous.missing(now).ceil(), now);
     }
 }
 

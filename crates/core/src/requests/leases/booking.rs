@@ -360,7 +360,7 @@ fn count_of_stay(
     if is_charge {
         return (key, of);
     }
-    let holder = shard.holder_of(key, Numbered { rule: &of, part: stay.part }, now);
+    let holder = shard.metered().holder_of(key, Numbered { rule: &of, part: stay.part }, now);
     (holder, of)
 }
 
@@ -442,7 +442,7 @@ fn charge_lease(
     let undoes_refund = lease.record.overrun().is_none();
     if rule.is_metered() && undoes_refund && entry.running().excludes(granted_in, now) {
         // Both refunds went to an ended stay that still counts against the running quota.
-        entry.bill_in(granted_in, tokens, now);
+        entry.metered().bill_in(granted_in, tokens, now);
     }
     hash_of(entry.running())
 }

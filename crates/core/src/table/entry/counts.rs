@@ -60,7 +60,7 @@ impl Entry {
         if self.periods().carried() > Amount::ZERO {
             let own = self.running_stay();
             let has_peers = self.flags.has(Flag::Clustered);
-            carried = self.edit_periods_only(|periods, _| periods.refund(&own, of, tokens, has_peers, now));
+            carried = self.metered().edit_periods_only(|periods, _| periods.refund(&own, of, tokens, has_peers, now));
         }
 
         // a window refunds the most recently used tokens first
@@ -117,7 +117,7 @@ impl Entry {
     pub fn retain_cells(&mut self, keep: impl Fn(&Cell) -> bool) {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(&keep);
-            self.edit_periods_only(|periods, _| periods.retain_cells(|_, cell| keep(cell)));
+            self.metered().edit_periods_only(|periods, _| periods.retain_cells(|_, cell| keep(cell)));
         }
     }
 

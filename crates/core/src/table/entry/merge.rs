@@ -32,8 +32,8 @@ impl Entry {
 
         let is_next_report = count.cell.report == complete.wrapping_add(1);
         let increase = if is_next_report { count.increase } else { None };
-        if let Some((rule, part)) = self.stay_for_cell(of, &count.cell, now) {
-            return self.count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
+        if let Some((rule, part)) = self.metered().stay_for_cell(of, &count.cell, now) {
+            return self.metered().count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
         }
 
         let Some(part) = self.part_for(count.cell.part, of, count.cell.counted, now) else { return };
@@ -78,7 +78,7 @@ impl Entry {
                 self.apply(Use { part, amount, floor: None }, timing, now);
             }
             if cell.is_restored {
-                self.pay_for_base(amount, now);
+                self.metered().pay_for_base(amount, now);
             }
         }
     }

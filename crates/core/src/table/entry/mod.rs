@@ -28,13 +28,13 @@ pub use self::flags::Flag;
 use self::flags::Flags;
 pub use self::lapse::Lapse;
 pub use self::level::Timing;
+use self::metering::History;
 pub use self::store::AtStore;
 use super::Denials;
 use crate::crdt::reset::Reset;
 use crate::crdt::{Counter, Pending};
 use crate::escrow::share::Share;
 use crate::escrow::{Search, Slice, Steps};
-use crate::metering::Periods;
 use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
@@ -84,7 +84,7 @@ struct Shared {
     has_surplus: bool,
     search: Option<Box<Search>>,
     cold: Option<Box<ColdState>>,
-    periods: Option<Box<Periods>>,
+    history: History,
 }
 
 /// State that few keys need.
@@ -285,7 +285,7 @@ impl Entry {
             return;
         }
         if self.rule.is_metered() || rule.is_metered() {
-            return self.change_metered_rule(&rule, since, now);
+            return self.metered().change_metered_rule(&rule, since, now);
         }
         let would_shorten_window = rule.window() < self.rule.window() && self.level.span_left(now) > Nanos::ZERO;
         if would_shorten_window {

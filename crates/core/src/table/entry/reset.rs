@@ -51,9 +51,10 @@ impl Entry {
             let reset = Reset::new(mark, stage, now.at);
             if !self.rule.is_metered() {
                 self.fill(now);
-                self.spare_rows(mark, &Arc::clone(&self.rule));
+                let rule = Arc::clone(&self.rule);
+                self.metered().spare_rows(mark, &rule);
             } else if !self.periods().knows_reset(mark) {
-                self.clear_period(reset.last().made(), now);
+                self.metered().clear_period(reset.last().made(), now);
             }
             self.cold_mut().reset = reset;
             self.edit_account(|account, granted| account.note_reset(mark, granted));
@@ -75,7 +76,7 @@ impl Entry {
     /// Gives the key all its tokens back at this node, and drops its PN-counter and its unreported tokens.
     pub fn fill(&mut self, now: Now) {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
-        self.edit_periods_only(|periods, running| periods.reset_carried(running, now));
+        self.metered().edit_periods_only(|periods, running| periods.reset_carried(running, now));
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         self.share_window();
         self.unreported = 0;

@@ -23,9 +23,9 @@ impl Entry {
         let before = self.part();
         if self.rule.is_metered() {
             if self.rule.part_at(now.wall) > before {
-                self.end_period();
+                self.metered().end_period();
             } else if is_far_ahead(&self.rule, before, now) {
-                return self.enter_earlier_period(now);
+                return self.metered().enter_earlier_period(now);
             }
         }
 
@@ -60,7 +60,7 @@ impl Entry {
                 cold.pending.retain(|pending| counts(pending.part));
             }
         }
-        self.update_carried(super::Timing::Open, now);
+        self.metered().update_carried(super::Timing::Open, now);
     }
 
     /// Moves a window back to the part that the wall clock is in, after the clock was set back. Used tokens stay used,
@@ -68,7 +68,7 @@ impl Entry {
     pub fn move_back(&mut self, now: Now) {
         let before = self.part();
         if self.rule.is_metered() && self.rule.part_at(now.wall) < before {
-            return self.enter_earlier_period(now);
+            return self.metered().enter_earlier_period(now);
         }
         self.level.move_back(&self.rule, now);
         self.slice.move_back(&self.rule, now);

@@ -53,7 +53,7 @@ impl Entry {
         self.level = copied.level.meter(&self.rule, now);
         let lapsing = copied.level.uses.get(1).copied().unwrap_or_default();
         self.restore_lapse(lapsing, Nanos::from_millis(1).times(copied.level.part), now);
-        self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
+        self.metered().edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
         self.share_window();
         let cells = copied.cells.iter().map(|cell| cell.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(cells);
@@ -61,7 +61,7 @@ impl Entry {
             self.cold_mut().reset = Reset::copied(reset, stage, now.at);
         }
         self.roll(now);
-        self.update_carried(Timing::Open, now);
+        self.metered().update_carried(Timing::Open, now);
         let rule = Arc::clone(&self.rule);
         for pending in own {
             self.count_again(pending, &rule, now);
@@ -96,7 +96,7 @@ impl Entry {
         let amount = self.beyond_base(&cell, now);
         if amount > Amount::ZERO {
             self.apply_earlier(part, amount, of, now);
-            self.pay_for_base(amount, now);
+            self.metered().pay_for_base(amount, now);
             if self.flags.has(Flag::Clustered) {
                 self.add_pending(part, cell.counted, true);
             }
@@ -113,7 +113,7 @@ impl Entry {
         let is_in_running_row = self.runs_in(self.periods().row_of(stay).period());
         let raises_running_base = own.is_restored && is_in_running_row;
         if self.running().excludes(stay, now) && !raises_running_base {
-            self.edit_periods(now, |periods, running| periods.count_own(running, of, own, has_peers));
+            self.metered().edit_periods(now, |periods, running| periods.count_own(running, of, own, has_peers));
         } else if own.is_restored {
             self.raise_base(of, own.part, own.counted.granted, now);
         } else if let Some(part) = self.part_for(own.part, of, own.counted, now) {

@@ -1,26 +1,24 @@
-//! Resets a key. Under a metered limit, all counts of the key learn which stays the reset has cancelled.
+//! Tells all counts of a metered key which stays a reset has cancelled.
 
 use std::sync::Arc;
 
+use super::MeteredKeys;
 use crate::cluster::wire::Cancellation;
 use crate::model::key::KeyId;
 use crate::model::limit::Rule;
-use crate::model::time::{Nanos, Now};
-use crate::table::{EntryIndex, Shard};
+use crate::model::time::Now;
+use crate::table::EntryIndex;
 
-impl Shard {
-    /// Resets the count at `index` under that `mark`. `stage` is as for [`crate::table::Entry::make_reset`].
-    pub fn reset(&mut self, index: EntryIndex, mark: u64, stage: Option<Nanos>, now: Now) {
-        let entry = self.at(index, now);
-        let id = entry.key;
-        let names_stays = stage.is_some() && entry.rule.is_metered();
-        if names_stays && !entry.periods().knows_reset(mark) {
+impl MeteredKeys<'_> {
+    /// Cancels the stays that a new reset of the count at `index` applies to.
+    pub fn cancel_for_reset(&mut self, index: EntryIndex, mark: u64, now: Now) {
+        let entry = &self.shard.entries[index];
+        if entry.rule.is_metered() && !entry.periods().knows_reset(mark) {
             let cancellations = entry.periods().to_cancel(entry.running(), mark, now);
+            let id = entry.key;
             let rule = Arc::clone(&entry.rule);
             self.cancel(id, &rule, &cancellations, now);
         }
-        self.entries[index].repeat_reset(mark, stage, now);
-        self.note_urgent(id);
     }
 
     /// Applies `cancellations` to the key that has the count `id` under the rule `of`, and passes new ones on to the peers.
@@ -28,13 +26,13 @@ impl Shard {
         if cancellations.is_empty() {
             return;
         }
-        if self.entries_of_key(id, of).next().is_none() {
-            self.index_for(id, of, now);
+        if self.shard.entries_of_key(id, of).next().is_none() {
+            self.shard.index_for(id, of, now);
         }
-        for index in Vec::from_iter(self.entries_of_key(id, of)) {
-            if self.at(index, now).cancel(cancellations, now) {
-                self.entries[index].rename();
-                self.note_urgent(self.entries[index].key);
+        for index in Vec::from_iter(self.shard.entries_of_key(id, of)) {
+            if self.shard.at(index, now).metered().cancel(cancellations, now) {
+                self.shard.entries[index].metered().rename();
+                self.shard.note_urgent(self.shard.entries[index].key);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::MeteredKeys;
 use crate::cluster::wire::{Forgotten, Name};
 use crate::metering::{Row, TopUp};
 use crate::model::amount::Amount;
@@ -24,17 +25,34 @@ const COUNT_AWAITED: Nanos = Nanos::from_secs(60);
 const WALKED_PER_LOCK: usize = 2048;
 
 impl Shard {
+    /// Whether the text in `name` really hashes to the id `key`, under the limit and the count tag of the rule `of`.
+    fn is_named(&self, key: KeyId, of: &Rule, name: &Name) -> bool {
+        let hash = self.hasher.hash(of.limit(), Origin::Configured, &name.text);
+        of.origin() == Origin::Configured && hash.count(of.count_tag()) == key
+    }
+
+    /// The entry with the id `id`, after its rule and its rows have been brought up to date. `None` if there is no
+    /// entry, or if the new rule has merged it into another count of the key.
+    fn current(&mut self, id: KeyId, now: Now) -> Option<&Entry> {
+        let index = self.renew_if_stale(self.index_of(id)?, now);
+        self.metered().gather_rows(index, now);
+        let entry = &self.entries[index];
+        (entry.key == id).then_some(entry)
+    }
+}
+
+impl MeteredKeys<'_> {
     /// Takes in a metered key's text from a peer, which has the key under the rule `of`. Also switches the key to the
     /// peer's plan if that was chosen later than this node's.
     ///
     /// Creates the key's entry if there is none. Does nothing if the text does not hash to `key`.
     pub fn handle_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, now: Now) {
-        if !self.is_named(key, of, name) {
+        if !self.shard.is_named(key, of, name) {
             return;
         }
 
-        let mut index = self.index_for(key, of, now);
-        let entry = &mut self.entries[index];
+        let mut index = self.shard.index_for(key, of, now);
+        let entry = &mut self.shard.entries[index];
         // The plan that was chosen later wins. In a tie, as when two nodes get a key's first requests, the plan whose
         // name sorts last wins. This node's plan only takes part in a tie if the key has used tokens.
         let own_plan = entry.rule.asked_plan();
@@ -46,19 +64,19 @@ impl Shard {
             entry.text = Some(name.text.as_str().into());
             entry.flags.set(Flag::Stale, true);
         }
-        if is_later && let Some(rule) = self.rule_for_peer(of, Some(&name.text), now) {
-            self.entries[index].set_named_at(name.named_at);
-            index = self.apply(index, rule, name.named_at, now);
-        } else if name.named_at < self.entries[index].named_at() && self.entries[index].rule.is_metered() {
+        if is_later && let Some(rule) = self.shard.rule_for_peer(of, Some(&name.text), now) {
+            self.shard.entries[index].metered().set_named_at(name.named_at);
+            index = self.shard.apply(index, rule, name.named_at, now);
+        } else if name.named_at < self.shard.entries[index].named_at() && self.shard.entries[index].rule.is_metered() {
             // The peer has missed the later choice, for example because its limit was not metered then.
-            self.rename(index);
+            self.shard.rename(index);
         }
 
-        let index = self.renew_if_stale(index, now);
-        if self.entries[index].is_full(now) && !self.entries[index].has_history() {
+        let index = self.shard.renew_if_stale(index, now);
+        if self.shard.entries[index].is_full(now) && !self.shard.entries[index].has_history() {
             // The key's usage may follow in a later message, and the sweep must not drop the entry with its text before
             // that.
-            self.entries.set_due(index, now.at.plus(COUNT_AWAITED));
+            self.shard.entries.set_due(index, now.at.plus(COUNT_AWAITED));
         }
     }
 
@@ -67,10 +85,10 @@ impl Shard {
     ///
     /// A key without an entry gets one only if `may_add` is true, which means that this node may bring usage for it.
     pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, may_add: bool, now: Now) {
-        if self.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
+        if self.shard.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
             self.handle_name(key, of, name, now);
-            if let Some(index) = self.index_of(key) {
-                self.rename(index);
+            if let Some(index) = self.shard.index_of(key) {
+                self.shard.rename(index);
             }
         }
     }
@@ -78,72 +96,57 @@ impl Shard {
     /// Takes in a metered key's text and moves from a member's copy of the table, or from this node's disk. Does
     /// nothing if the key has no entry.
     pub fn install_name(&mut self, key: KeyId, of: &Rule, name: &Name) {
-        if self.is_named(key, of, name)
-            && let Some(entry) = self.find_untouched(key)
+        if self.shard.is_named(key, of, name)
+            && let Some(entry) = self.shard.find_untouched(key)
         {
             entry.text = Some(name.text.as_str().into());
-            entry.set_named_at(name.named_at);
-            entry.edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
+            entry.metered().set_named_at(name.named_at);
+            entry.metered().edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
         }
-    }
-
-    /// Whether the text in `name` really hashes to the id `key`, under the limit and the count tag of the rule `of`.
-    fn is_named(&self, key: KeyId, of: &Rule, name: &Name) -> bool {
-        let hash = self.hasher.hash(of.limit(), Origin::Configured, &name.text);
-        of.origin() == Origin::Configured && hash.count(of.count_tag()) == key
     }
 
     /// Gives the entry at `index` the top-up that its key has, if there is one.
     pub(crate) fn apply_top_up(&mut self, index: EntryIndex, now: Now) {
-        let entry = &mut self.entries[index];
+        let entry = &mut self.shard.entries[index];
         if !entry.is_billed() {
             return;
         }
         let Some(key) = entry.text.as_deref() else { return };
-        let record = self.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
+        let record = self.shard.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
         let Some((top_up, made)) =
             record.and_then(|value| Some((TopUp::decode(&value.content)?, value.changed_at(now.wall_millis()))))
         else {
             return;
         };
         let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
-        if top_up.count_tag == entry.rule.count_tag() && entry.top_up(top_up.tokens, period, now) {
+        if top_up.count_tag == entry.rule.count_tag() && entry.metered().top_up(top_up.tokens, period, now) {
             // a peer that gets the record only after the period learns of the row from this report
-            entry.rename();
-            self.note_urgent(self.entries[index].key);
+            entry.metered().rename();
+            self.shard.note_urgent(self.shard.entries[index].key);
         }
     }
 
     /// Makes an entry for a key that has got a top-up, so that the top-up is listed even if the key uses nothing.
     pub fn add_for_top_up(&mut self, hash: KeyHash, limit: &str, key: &str, top_up: &TopUp, now: Now) {
         let limit = LimitRef::Named(limit).or_plan(top_up.plan.as_deref());
-        let Ok(rule) = self.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
+        let Ok(rule) = self.shard.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
         let id = hash.count(rule.count_tag());
         let is_listed = rule.is_metered() && rule.has_counts() && top_up.tokens > 0;
-        if is_listed && self.index_of(id).is_none() {
-            let index = self.insert(id, rule, now);
+        if is_listed && self.shard.index_of(id).is_none() {
+            let index = self.shard.insert(id, rule, now);
             self.begin_count(index, now);
         }
-    }
-
-    /// The entry with the id `id`, after its rule and its rows have been brought up to date. `None` if there is no
-    /// entry, or if the new rule has merged it into another count of the key.
-    fn current(&mut self, id: KeyId, now: Now) -> Option<&Entry> {
-        let index = self.renew_if_stale(self.index_of(id)?, now);
-        self.gather_rows(index, now);
-        let entry = &self.entries[index];
-        (entry.key == id).then_some(entry)
     }
 
     /// Adds the metered usage of the entry at `index` to the shard's total of lost usage, because the entry is about to
     /// be evicted.
     pub(crate) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
-        let entry = &self.entries[index];
+        let entry = &self.shard.entries[index];
         let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
         if tokens > 0 {
             let limit = entry.rule.limit().to_owned();
             let until = entry.periods().all_kept_until(entry.running());
-            add(&mut self.forgotten, &Forgotten { limit, tokens, until });
+            add(&mut self.shard.metering.forgotten, &Forgotten { limit, tokens, until });
         }
     }
 }
@@ -164,8 +167,8 @@ impl Table {
     pub fn forgotten(&self, now: Now) -> Vec<Forgotten> {
         let mut all = Vec::new();
         for mut shard in self.each_shard() {
-            shard.forgotten.retain(|of| of.until > now.wall);
-            for forgotten in &shard.forgotten {
+            shard.metering.forgotten.retain(|of| of.until > now.wall);
+            for forgotten in &shard.metering.forgotten {
                 add(&mut all, forgotten);
             }
         }
@@ -181,7 +184,7 @@ impl Table {
         if tokens > 0
             && let Some(mut shard) = self.each_shard().next()
         {
-            add(&mut shard.forgotten, &Forgotten { tokens, ..earlier.clone() });
+            add(&mut shard.metering.forgotten, &Forgotten { tokens, ..earlier.clone() });
         }
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::MeteredKeys;
 use crate::cluster::wire::saved::{KEYS_MAX, PERIODS_MAX};
 use crate::cluster::wire::usage::{
     Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
@@ -16,7 +17,7 @@ use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::Rule;
 use crate::model::time::Now;
-use crate::table::{Cursor, Entry, Flag, Shard, Table};
+use crate::table::{Cursor, Entry, Flag, Table};
 
 impl Table {
     /// Whether the node has had a log of usage.
@@ -27,7 +28,7 @@ impl Table {
     /// Begins to track which metered keys change, for [`Shard::take_unsaved`].
     pub(crate) fn track_usage(&self) {
         for mut shard in self.each_shard() {
-            shard.unsaved.is_tracked = true;
+            shard.metering.unsaved.is_tracked = true;
         }
     }
 
@@ -49,7 +50,7 @@ impl Table {
     ) -> usize {
         self.usage_saved.fetch_max(part.wall, Relaxed);
         for key in part.gone.iter().copied().map(KeyId::from_bytes) {
-            self.lock(key).discard(key);
+            self.lock(key).metered().discard(key);
         }
         for forgotten in &part.forgotten {
             self.restore_forgotten(forgotten, now);
@@ -89,7 +90,7 @@ impl Table {
         let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
         let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
         let restored = Restored { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
-        self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
+        self.lock(key).metered().restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
         Some(())
     }
 }
@@ -104,16 +105,16 @@ struct Restored<'a> {
     name: Option<&'a Name>,
 }
 
-impl Shard {
+impl MeteredKeys<'_> {
     fn discard(&mut self, key: KeyId) {
-        if let Some(index) = self.index_of(key) {
-            self.remove(index);
+        if let Some(index) = self.shard.index_of(key) {
+            self.shard.remove(index);
         }
     }
 
     /// Returns the metered keys that have changed since they were last saved, and the counts that have been removed.
     pub fn take_unsaved(&mut self) -> (Vec<KeyId>, Vec<KeyId>) {
-        (std::mem::take(&mut self.unsaved.keys), std::mem::take(&mut self.unsaved.gone))
+        (std::mem::take(&mut self.shard.metering.unsaved.keys), std::mem::take(&mut self.shard.metering.unsaved.gone))
     }
 
     /// Adds the state of a metered key to the part of the log that `builder` is building.
@@ -121,7 +122,7 @@ impl Shard {
     /// If `is_change` is true, the key is only added if it has changed since it was last saved, and is then marked as
     /// saved.
     pub fn save_usage(&mut self, key: KeyId, is_change: bool, builder: &mut UsageBuilder, runs: &Runs, now: Now) {
-        let Some(entry) = self.index_of(key).map(|index| self.at(index, now)) else { return };
+        let Some(entry) = self.shard.index_of(key).map(|index| self.shard.at(index, now)) else { return };
         if is_change && !entry.flags.set(Flag::Unsaved, false) {
             return;
         }
@@ -165,21 +166,21 @@ impl Shard {
         let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses }.meter(rule, now));
 
         self.discard(key);
-        self.forget_periods(key);
+        self.shard.forget_periods(key);
         if let Some(level) = level.as_ref().filter(|level| !level.is_current(rule, now)) {
             // The clock has left the saved period, but it may be wrong when the node starts. So drop no rows for their
             // age yet, and keep the level in case the clock is corrected.
-            self.left_periods.distrust(now.at);
-            self.keep_period(key, rule, level, then, now);
+            self.shard.left_periods.distrust(now.at);
+            self.shard.keep_period(key, rule, level, then, now);
         }
 
-        let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
-        let entry = self.entry_under(key, rule, now);
+        let is_tracked = std::mem::take(&mut self.shard.metering.unsaved.is_tracked);
+        let entry = self.shard.entry_under(key, rule, now);
         if let Some(level) = level {
             entry.restore(level, now);
         }
         entry.restore_counter(*reset, running.counter(), now);
-        entry.edit_periods(now, |periods, running| {
+        entry.metered().edit_periods(now, |periods, running| {
             periods.cancel(cancellations);
             periods.add_moves(running, moves);
             for stay in ended {
@@ -194,7 +195,7 @@ impl Shard {
             let moves = if moves.is_empty() { name.moves.clone() } else { Vec::new() };
             self.install_name(key, rule, &Name { moves, ..Name::clone(name) });
         }
-        self.unsaved.is_tracked = is_tracked;
+        self.shard.metering.unsaved.is_tracked = is_tracked;
     }
 }
 
@@ -219,6 +220,6 @@ pub fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
         return None;
     }
     let mut merged = entry.clone();
-    merged.edit_periods(now, Periods::merge_stays);
+    merged.metered().edit_periods(now, Periods::merge_stays);
     Some(merged)
 }

@@ -4,4 +4,40 @@ mod cancel;
 mod keys;
 pub(super) mod log;
 mod rows;
-pub(super) mod unsaved;
+mod unsaved;
+
+use self::unsaved::Unsaved;
+use super::Shard;
+use crate::cluster::wire::Forgotten;
+use crate::model::time::{Now, WallNanos};
+
+/// What a shard keeps about its metered keys. Only this module reads it.
+#[derive(Debug, Default)]
+pub(super) struct MeteringState {
+    unsaved: Unsaved,
+    /// The usage that evictions have dropped, by limit.
+    forgotten: Vec<Forgotten>,
+    /// When the node last began to copy a member's table, or 0.
+    copied_at: WallNanos,
+}
+
+impl MeteringState {
+    /// Notes that the copy of a member's table replaces all entries.
+    pub fn begin_copy(&mut self, now: Now) {
+        self.copied_at = now.wall;
+        self.forgotten = Vec::new();
+        self.unsaved.clear();
+    }
+}
+
+/// Makes all changes to a shard that concern only metering.
+#[derive(Debug)]
+pub struct MeteredKeys<'s> {
+    shard: &'s mut Shard,
+}
+
+impl Shard {
+    pub const fn metered(&mut self) -> MeteredKeys<'_> {
+        MeteredKeys { shard: self }
+    }
+}

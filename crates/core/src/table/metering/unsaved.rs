@@ -1,7 +1,8 @@
 //! Tracks which metered keys have changed, so that a node can save these alone.
 
+use super::MeteredKeys;
 use crate::model::key::KeyId;
-use crate::table::{EntryIndex, Flag, Shard};
+use crate::table::{EntryIndex, Flag};
 
 /// The metered keys of a shard that have changed since they were last saved.
 #[derive(Debug, Default)]
@@ -21,34 +22,22 @@ impl Unsaved {
     }
 }
 
-impl Shard {
-    /// Removes the entry at `index`. If it has metered usage, also notes the removal for the next save, so that a
-    /// restart does not bring that usage back.
-    pub(crate) fn remove_for_good(&mut self, index: EntryIndex) {
-        let entry = &self.entries[index];
+impl MeteredKeys<'_> {
+    /// Notes for the next save that the entry at `index` is about to be removed.
+    pub(crate) fn note_removed(&mut self, index: EntryIndex) {
+        let entry = &self.shard.entries[index];
         // The list only reaches this bound while writes to the disk fail. All usage is saved anew after that, so
         // further removals need not be listed.
-        let has_room = || self.unsaved.gone.len() < 2 * self.entries_max;
-        if self.unsaved.is_tracked && entry.is_billed() && has_room() {
-            self.unsaved.gone.push(entry.key);
-        }
-        self.remove(index);
-    }
-
-    /// Notes that the entry at `index` may have changed.
-    #[inline(always)]
-    pub(crate) fn note_unsaved(&mut self, index: EntryIndex) {
-        if self.entries[index].rule.is_metered() {
-            self.note_unsaved_usage(index);
-        } else {
-            self.has_changed = true;
+        let has_room = || self.shard.metering.unsaved.gone.len() < 2 * self.shard.entries_max;
+        if self.shard.metering.unsaved.is_tracked && entry.is_billed() && has_room() {
+            self.shard.metering.unsaved.gone.push(entry.key);
         }
     }
 
     /// Notes that the metered usage of the entry at `index` may have changed.
     #[inline(always)]
     pub(crate) fn note_unsaved_usage(&mut self, index: EntryIndex) {
-        if self.unsaved.is_tracked && !self.entries[index].flags.set(Flag::Unsaved, true) {
+        if self.shard.metering.unsaved.is_tracked && !self.shard.entries[index].flags.set(Flag::Unsaved, true) {
             self.list_unsaved(index);
         }
     }
@@ -57,11 +46,11 @@ impl Shard {
     fn list_unsaved(&mut self, index: EntryIndex) {
         // Nothing empties the list while writes to the disk fail, and it also has keys that were removed since. Rebuild
         // it from the entries, so that a flood of keys can't make it grow without bound.
-        if self.unsaved.keys.len() >= 2 * self.entries_max {
-            self.unsaved.keys =
-                self.entries.all().iter().filter(|e| e.flags.has(Flag::Unsaved)).map(|e| e.key).collect();
+        if self.shard.metering.unsaved.keys.len() >= 2 * self.shard.entries_max {
+            self.shard.metering.unsaved.keys =
+                self.shard.entries.all().iter().filter(|e| e.flags.has(Flag::Unsaved)).map(|e| e.key).collect();
         } else {
-            self.unsaved.keys.push(self.entries[index].key);
+            self.shard.metering.unsaved.keys.push(self.shard.entries[index].key);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::MeteredKey;
 use crate::cluster::wire::{Cancellation, KeyItem};
 use crate::metering::Numbered;
 use crate::model::algorithm::CLOCK_TOLERANCE;
@@ -11,44 +12,6 @@ use crate::model::time::{Nanos, Now, WallNanos};
 use crate::table::entry::{Entry, Flag};
 
 impl Entry {
-    /// Notes that the reset with that `mark` lowers no row, if it was made under a rule `of` that is not metered. A node
-    /// with a metered rule would otherwise take it for a reset of version 0.4.0.
-    pub fn spare_rows(&mut self, mark: u64, of: &Rule) {
-        let may_be_mistaken = mark > 0 && !of.is_metered() && self.is_billed() && self.flags.has(Flag::Clustered);
-        if may_be_mistaken && !self.periods().knows_reset(mark) {
-            self.edit_periods_only(|periods, running| periods.cancel_nothing(running, mark));
-            self.rename();
-        }
-    }
-
-    /// Applies a reset that names no stays, and was `made` at that wall-clock time. Such resets come from a node without
-    /// peers, and from version 0.4.0.
-    pub(crate) fn clear_period(&mut self, made: WallNanos, now: Now) {
-        let running = self.running().period();
-        // If this node's clock is slightly behind, the reset was made in a period that has yet to begin here. It must not
-        // clear the running one.
-        let is_ahead = (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made);
-        if !is_ahead && made >= self.periods().began(running).min(now.wall) {
-            self.fill(now);
-        } else {
-            self.edit_periods(now, |periods, running| periods.reset(running, made, now));
-        }
-    }
-
-    /// Drops the tokens of the stays that resets have cancelled. Returns whether any cancellation was new.
-    pub fn cancel(&mut self, cancellations: &[Cancellation], now: Now) -> bool {
-        let stay = self.rule.stay();
-        let used = self.missing(now);
-        let is_new = self.edit_periods(now, |periods, _| periods.cancel(cancellations));
-        if self.rule.stay() != stay || self.missing(now) < used {
-            self.forget_stored();
-            self.forget_search_results();
-            self.refill_slice(now);
-            self.pay_for_base(self.missing(now).max(Amount::ZERO), now);
-        }
-        is_new
-    }
-
     /// The item that tells a peer the key's cancelled stays, if it has any.
     pub fn cancellations_item(&self) -> Option<KeyItem> {
         let all = self.periods().cancellations();
@@ -84,5 +47,46 @@ impl Entry {
         let is_spared =
             has_row && !periods.is_hit_by_reset(self.running(), periods.row_of(stay).period(), last.made(), now);
         if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
+    }
+}
+
+impl MeteredKey<'_> {
+    /// Notes that the reset with that `mark` lowers no row, if it was made under a rule `of` that is not metered. A node
+    /// with a metered rule would otherwise take it for a reset of version 0.4.0.
+    pub fn spare_rows(&mut self, mark: u64, of: &Rule) {
+        let may_be_mistaken =
+            mark > 0 && !of.is_metered() && self.entry.is_billed() && self.entry.flags.has(Flag::Clustered);
+        if may_be_mistaken && !self.entry.periods().knows_reset(mark) {
+            self.edit_periods_only(|periods, running| periods.cancel_nothing(running, mark));
+            self.rename();
+        }
+    }
+
+    /// Applies a reset that names no stays, and was `made` at that wall-clock time. Such resets come from a node without
+    /// peers, and from version 0.4.0.
+    pub(crate) fn clear_period(&mut self, made: WallNanos, now: Now) {
+        let running = self.entry.running().period();
+        // If this node's clock is slightly behind, the reset was made in a period that has yet to begin here. It must not
+        // clear the running one.
+        let is_ahead = (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made);
+        if !is_ahead && made >= self.entry.periods().began(running).min(now.wall) {
+            self.entry.fill(now);
+        } else {
+            self.edit_periods(now, |periods, running| periods.reset(running, made, now));
+        }
+    }
+
+    /// Drops the tokens of the stays that resets have cancelled. Returns whether any cancellation was new.
+    pub fn cancel(&mut self, cancellations: &[Cancellation], now: Now) -> bool {
+        let stay = self.entry.rule.stay();
+        let used = self.entry.missing(now);
+        let is_new = self.edit_periods(now, |periods, _| periods.cancel(cancellations));
+        if self.entry.rule.stay() != stay || self.entry.missing(now) < used {
+            self.entry.forget_stored();
+            self.entry.forget_search_results();
+            self.refill_slice(now);
+            self.pay_for_base(self.entry.missing(now).max(Amount::ZERO), now);
+        }
+        is_new
     }
 }

@@ -4,31 +4,32 @@
 //! tell whether the clock was wrong before a jump or is wrong after it. If it moved the tokens into a wrong period in
 //! the past, their row could be dropped for its age. So tokens only move once the node knows which time is right.
 
+use super::MeteredKey;
 use crate::model::algorithm::Meter;
 use crate::model::limit::Period;
 use crate::model::time::Now;
-use crate::table::entry::{Entry, Flag};
+use crate::table::entry::Flag;
 
-impl Entry {
+impl MeteredKey<'_> {
     /// Ends the running stay after the clock was set back, and begins one in the earlier period that the clock now
     /// shows.
     ///
     /// The tokens used so far remain in the later period's row, but count against the quota until the earlier period
     /// ends.
     pub(crate) fn enter_earlier_period(&mut self, now: Now) {
-        let used = self.missing(now);
-        let left = self.periods().row_of(self.running()).period();
+        let used = self.entry.missing(now);
+        let left = self.entry.periods().row_of(self.entry.running()).period();
         self.end_period();
-        self.level = Meter::full(&self.rule, self.rule.whole(), now);
-        self.slice.move_back(&self.rule, now);
-        if let Some(cold) = self.cold_if_any() {
+        self.entry.level = Meter::full(&self.entry.rule, self.entry.rule.whole(), now);
+        self.entry.slice.move_back(&self.entry.rule, now);
+        if let Some(cold) = self.entry.cold_if_any() {
             cold.division.drop_level();
         }
-        self.forget_stored();
-        self.flags.set(Flag::Reopened, self.periods().has_row(self.running().period()));
+        self.entry.forget_stored();
+        self.entry.flags.set(Flag::Reopened, self.entry.periods().has_row(self.entry.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
-        if self.periods().is_moved_away(self.running()) {
-            self.begin_stay(self.periods().next_time(0), now);
+        if self.entry.periods().is_moved_away(self.entry.running()) {
+            self.begin_stay(self.entry.periods().next_time(0), now);
         }
         self.follow_carried(used, now);
     }
@@ -43,14 +44,14 @@ impl Entry {
     /// clock is corrected. July is `wrong`, and March's row (its billed usage) now has 45 tokens. If the key was reset
     /// in July before it used the 5, the row has only those.
     pub fn follow_return(&mut self, wrong: Period, now: Now) -> bool {
-        self.move_back(now);
-        if !self.rule.is_metered() || wrong.includes(now.wall) {
+        self.entry.move_back(now);
+        if !self.entry.rule.is_metered() || wrong.includes(now.wall) {
             return false;
         }
 
         // Re-enter the right period, and repeat a reset that was meant for it.
         self.enter_period(0, now);
-        let was_reset_meanwhile = self.reset().last().was_made_in(wrong);
+        let was_reset_meanwhile = self.entry.reset().last().was_made_in(wrong);
         if was_reset_meanwhile {
             self.end_stay();
             self.edit_periods(now, |periods, running| periods.clear_row(running.period()));
@@ -58,11 +59,11 @@ impl Entry {
 
         // Bill the wrong period's usage in the right one, and keep the larger of their top-ups.
         let has_moved = self.edit_periods(now, |periods, running| periods.move_rows(running, |row| row == wrong, now));
-        let top_up = self.rule.extra().max(self.periods().extra(self.running().period()));
-        self.convert(self.rule.with_extra(top_up), now);
+        let top_up = self.entry.rule.extra().max(self.entry.periods().extra(self.entry.running().period()));
+        self.entry.convert(self.entry.rule.with_extra(top_up), now);
 
         // The slice was filled when the clock left this period, so rebuild it from the level.
-        self.restore(self.level.clone(), now);
+        self.entry.restore(self.entry.level.clone(), now);
         has_moved
     }
 }

@@ -4,6 +4,7 @@
 //! (`Name`), which has the key's text and the time at which its plan was chosen. [`crate::metering`] defines the other
 //! terms.
 
+use super::MeteredKey;
 use crate::cluster::wire::Name;
 use crate::crdt::Counted;
 use crate::metering::Row;
@@ -34,37 +35,41 @@ impl Entry {
         Some(Name { text, named_at: self.named_at(), moves: Vec::new() })
     }
 
-    /// Makes the next report tell the peers the key's text, plan and moves. The caller must list the key for a report.
-    pub fn rename(&mut self) {
-        if self.flags.has(Flag::Clustered) {
-            self.flags.set(Flag::Renamed, true);
-            // Also queue an update of zero tokens. A peer that misses this report catches up only on the keys whose
-            // cells have changed.
-            self.add_pending(self.part(), Counted::default(), false);
-        }
-    }
-
     /// The wall-clock time at which a request last switched the key to another plan, or 0. See [`Name::named_at`].
     pub fn named_at(&self) -> u64 {
         self.cold().map_or(0, |cold| cold.named_at)
     }
+}
+
+impl MeteredKey<'_> {
+    /// Makes the next report tell the peers the key's text, plan and moves. The caller must list the key for a report.
+    pub fn rename(&mut self) {
+        if self.entry.flags.has(Flag::Clustered) {
+            self.entry.flags.set(Flag::Renamed, true);
+            // Also queue an update of zero tokens. A peer that misses this report catches up only on the keys whose
+            // cells have changed.
+            self.entry.add_pending(self.entry.part(), Counted::default(), false);
+        }
+    }
 
     pub fn set_named_at(&mut self, wall: WallNanos) {
-        if wall != self.named_at() {
-            self.cold_mut().named_at = wall;
+        if wall != self.entry.named_at() {
+            self.entry.cold_mut().named_at = wall;
         }
     }
 
     /// Gives the row of `period` a top-up of `tokens`. Returns whether that changes anything.
     pub fn top_up(&mut self, tokens: u64, period: Period, now: Now) -> bool {
         let has_changed_row = self.edit_periods_only(|periods, _| periods.top_up(period, tokens));
-        let rule = self.rule.with_extra(tokens);
-        if rule.extra() == self.rule.extra() || self.periods().row_of(self.running()).period() != period {
+        let rule = self.entry.rule.with_extra(tokens);
+        if rule.extra() == self.entry.rule.extra()
+            || self.entry.periods().row_of(self.entry.running()).period() != period
+        {
             return has_changed_row;
         }
-        self.convert(rule, now);
+        self.entry.convert(rule, now);
         // peers that had nothing to give have more tokens now
-        self.forget_search_results();
+        self.entry.forget_search_results();
         true
     }
 
@@ -73,15 +78,15 @@ impl Entry {
     /// The difference is added to the base usage, like usage from a snapshot. Base usage is merged by taking the
     /// maximum. So if two nodes import at the same time, the higher result wins, and the two are not added up.
     pub fn raise(&mut self, used: u64, now: Now) -> bool {
-        let lacking = Amount::tokens(used) - self.missing(now);
-        let part = self.part();
+        let lacking = Amount::tokens(used) - self.entry.missing(now);
+        let part = self.entry.part();
         if lacking <= Amount::ZERO {
             return false;
         }
-        let base = self.base(part, now) + lacking;
-        let rule = std::sync::Arc::clone(&self.rule);
-        self.raise_base(&rule, part, base.ceil(), now);
-        self.edit_account(|account, granted| account.note_raised(used, lacking, granted));
+        let base = self.entry.base(part, now) + lacking;
+        let rule = std::sync::Arc::clone(&self.entry.rule);
+        self.entry.raise_base(&rule, part, base.ceil(), now);
+        self.entry.edit_account(|account, granted| account.note_raised(used, lacking, granted));
         true
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use crdts::CvRDT as _;
 
+use super::MeteredKey;
 use crate::crdt::Counter;
 use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Numbered, Periods};
@@ -34,114 +35,12 @@ impl Entry {
 
     pub fn periods(&self) -> &Periods {
         static NONE: LazyLock<Periods> = LazyLock::new(Periods::default);
-        self.shared.as_ref().and_then(|shared| shared.periods.as_deref()).unwrap_or(&NONE)
-    }
-
-    /// Calls `edit` with the entry's ended periods and its running one. Then updates the level, because the edit may
-    /// have changed which ended stays count against the running quota.
-    pub fn edit_periods<T>(&mut self, now: Now, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
-        let result = self.edit_periods_only(edit);
-        self.update_carried(Timing::Open, now);
-        result
-    }
-
-    /// Like [`Self::edit_periods`], but leaves the level alone. The `Periods` are allocated only while they are not
-    /// empty.
-    pub fn edit_periods_only<T>(&mut self, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
-        let mut kept = self.shared.as_mut().and_then(|shared| shared.periods.take());
-        let mut new = Periods::default();
-        let periods = kept.as_deref_mut().unwrap_or(&mut new);
-        let result = edit(periods, self.running());
-        if cfg!(debug_assertions) {
-            periods.assert_valid();
-        }
-        if !periods.is_empty() {
-            self.shared.get_or_insert_default().periods = Some(kept.unwrap_or_else(|| Box::new(new)));
-        }
-        result
-    }
-
-    /// Makes the level include exactly the ended stays that count against the running quota. If the key has returned to
-    /// a stay that had ended, that stay becomes the running one again. See [`Periods::update_carried`].
-    pub(crate) fn update_carried(&mut self, timing: Timing, now: Now) {
-        if !self.has_history() || !self.level.is_current(&self.rule, now) {
-            return;
-        }
-        if self.periods().is_cancelled(self.running()) {
-            self.end_stay();
-            self.rule = self.periods().skip_cancelled(self.running());
-        }
-        let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
-        let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(Counter::empty(), Ended::counter));
-        if amount != Amount::ZERO {
-            self.apply(Use { part: self.part(), amount, floor: None }, timing, now);
-        }
-        if let Some(resumed) = resumed {
-            self.convert(self.rule.with_extra(self.rule.extra().max(resumed.rule().extra())), now);
-            self.add_running(&resumed.with_used(Amount::ZERO), now);
-        }
+        self.shared.as_ref().and_then(|shared| shared.history.0.as_deref()).unwrap_or(&NONE)
     }
 
     /// Whether the entry has ended periods, moves or a top-up. It must then be kept even if the key has all its tokens.
     pub fn has_history(&self) -> bool {
-        self.shared.as_ref().is_some_and(|shared| shared.periods.is_some()) || self.rule.extra() > 0
-    }
-
-    /// Finds the ended stay to which another run's cell belongs, as a rule and the number of a period under that rule.
-    /// Returns `None` if the cell belongs to the running stay.
-    ///
-    /// `of` is the rule under which the cell was counted. A cell that this node already has remains in the stay that
-    /// has it. If the peer has begun a later stay in the running period, this node begins that stay too.
-    pub(crate) fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
-        let stay = Numbered { rule: of, part: cell.part };
-        let is_later_stay = of.stay() > self.rule.stay() && self.runs_in(stay.period());
-        if is_later_stay {
-            let before = self.missing(now);
-            self.begin_stay(of.stay(), now);
-            self.follow_carried(before, now);
-        }
-        // Look for the cell only now, because the stay that has just ended above may have it. A table that was copied
-        // from version 0.3.0 has all cells in the first stay.
-        let holder = self.periods().with_cell(cell).map(|ended| (Arc::clone(ended.rule()), ended.part()));
-        let is_new_in_other = || self.running().excludes(stay, now) && self.counter().find(cell).is_none();
-        let is_other = holder.is_some() || is_new_in_other();
-        if let Some(in_place) = self.periods().move_for_dispute(self.running(), stay, is_other) {
-            self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
-            self.rename();
-        }
-        holder.or_else(|| is_other.then(|| (Arc::clone(of), cell.part)))
-    }
-
-    /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
-    /// sender's clock was wrong, unless its period lies beyond the range of the clock.
-    pub(crate) fn count_in_stay(
-        &mut self,
-        of: Numbered<'_>,
-        cell: Cell,
-        increase: Option<Counted>,
-        timing: Timing,
-        now: Now,
-    ) {
-        let used = self.missing(now);
-        if of.period().ends < u64::MAX {
-            self.edit_periods_only(|periods, running| {
-                periods.count(running, of, cell, increase);
-                periods.note_foreign(running, of, now);
-            });
-        }
-        self.update_carried(timing, now);
-        let added = self.missing(now) - used;
-        if cell.is_restored && added > Amount::ZERO {
-            self.pay_for_base(added, now);
-        }
-    }
-
-    /// Makes this node's slice pay its share of `amount`, which an import or a snapshot has added to a metered key's
-    /// usage. No node has granted those tokens, so no slice has paid for them yet.
-    pub(crate) fn pay_for_base(&mut self, amount: Amount, now: Now) {
-        if self.rule.is_metered() {
-            self.slice.pay(&self.rule, now, self.slice.part_of(amount));
-        }
+        self.shared.as_ref().is_some_and(|shared| shared.history.0.is_some()) || self.rule.extra() > 0
     }
 
     /// Whether tokens that were granted in the given `part` of a window under the rule `of` are still part of the
@@ -175,31 +74,140 @@ impl Entry {
         }
     }
 
-    /// Moves `tokens` that this node has just granted from the running stay to an ended `stay`, which the level must
-    /// include. The level and the slice remain as they are.
-    pub fn bill_in(&mut self, stay: Numbered<'_>, tokens: u64, now: Now) {
-        let own = |part, counted| Pending { part, counted, is_restored: false };
-        self.count_again(own(self.part(), Counted { granted: 0, refunded: tokens }), &Arc::clone(&self.rule), now);
-        self.count_again(own(stay.part, Counted::grant(tokens)), stay.rule, now);
-    }
-
     /// The running stay with its usage, but without its cells and unreported tokens.
     pub fn running_stay(&self) -> Ended {
         let used = self.level.uses().1.first().copied().unwrap_or_default();
         Ended::new(Arc::clone(&self.rule), self.part(), used - self.periods().carried())
     }
+}
+
+impl MeteredKey<'_> {
+    /// Calls `edit` with the entry's ended periods and its running one. Then updates the level, because the edit may
+    /// have changed which ended stays count against the running quota.
+    pub fn edit_periods<T>(&mut self, now: Now, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
+        let result = self.edit_periods_only(edit);
+        self.update_carried(Timing::Open, now);
+        result
+    }
+
+    /// Like [`Self::edit_periods`], but leaves the level alone. The `Periods` are allocated only while they are not
+    /// empty.
+    pub fn edit_periods_only<T>(&mut self, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
+        let mut kept = self.entry.shared.as_mut().and_then(|shared| shared.history.0.take());
+        let mut new = Periods::default();
+        let periods = kept.as_deref_mut().unwrap_or(&mut new);
+        let result = edit(periods, self.entry.running());
+        if cfg!(debug_assertions) {
+            periods.assert_valid();
+        }
+        if !periods.is_empty() {
+            self.entry.shared.get_or_insert_default().history.0 = Some(kept.unwrap_or_else(|| Box::new(new)));
+        }
+        result
+    }
+
+    /// Makes the level include exactly the ended stays that count against the running quota. If the key has returned to
+    /// a stay that had ended, that stay becomes the running one again. See [`Periods::update_carried`].
+    pub(crate) fn update_carried(&mut self, timing: Timing, now: Now) {
+        if !self.entry.has_history() || !self.entry.level.is_current(&self.entry.rule, now) {
+            return;
+        }
+        if self.entry.periods().is_cancelled(self.entry.running()) {
+            self.end_stay();
+            self.entry.rule = self.entry.periods().skip_cancelled(self.entry.running());
+        }
+        let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
+        let amount =
+            amount - self.entry.counter().net_in_common(resumed.as_ref().map_or(Counter::empty(), Ended::counter));
+        if amount != Amount::ZERO {
+            self.entry.apply(Use { part: self.entry.part(), amount, floor: None }, timing, now);
+        }
+        if let Some(resumed) = resumed {
+            self.entry.convert(self.entry.rule.with_extra(self.entry.rule.extra().max(resumed.rule().extra())), now);
+            self.add_running(&resumed.with_used(Amount::ZERO), now);
+        }
+    }
+
+    /// Finds the ended stay to which another run's cell belongs, as a rule and the number of a period under that rule.
+    /// Returns `None` if the cell belongs to the running stay.
+    ///
+    /// `of` is the rule under which the cell was counted. A cell that this node already has remains in the stay that
+    /// has it. If the peer has begun a later stay in the running period, this node begins that stay too.
+    pub(crate) fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
+        let stay = Numbered { rule: of, part: cell.part };
+        let is_later_stay = of.stay() > self.entry.rule.stay() && self.entry.runs_in(stay.period());
+        if is_later_stay {
+            let before = self.entry.missing(now);
+            self.begin_stay(of.stay(), now);
+            self.follow_carried(before, now);
+        }
+        // Look for the cell only now, because the stay that has just ended above may have it. A table that was copied
+        // from version 0.3.0 has all cells in the first stay.
+        let holder = self.entry.periods().with_cell(cell).map(|ended| (Arc::clone(ended.rule()), ended.part()));
+        let is_new_in_other = || self.entry.running().excludes(stay, now) && self.entry.counter().find(cell).is_none();
+        let is_other = holder.is_some() || is_new_in_other();
+        if let Some(in_place) = self.entry.periods().move_for_dispute(self.entry.running(), stay, is_other) {
+            self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
+            self.rename();
+        }
+        holder.or_else(|| is_other.then(|| (Arc::clone(of), cell.part)))
+    }
+
+    /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
+    /// sender's clock was wrong, unless its period lies beyond the range of the clock.
+    pub(crate) fn count_in_stay(
+        &mut self,
+        of: Numbered<'_>,
+        cell: Cell,
+        increase: Option<Counted>,
+        timing: Timing,
+        now: Now,
+    ) {
+        let used = self.entry.missing(now);
+        if of.period().ends < u64::MAX {
+            self.edit_periods_only(|periods, running| {
+                periods.count(running, of, cell, increase);
+                periods.note_foreign(running, of, now);
+            });
+        }
+        self.update_carried(timing, now);
+        let added = self.entry.missing(now) - used;
+        if cell.is_restored && added > Amount::ZERO {
+            self.pay_for_base(added, now);
+        }
+    }
+
+    /// Makes this node's slice pay its share of `amount`, which an import or a snapshot has added to a metered key's
+    /// usage. No node has granted those tokens, so no slice has paid for them yet.
+    pub(crate) fn pay_for_base(&mut self, amount: Amount, now: Now) {
+        if self.entry.rule.is_metered() {
+            self.entry.slice.pay(&self.entry.rule, now, self.entry.slice.part_of(amount));
+        }
+    }
+
+    /// Moves `tokens` that this node has just granted from the running stay to an ended `stay`, which the level must
+    /// include. The level and the slice remain as they are.
+    pub fn bill_in(&mut self, stay: Numbered<'_>, tokens: u64, now: Now) {
+        let own = |part, counted| Pending { part, counted, is_restored: false };
+        self.entry.count_again(
+            own(self.entry.part(), Counted { granted: 0, refunded: tokens }),
+            &Arc::clone(&self.entry.rule),
+            now,
+        );
+        self.entry.count_again(own(stay.part, Counted::grant(tokens)), stay.rule, now);
+    }
 
     /// Takes the cells and the unreported tokens of the running stay out of the entry, and returns them as an ended
     /// stay. The level remains as it is.
     pub(crate) fn take_running(&mut self) -> Ended {
-        let mut ended = self.running_stay();
-        let part = self.part();
-        if self.flags.has(Flag::Clustered) {
-            let cells = self.counter().cells().filter(|cell| cell.part == part);
-            ended = ended.with_counts(cells, self.pending().filter(|pending| pending.part == part));
+        let mut ended = self.entry.running_stay();
+        let part = self.entry.part();
+        if self.entry.flags.has(Flag::Clustered) {
+            let cells = self.entry.counter().cells().filter(|cell| cell.part == part);
+            ended = ended.with_counts(cells, self.entry.pending().filter(|pending| pending.part == part));
         }
-        self.unreported = 0;
-        if let Some(shared) = &mut self.shared {
+        self.entry.unreported = 0;
+        if let Some(shared) = &mut self.entry.shared {
             shared.counter.retain(|cell| cell.part != part);
             if let Some(cold) = &mut shared.cold {
                 cold.pending.retain(|pending| pending.part != part);
@@ -211,7 +219,7 @@ impl Entry {
     /// Ends the running stay of a metered key although its period goes on. The stay's tokens remain in the level, as
     /// carried tokens.
     pub(crate) fn end_stay(&mut self) {
-        if self.rule.is_metered() {
+        if self.entry.rule.is_metered() {
             let ended = self.take_running();
             self.edit_periods_only(|periods, running| {
                 periods.add(running, &ended);
@@ -223,13 +231,13 @@ impl Entry {
     /// Moves the running stay to the ended ones, because the clock has just left its period. The caller must then begin
     /// the new period in the level.
     pub(crate) fn end_period(&mut self) {
-        debug_assert!(self.rule.is_metered(), "only a metered key has a running stay");
+        debug_assert!(self.entry.rule.is_metered(), "only a metered key has a running stay");
         let ended = self.take_running();
-        self.flags.set(Flag::Reopened, false);
+        self.entry.flags.set(Flag::Reopened, false);
         // A top-up ends with its period, so go back to the rule without it. `Stale` makes the rule be looked up again,
         // because a top-up for the new period may have arrived early.
-        self.rule = Arc::clone(self.rule.plain());
-        self.flags.set(Flag::Stale, true);
+        self.entry.rule = Arc::clone(self.entry.rule.plain());
+        self.entry.flags.set(Flag::Stale, true);
         self.edit_periods_only(|periods, _| {
             periods.end(&ended);
             periods.set_carried(Amount::ZERO);
@@ -238,14 +246,14 @@ impl Entry {
 
     /// Adds the usage, the cells and the unreported tokens of `other` to the running stay. The slice pays nothing.
     pub(crate) fn add_running(&mut self, other: &Ended, now: Now) {
-        let part = self.part();
-        self.apply(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
+        let part = self.entry.part();
+        self.entry.apply(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
         for own in other.pending() {
-            self.add_pending(part, own.counted, own.is_restored);
+            self.entry.add_pending(part, own.counted, own.is_restored);
         }
         if !other.counter().is_empty() {
             let cells = other.counter().cells().map(|cell| Cell { part, ..cell }).collect();
-            self.shared.get_or_insert_default().counter.merge(cells);
+            self.entry.shared.get_or_insert_default().counter.merge(cells);
         }
     }
 }
@@ -303,7 +311,7 @@ mod tests {
         entry.convert(rule.with_extra(50), NOW);
         for mark in 1..100 {
             let cancellations = entry.periods().to_cancel(entry.running(), mark, NOW);
-            assert!(entry.cancel(&cancellations, NOW));
+            assert!(entry.metered().cancel(&cancellations, NOW));
         }
         assert_eq!(entry.rule.extra(), 50);
         assert_eq!(entry.periods().ended().len(), 1);
@@ -313,10 +321,11 @@ mod tests {
     #[test]
     fn a_reset_spares_the_returns_after_a_carried_stay() {
         let (mut entry, rule) = monthly();
-        entry.begin_stay(500, NOW);
+        entry.metered().begin_stay(500, NOW);
         entry.add_pending(entry.part(), Counted::grant(1), false);
-        entry.begin_stay(900, NOW);
-        entry.cancel(&entry.periods().to_cancel(entry.running(), 2, NOW), NOW);
+        entry.metered().begin_stay(900, NOW);
+        let cancellations = entry.periods().to_cancel(entry.running(), 2, NOW);
+        entry.metered().cancel(&cancellations, NOW);
         let is_cancelled =
             |stay| entry.periods().is_cancelled(Numbered { rule: &rule.with_stay(stay), part: entry.part() });
         assert_eq!([500, 700, 900].map(is_cancelled), [true, false, true]);
@@ -325,7 +334,7 @@ mod tests {
     #[test]
     fn the_slice_pays_for_an_import_into_an_earlier_stay() {
         let (mut entry, rule) = monthly();
-        entry.begin_stay(5, NOW);
+        entry.metered().begin_stay(5, NOW);
         let counted = Counted::grant(600);
         let cell = Cell { run: RunIndex(1), part: entry.part(), counted, is_restored: true, ..Cell::default() };
         entry.count(&CellUpdate { cell, ..CellUpdate::default() }, &rule, 0, Timing::Open, 2, NOW);
