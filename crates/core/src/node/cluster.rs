@@ -78,6 +78,11 @@ impl Cluster {
         self.with_queues(limiter, |_, leases, cx| call(leases, cx))
     }
 
+    /// Makes the levels and slices of concurrency limits anew from their leases.
+    pub fn divide_leases(&mut self, limiter: &Limiter, now: Now) {
+        self.with_leases(limiter, |leases, cx| leases.divide(cx, now));
+    }
+
     /// Calls the queues with the other parts that they need.
     pub fn with_queues<T>(
         &mut self,

@@ -14,7 +14,8 @@ use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::RuledKey;
 use crate::model::time::{Nanos, Now};
-use crate::requests::{Limiter, PendingRefund, Searcher, lend};
+use crate::requests::lend::Lender;
+use crate::requests::{Limiter, PendingRefund, Searcher};
 
 impl Node {
     /// Processes a message from a peer.
@@ -165,27 +166,23 @@ impl Cluster {
         &mut self,
         limiter: &Limiter,
         peer: PeerIndex,
-        RuledKey { key, rule }: RuledKey<'_>,
+        of: RuledKey<'_>,
         item: KeyItem,
         now: Now,
     ) -> bool {
+        let RuledKey { key, rule } = of;
         let peers = &mut self.peers;
         let replication = &mut self.replication;
         let table = limiter.table();
 
         match item {
             KeyItem::Ask { demand, share, need } => {
-                let ask = (Ask { demand: demand.into(), share, need }, self.queues.has_turns(key));
-                lend::respond((peers, peer), replication, &mut table.lock(key), (key, rule), ask, now);
+                let ask = Ask { demand: demand.into(), share, need };
+                let has_turns = self.queues.has_turns(key);
+                Lender { peers, replication }.handle_ask(peer, &mut table.lock(key), of, ask, has_turns, now);
             }
             KeyItem::Piece(piece) => {
-                if Searcher::new(peers, replication).handle_piece(
-                    peer,
-                    &mut table.lock(key),
-                    RuledKey { key, rule },
-                    &piece,
-                    now,
-                ) {
+                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), of, &piece, now) {
                     self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;
@@ -210,19 +207,12 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                return replication.handle_update(
-                    PeerRef { peers, index: peer },
-                    shard,
-                    RuledKey { key, rule },
-                    count,
-                    now,
-                    cover_debt,
-                ) == Some(true);
+                return replication.handle_update(PeerRef { peers, index: peer }, shard, of, count, now, cover_debt);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {
                 if peers.shares_counts(peer) {
-                    self.handle_member_item(limiter, peer, RuledKey { key, rule }, item, now);
+                    self.handle_member_item(limiter, peer, of, item, now);
                 }
             }
         }
@@ -230,14 +220,8 @@ impl Cluster {
     }
 
     /// Processes an item about a key that is accepted only from a member with the same cluster's table.
-    fn handle_member_item(
-        &mut self,
-        limiter: &Limiter,
-        peer: PeerIndex,
-        RuledKey { key, rule }: RuledKey<'_>,
-        item: KeyItem,
-        now: Now,
-    ) {
+    fn handle_member_item(&mut self, limiter: &Limiter, peer: PeerIndex, of: RuledKey<'_>, item: KeyItem, now: Now) {
+        let RuledKey { key, rule } = of;
         let peers = &mut self.peers;
         let table = limiter.table();
 
@@ -257,15 +241,11 @@ impl Cluster {
                 self.refunds.add(PendingRefund::passed_on(key, rule, refund, now.at), peers);
             }
             KeyItem::Lease(record, kept) => {
-                self.with_leases(limiter, |leases, cx| {
-                    leases.merge(cx, Some(peer), RuledKey { key, rule }, *record, Nanos(kept), now)
-                });
+                self.with_leases(limiter, |leases, cx| leases.merge(cx, Some(peer), of, *record, Nanos(kept), now));
             }
-            KeyItem::Want(want) => {
-                self.queues.handle_want(peers[peer].run_id(), RuledKey { key, rule }, want, 0, now.at)
-            }
+            KeyItem::Want(want) => self.queues.handle_want(peers[peer].run_id(), of, want, 0, now.at),
             KeyItem::WantAbove(want, reserved) => {
-                self.queues.handle_want(peers[peer].run_id(), RuledKey { key, rule }, want, reserved, now.at);
+                self.queues.handle_want(peers[peer].run_id(), of, want, reserved, now.at);
             }
             // `handle_key_item` deals with these
             KeyItem::Ask { .. } | KeyItem::Piece(_) | KeyItem::Nothing { .. } | KeyItem::CellUpdate(_) => {}

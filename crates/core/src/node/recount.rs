@@ -21,7 +21,7 @@ impl Cluster {
         let table = limiter.table();
         let has_time = !self.replication.has_table() && self.clock.follows(&self.peers.votes());
         if let Some(id) = self.replication.join(&mut self.peers, table, has_time, now) {
-            self.with_leases(limiter, |leases, cx| leases.divide(cx, now));
+            self.divide_leases(limiter, now);
             self.peers.membership_mut().set_table(id);
         }
 
@@ -114,7 +114,7 @@ impl Cluster {
             self.replication.end_report(&mut self.peers);
             self.refunds.forget_unplaced();
         } else if step.change == StepKind::Divide {
-            self.with_leases(limiter, |leases, cx| leases.divide(cx, step.at));
+            self.divide_leases(limiter, step.at);
         }
     }
 

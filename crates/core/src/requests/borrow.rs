@@ -14,13 +14,12 @@ use crate::escrow::policy;
 use crate::escrow::portion::Portion;
 use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
 use crate::gossip::peers::{PeerIndex, Peers};
-use crate::gossip::replication::has_announcement;
-use crate::gossip::replication::{Replication, reset_stage};
+use crate::gossip::replication::{Replication, has_announcement, metering, reset_stage};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now};
-use crate::table::{Entry, Flag, Levels, Shard};
+use crate::table::{AtStore, Entry, Levels, Shard};
 
 /// A search under a small limit (one with fewer tokens than members) first asks the members that own the key. It also
 /// asks up to this many nodes that have most recently granted tokens of the key.
@@ -79,7 +78,7 @@ impl<'a> Searcher<'a> {
         let is_kept = self.peers.shares_division(peer);
         if is_kept {
             let entry = shard.entry_for(key, rule, now);
-            entry.metered().spare_rows(piece.reset, rule);
+            metering::before_adding_piece(entry, piece, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
             add_piece(entry, piece, rule, is_current, now);
             if has_announcement(entry) {
@@ -99,16 +98,11 @@ impl<'a> Searcher<'a> {
     /// Processes the response of a peer that still holds `left` tokens. `is_useful` says whether the response has
     /// brought a useful piece.
     ///
-    /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers. Also
-    /// drops a central store's level if all members can be reached.
+    /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers.
     pub fn handle_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
-        // While the entry has a central store's level, the slice may spend only its share of that level. A search could
-        // then collect all tokens, and the request would still be denied. So drop that level if all members can be
-        // reached. The peer has reported its grants before this response, and any such update drops the level too.
         let reaches_all = || self.peers.partners(now.at).len() + 1 == self.peers.membership().members();
-        if entry.stored().is_some() && reaches_all() {
-            entry.forget_stored();
-        }
+        AtStore(entry).after_peer_response(reaches_all);
+
         let own = entry.levels(now).own;
         if entry.search_mut().handle_response(is_useful, left, own) {
             self.go_on(entry, now);
@@ -264,13 +258,7 @@ impl<'a> Searcher<'a> {
         let held = if own < Amount::ZERO { (own + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { own };
         let need = (entry.search().need() - held).max(Amount::ZERO);
         for peer in peers {
-            // A request has just switched this metered key to another plan. Send that change first, so that the peer
-            // cuts its piece under the new plan.
-            if entry.flags.has(Flag::Renamed)
-                && let Some(name) = entry.name()
-            {
-                self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
-            }
+            metering::before_ask(&mut self.peers[*peer], entry);
             self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
         }
         // A waiting request is retried `overdue_after` after its arrival, which was a moment ago. Subtract a
@@ -308,6 +296,6 @@ fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
     }
     let granted = entry.counter().cells().map(|cell| cell.counted.granted).fold(0, u64::saturating_add);
     let is_busy = granted / 2 > rule.capacity();
-    let stays_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
-    entry.search().is_calm(rule, now) && !stays_full
+    let remains_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
+    entry.search().is_calm(rule, now) && !remains_full
 }

@@ -5,12 +5,9 @@
 
 use std::sync::Arc;
 
-use super::Limiter;
-use super::concurrency::peek;
-use super::decide::needed;
-use super::decide::{decide, decide_behind, delay};
+use super::decide::{decide, decide_behind, delay, needed};
 use super::response::{Outcome, banned, fixed, refilled_in, undecided};
-use super::throttle;
+use super::{Limiter, concurrency, metering, throttle};
 use crate::cluster::summary::ClusterSummary;
 use crate::escrow::policy;
 use crate::escrow::portion::is_small;
@@ -165,9 +162,7 @@ impl Limiter {
             )));
         }
 
-        let has_enforced_ban = rule.spec().enforce && rule.banned_until().is_some();
-        let is_billed = cost > 0 && rule.counts_all() && !has_enforced_ban;
-        if is_billed {
+        if metering::must_count(rule, cost) {
             return Ok(None);
         }
 
@@ -184,7 +179,7 @@ impl Limiter {
             }
             denied
         } else if rule.is_concurrency() {
-            peek(shard, id, rule, cost, request.summary, now)?
+            concurrency::peek(shard, id, rule, cost, request.summary, now)?
         } else if rule.rate().is_fixed() {
             fixed(rule, cost)
         } else {

@@ -4,10 +4,10 @@
 //! To *overdraw* is to grant more than the slice holds, which the accuracy `bounded` allows within a bound. The parent
 //! module defines the other terms.
 
+use super::metering;
 use crate::cluster::summary::ClusterSummary;
 use crate::escrow::policy;
 use crate::escrow::portion::is_small;
-use crate::escrow::share::part_of;
 use crate::model::amount::Amount;
 use crate::model::decision::Reason;
 use crate::model::limit::{Algorithm, OnPartition, Rule};
@@ -34,7 +34,7 @@ pub(super) fn decide(
         return decide_peek(rule, levels, summary);
     }
     if rule.counts_all() {
-        return decide_unenforced(rule, levels, cost, reserved);
+        return metering::decide_unenforced(rule, levels, cost, reserved);
     }
 
     if rule.can_never_grant(cost, reserved) {
@@ -57,13 +57,7 @@ pub(super) fn decide(
     }
 
     let amount = needed(entry, need, reserved);
-    let own = if entry.stored().is_some() && rule.is_sliced() {
-        // A central store has granted without regard to the slices, so other nodes may have spent tokens that this
-        // slice still holds. Use at most this node's share of what the store has left.
-        levels.own.min(part_of(levels.total, entry.slice.share()))
-    } else {
-        levels.own
-    };
+    let own = entry.spendable(levels);
     if own.covers(amount) {
         Ok(need)
     } else {
@@ -86,24 +80,6 @@ fn decide_peek(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Result<A
         Ok(Amount::ZERO)
     } else {
         Err(Reason::Unavailable)
-    }
-}
-
-/// Decides a request under a metered rule that is unlimited or a dry run.
-///
-/// Such a rule allows and counts all requests, so the request waits for no peer. An error says why the request would
-/// have been denied.
-#[inline(never)]
-fn decide_unenforced(rule: &Rule, levels: Levels, cost: u64, reserved: u64) -> Result<Amount, Reason> {
-    let has_room = levels.total.covers(Amount::tokens(cost) + Amount::tokens(reserved));
-    if rule.banned_until().is_some() {
-        Err(Reason::Banned)
-    } else if has_room || rule.rate().is_unlimited() {
-        Ok(Amount::tokens(cost))
-    } else if rule.can_never_grant(cost, reserved) && !rule.rate().is_blocked() {
-        Err(Reason::TooLarge)
-    } else {
-        Err(Reason::OverLimit)
     }
 }
 

@@ -9,68 +9,73 @@ use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy::{self, Ask, Giver};
 use crate::escrow::share::{Share, WHOLE, part_of, share_for};
 use crate::gossip::peers::{Link, PeerIndex, Peers};
-use crate::gossip::replication::Replication;
+use crate::gossip::replication::{Replication, metering};
 use crate::model::algorithm::{DEBT_MAX, Span};
 use crate::model::amount::Amount;
-use crate::model::key::KeyId;
-use crate::model::limit::Rule;
+use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Shard, Table};
 
-/// Responds to a peer that asks for tokens of a key. `rule` is the key's rule at the peer, and `shard` is the key's
-/// shard.
-///
-/// `has_turns` says whether requests wait for the key and the nodes serve them in order of arrival, see
-/// `requests/queues/turns.rs`. If so, the peer gets nothing while a request that need not leave a reserve waits.
-///
-/// If the two nodes can exchange pieces, the key gets an entry if it has none. Its unreported grants are then reported
-/// before the response.
-pub fn respond(
-    (peers, peer): (&mut Peers, PeerIndex),
-    replication: &mut Replication,
-    shard: &mut Shard,
-    (key, rule): (KeyId, &Arc<Rule>),
-    (ask, has_turns): (Ask, bool),
-    now: Now,
-) {
-    if !peers.shares_division(peer) {
-        // The two nodes can't exchange pieces, because a recount is under way or has reached only one of them. Respond
-        // anyway, or the peer's search would stall until it times out.
-        return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::AMPLE });
-    }
-
-    // the peer needs the latest grants to tell its caller when to retry
-    if shard.entry_for(key, rule, now).unreported().granted > 0 {
-        replication.report_key(peers, shard, key, now);
-    }
-
-    // While requests wait for the key, free tokens go to the oldest of them, and not to a peer that asks. Waiting
-    // requests that must leave a reserve are ignored here, because the peer's request may have a higher priority.
-    let is_queued = has_turns && shard.queued().before(key, 0) > 0;
-    let claimed = Amount::tokens(shard.queued().claimed(key));
-    let entry = shard.entry_for(key, rule, now);
-    // An expiring counter that is defined in the request may get another rule with each request. The peer has seen the
-    // latest request, so its rule applies.
-    if rule.is_inline_counter() && entry.rule.is_inline_counter() {
-        entry.set_rule(Arc::clone(rule), now.wall, now);
-    }
-
-    let response = if is_queued {
-        KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
-    } else {
-        give(entry, &peers[peer], peers.me(), ask, claimed, now)
-    };
-    queue_piece(&mut peers[peer], entry, response, now);
+/// Responds to the searches of peers.
+pub struct Lender<'a> {
+    pub peers: &'a mut Peers,
+    pub replication: &'a mut Replication,
 }
 
-/// Queues an `item` that may have a piece of `entry`. A piece carries the mark of a recent reset, so the peer first learns
-/// what that reset has cancelled.
-pub fn queue_piece(link: &mut Link, entry: &Entry, item: KeyItem, now: Now) {
-    let carries_mark = entry.reset().mark_to_send(now.at) > 0;
-    if carries_mark && let Some(cancellations) = entry.cancellations_item() {
-        link.queue_for_key(entry.key, &entry.rule, cancellations);
+impl Lender<'_> {
+    /// Responds to a peer that asks for tokens of a key. `rule` is the key's rule at the peer, and `shard` is the key's
+    /// shard.
+    ///
+    /// `has_turns` says whether requests wait for the key and the nodes serve them in order of arrival, see
+    /// `requests/queues/turns.rs`. If so, the peer gets nothing while a request that need not leave a reserve waits.
+    ///
+    /// If the two nodes can exchange pieces, the key gets an entry if it has none. Its unreported grants are then reported
+    /// before the response.
+    pub fn handle_ask(
+        self,
+        peer: PeerIndex,
+        shard: &mut Shard,
+        RuledKey { key, rule }: RuledKey<'_>,
+        ask: Ask,
+        has_turns: bool,
+        now: Now,
+    ) {
+        let Self { peers, replication } = self;
+        if !peers.shares_division(peer) {
+            // The two nodes can't exchange pieces, because a recount is under way or has reached only one of them. Respond
+            // anyway, or the peer's search would stall until it times out.
+            return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::AMPLE });
+        }
+
+        // the peer needs the latest grants to tell its caller when to retry
+        if shard.entry_for(key, rule, now).unreported().granted > 0 {
+            replication.report_key(peers, shard, key, now);
+        }
+
+        // While requests wait for the key, free tokens go to the oldest of them, and not to a peer that asks. Waiting
+        // requests that must leave a reserve are ignored here, because the peer's request may have a higher priority.
+        let is_queued = has_turns && shard.queued().before(key, 0) > 0;
+        let claimed = Amount::tokens(shard.queued().claimed(key));
+        let entry = shard.entry_for(key, rule, now);
+        // An expiring counter that is defined in the request may get another rule with each request. The peer has seen the
+        // latest request, so its rule applies.
+        if rule.is_inline_counter() && entry.rule.is_inline_counter() {
+            entry.set_rule(Arc::clone(rule), now.wall, now);
+        }
+
+        let response = if is_queued {
+            KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
+        } else {
+            give(entry, &peers[peer], peers.me(), ask, claimed, now)
+        };
+        queue_piece(peers, peer, entry, response, now);
     }
-    link.queue_for_key(entry.key, &entry.rule, item);
+}
+
+/// Queues an `item` that may have a piece of `entry`.
+pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyItem, now: Now) {
+    metering::before_piece(&mut peers[peer], entry, now);
+    peers[peer].queue_for_key(entry.key, &entry.rule, item);
 }
 
 /// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
@@ -128,7 +133,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
 
     if share > 0 {
         let piece = cut(entry, share, tokens, now);
-        queue_piece(&mut peers[peer], entry, KeyItem::Piece(piece), now);
+        queue_piece(peers, peer, entry, KeyItem::Piece(piece), now);
     }
     true
 }

@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | `check.rs`, `batch.rs`, `charge.rs` | one check, several checks together, and a charge |
 //! | `decide.rs` | whether a request is granted |
+//! | `metering.rs` | requests that are billed although no limit is enforced |
 //! | `throttle.rs` | when a request for an empty bucket is denied without a search |
 //! | `denial.rs` | whether a key's counts justify a denial |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
@@ -35,6 +36,7 @@ mod denial;
 pub mod key_changes;
 pub(crate) mod leases;
 pub(crate) mod lend;
+mod metering;
 pub mod pool;
 pub(crate) mod queues;
 mod refund;

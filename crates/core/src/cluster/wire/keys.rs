@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use super::CELLS_MAX;
 use crate::crdt::Cell;
 use crate::model::algorithm::usage::Reading;
 use crate::model::amount::Amount;
@@ -82,4 +83,9 @@ pub struct Forgotten {
     pub tokens: u64,
     /// The wall-clock time until which the last of these tokens would have been kept.
     pub until: u64,
+}
+
+/// Splits cells into lists that fit into an item. There is always at least one list.
+pub(crate) fn in_items(mut cells: Vec<Cell>) -> impl Iterator<Item = Vec<Cell>> {
+    (0..cells.len().div_ceil(CELLS_MAX).max(1)).map(move |_| cells.split_off(cells.len().saturating_sub(CELLS_MAX)))
 }

@@ -20,6 +20,7 @@ use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
+pub(crate) use self::keys::in_items;
 pub use self::keys::{
     CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Forgotten, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
 };

@@ -3,18 +3,14 @@
 
 use std::sync::Arc;
 
-use super::Replication;
 use super::report::SILENT_BACKLOG_MAX;
+use super::{Replication, metering};
 use crate::cluster::membership::Stage;
-use crate::cluster::wire::{CELLS_MAX, Copied, CopiedPeriod, CopyHead, Item, KeyItem};
-use crate::crdt::{Cell, CellUpdate, Progress};
+use crate::cluster::wire::{Copied, CopyHead, Item, KeyItem, in_items};
+use crate::crdt::{Cell, Progress};
 use crate::gossip::peers::{Gap, Link, PeerIndex, Peers, Wanted};
-use crate::metering::Numbered;
-use crate::model::amount::Amount;
-use crate::model::key::KeyId;
-use crate::model::limit::Rule;
 use crate::model::time::Now;
-use crate::table::{Entry, Table, Urgency, with_merged_stays};
+use crate::table::{Entry, Table, Urgency};
 
 /// A walk through the table pauses while the peer has left this many bytes unconfirmed.
 const WALK_BACKLOG_MAX: usize = 1 << 20;
@@ -115,11 +111,11 @@ impl Replication {
             Wanted::Own(after) => cell.run == self.own && cell.report > *after,
             Wanted::Ended(gaps) => gaps.iter().any(|gap| cell.run == gap.run && cell.report > gap.after),
         };
-        let mut counts = ended_counts(entry, is_wanted, now);
+        let mut counts = metering::ended_counts(entry, is_wanted, now);
         let running = entry.counter().cells().filter(&is_wanted);
-        counts.extend(running.map(|cell| (Arc::clone(&entry.rule), entry.count_of(&cell, now))));
+        counts.extend(running.map(|cell| (Arc::clone(&entry.rule), entry.update_of(&cell, now))));
         if !counts.is_empty() {
-            send_name(link, entry);
+            metering::send_name(link, entry);
         }
         for (rule, count) in counts {
             link.queue_cells(entry.key, &rule, KeyItem::CellUpdate(count), &self.runs);
@@ -127,7 +123,7 @@ impl Replication {
         // The entry of a concurrency limit is not copied, because the peer computes its level from the leases.
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.retain_cells(|cell| !self.runs.is_folded(cell.run));
-            let merged = if link.merges_stays() { with_merged_stays(entry, now) } else { None };
+            let merged = metering::copy_for_old_peer(link, entry, now);
             self.send_entry(link, merged.as_ref().unwrap_or(entry), now);
         }
     }
@@ -138,20 +134,7 @@ impl Replication {
         for cells in in_items(std::mem::take(&mut copied.cells)) {
             link.queue_cells(entry.key, &entry.rule, KeyItem::Copy(Copied { cells, ..copied.clone() }), &self.runs);
         }
-        send_excess(link, entry.key, entry.running(), copied.level.uses.first().copied().unwrap_or_default());
-        send_name(link, entry);
-        for ended in entry.periods().ended() {
-            let CopiedPeriod { part, used, cells } = ended.copy();
-            for cells in in_items(cells) {
-                link.queue_cells(
-                    entry.key,
-                    ended.rule(),
-                    KeyItem::Ended(CopiedPeriod { part, used, cells }),
-                    &self.runs,
-                );
-            }
-            send_excess(link, entry.key, ended.numbered(), used);
-        }
+        metering::after_copy(link, entry, &copied, &self.runs);
     }
 
     fn end_walk(&self, link: &mut Link, wanted: Wanted) {
@@ -168,41 +151,4 @@ impl Replication {
             }
         }
     }
-}
-
-fn send_excess(link: &mut Link, key: KeyId, Numbered { rule, part }: Numbered<'_>, used: Amount) {
-    if used.excess() > 0 && rule.has_periods() {
-        link.queue_for_key(key, rule, KeyItem::Excess { part, tokens: used.excess() });
-    }
-}
-
-/// Queues the text of a metered key, its cancellations and its moves.
-fn send_name(link: &mut Link, entry: &Entry) {
-    if let Some(item) = entry.cancellations_item() {
-        link.queue_for_key(entry.key, &entry.rule, item);
-    }
-    let Some(mut name) = entry.name() else { return };
-    if link.merges_stays() {
-        name.moves = entry.periods().moved_periods(entry.running());
-    }
-    link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
-    for one in entry.periods().moves() {
-        link.queue_for_key(entry.key, one.target().rule, one.item());
-    }
-}
-
-/// Splits cells into lists that fit into an item. There is always at least one list.
-fn in_items(mut cells: Vec<Cell>) -> impl Iterator<Item = Vec<Cell>> {
-    (0..cells.len().div_ceil(CELLS_MAX).max(1)).map(move |_| cells.split_off(cells.len().saturating_sub(CELLS_MAX)))
-}
-
-/// Returns the cells of the key's ended stays for which `is_wanted` returns true. Each comes as a [`CellUpdate`] for
-/// sending, with the rule of its stay.
-pub(super) fn ended_counts(entry: &Entry, is_wanted: impl Fn(&Cell) -> bool, now: Now) -> Vec<(Arc<Rule>, CellUpdate)> {
-    let mut counts = Vec::new();
-    for ended in entry.periods().ended() {
-        let cells = ended.counter().cells().filter(&is_wanted);
-        counts.extend(cells.map(|cell| (Arc::clone(ended.rule()), entry.count_of(&cell, now))));
-    }
-    counts
 }

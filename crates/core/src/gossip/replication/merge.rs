@@ -1,81 +1,46 @@
 //! A merge: takes in the counts that other runs report. `table/entry/merge.rs` applies them to a key.
 
-use std::sync::Arc;
-
 use crdts::Dot;
 
-use super::{Replication, reset_stage};
+use super::{Replication, has_announcement, metering, reset_stage};
 use crate::cluster::membership::{Membership, Peer};
 use crate::crdt::{CellUpdate, RunIndex};
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
-use crate::metering::Numbered;
 use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Now};
-use crate::table::{Entry, Shard, Timing};
-
-use super::has_announcement;
+use crate::table::{Entry, Received, Shard, Timing};
 
 impl Replication {
-    /// Applies a cell that a peer has reported for a key. `rule` is the key's rule at the peer, and `shard` is the
-    /// key's shard.
+    /// Merges a cell that a peer has reported for a key. `key` has the peer's rule, and `shard` is the key's shard.
     ///
-    /// Returns `None` for a rejected or already known cell. Otherwise passes the key's entry to `visit`, and returns
-    /// whether the key's level has risen.
+    /// Passes the key's entry to `visit` if the cell may be new. Returns whether the key's level has risen.
     pub fn handle_update(
         &mut self,
-        PeerRef { peers, index: peer }: PeerRef<'_>,
+        from: PeerRef<'_>,
         shard: &mut Shard,
-        RuledKey { key, rule }: RuledKey<'_>,
-        mut count: CellUpdate,
+        key: RuledKey<'_>,
+        update: CellUpdate,
         now: Now,
         visit: impl FnOnce(&mut Entry),
-    ) -> Option<bool> {
-        let member = peers.member(peer).filter(|member| peers.membership().shares_table_with(member))?;
-        let run = self.reporter(peers, peer, count.cell.run)?;
-        count.cell.run = run;
-        if !self.runs.may_lack(&count.cell) {
-            return None;
-        }
+    ) -> bool {
+        let Some((member, received)) = self.accept(from, update) else { return false };
+        let place = metering::place_of(shard, from.link(), key, &received.update, now);
 
-        let complete = self.runs.complete(run);
-        self.runs.note(run, count.cell.report);
-        let closed = peers.membership().closed_for(member);
-        let rule =
-            &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.cell.part) } else { Arc::clone(rule) };
-
-        let stay = Numbered { rule, part: count.cell.part };
-        let holder = shard.metered().holder_of_cell(key, stay, &count.cell, now);
-        // The cell may belong to another of the key's counts than the one that the peer has named. Each count has its
-        // own resets, so the peer's reset mark is ignored in that case.
-        let has_moved = holder != key;
-        let key = holder;
-        let index = shard.index_for(key, rule, now);
-        if count.cell.counted.granted > 0 && !shard.at_touched(index).running().excludes(stay, now) {
-            shard.note_latest(index);
-        }
-
-        let entry = shard.at_touched(index);
-        if count.cell.is_restored {
-            self.fold_like_sender(entry, peers.membership(), member, now.at);
+        let entry = shard.at_touched(place.index);
+        if update.cell.is_restored {
+            self.fold_like_sender(entry, from.peers.membership(), member, now.at);
         }
 
         let before = entry.levels(now).total;
-        entry.metered().spare_rows(count.reset, rule);
-        let survives_resets = has_moved
-            || entry.follow_reset(count.reset, reset_stage(peers), now)
-            || entry.cancelled_until(rule, count.cell.part, now) == 0;
-        if survives_resets {
-            let rule = if peers[peer].ignores_cancellations() { &entry.periods().skip_cancelled(stay) } else { rule };
-            entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
+        let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
+        if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
+            entry.merge(&received, &rule, now);
         }
-        if entry.periods().is_cancelled(stay) {
-            // the peer may have evicted the key, and forgotten the reset
-            entry.metered().rename();
-        }
-
+        metering::after_merge(entry, &place);
         visit(entry);
+
         let level = entry.levels(now).total;
-        let tally = entry.tally;
+        let Entry { key, tally, .. } = *entry;
         let is_announcing = has_announcement(entry);
         if !entry.rule.is_sliced() && level < before {
             shard.tallies().note_debt(tally, -level);
@@ -83,7 +48,25 @@ impl Replication {
         if is_announcing {
             shard.note_urgent(key);
         }
-        Some(level > before)
+        level > before
+    }
+
+    /// Notes an update in the digest, and returns it with its sender. `None` if the peer may not send it, or if this node
+    /// has it already.
+    #[inline(always)]
+    fn accept<'p>(&mut self, from: PeerRef<'p>, mut update: CellUpdate) -> Option<(&'p Peer, Received)> {
+        let membership = from.peers.membership();
+        let member = from.peers.member(from.index).filter(|member| membership.shares_table_with(member))?;
+        update.cell.run = self.reporter(from.peers, from.index, update.cell.run)?;
+        if !self.runs.may_lack(&update.cell) {
+            return None;
+        }
+
+        let complete = self.runs.complete(update.cell.run);
+        self.runs.note(update.cell.run, update.cell.report);
+
+        let timing = membership.closed_for(member).map_or(Timing::Open, Timing::PeerClosed);
+        Some((member, Received { update, complete, timing, debtors: from.peers.debtors() }))
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.

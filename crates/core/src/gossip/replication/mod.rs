@@ -20,7 +20,7 @@
 mod catch_up;
 mod joining;
 mod merge;
-mod metering;
+pub mod metering;
 mod report;
 #[cfg(test)]
 mod tests;

@@ -1,20 +1,17 @@
 //! Sends this run's new counts to all peers in numbered reports. `table/entry/report.rs` makes the
 //! updates of a key.
 
-use std::sync::Arc;
-
 use crdts::Dot;
 
-use super::Replication;
+use super::{Replication, metering};
 use crate::cluster::wire::{KeyItem, Reports};
-use crate::crdt::{Cell, CellUpdate, Counted, Reporter, RunIndex, Runs};
+use crate::crdt::{CellUpdate, Counted, Reporter, Runs};
 use crate::gossip::peers::{Flow, Gap, PeerIndex, Peers};
-use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::{Rule, RuledKey};
+use crate::model::limit::RuledKey;
 use crate::model::pace::{REPORT_ALL_EVERY, REPORT_SLOW_WITHIN};
 use crate::model::time::{Instant, Nanos, Now};
-use crate::table::{Entry, Flag, Shard, Table, Urgency};
+use crate::table::{Entry, Shard, Table, Urgency};
 
 /// A silent peer gets no more reports once it has left this many bytes unconfirmed.
 pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
@@ -103,27 +100,7 @@ impl Replication {
                 }
             }
 
-            let is_metadata_due = take_metadata_due(entry, self.own);
-            if is_metadata_due && let Some(item) = entry.cancellations_item() {
-                sender.send(RuledKey { key, rule: &entry.rule }, &item);
-            }
-            if is_metadata_due && let Some(name) = entry.name() {
-                // The moves must be sent before the name. The name may announce a new plan, and a peer without the
-                // moves would make a move of its own for that change.
-                entry.metered().edit_periods_only(|periods, _| {
-                    periods.report_moves(|one| sender.send(RuledKey { key, rule: one.target().rule }, &one.item()));
-                });
-                sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::Name(Box::new(name)));
-            }
-
-            if entry.has_history() {
-                let reset = entry.reset().mark_to_send(now.at);
-                let mut send = |rule: &Arc<Rule>, cell: Cell| {
-                    let count = CellUpdate { cell, increase: Some(cell.counted), missing: Amount::ZERO, reset };
-                    sender.send(RuledKey { key, rule }, &KeyItem::CellUpdate(count));
-                };
-                entry.metered().edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
-            }
+            metering::before_report(entry, &mut reporter, now, |rule, item| sender.send(RuledKey { key, rule }, item));
             entry.report(&mut reporter, now, |entry, count| {
                 sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::CellUpdate(count))
             });
@@ -226,17 +203,6 @@ impl<'a> Sender<'a> {
             }
         }
     }
-}
-
-/// Returns whether the peers may lack a metered key's name, moves or cancellations. `own` is this node's run.
-///
-/// These are sent with a run's first report of the key in each period, with late counts of an ended period, and after
-/// a change.
-fn take_metadata_due(entry: &mut Entry, own: RunIndex) -> bool {
-    let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
-    let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
-    let was_renamed = entry.flags.set(Flag::Renamed, false);
-    is_first || is_late || was_renamed
 }
 
 /// Whether the entry has an unreported change of zero tokens.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::catch_up::ended_counts;
+use super::metering::ended_counts;
 use super::metering::saved_cells::{DroppedCells, MeteredAddition};
 use super::report::has_announcement;
 use super::{Replication, reset_stage};
@@ -18,7 +18,7 @@ use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
-use crate::table::{Cursor, Entry, Table, Timing};
+use crate::table::{Cursor, Entry, Received, Table, Timing};
 
 /// A part of a snapshot with unsent counts.
 #[derive(Debug)]
@@ -170,7 +170,8 @@ impl Replication {
             let is_new_run = complete == 0;
             let of = if is_new_run { entry.stay_since(began, Numbered { rule: &of, ..stay }) } else { Arc::clone(&of) };
             if !has_missed_reset || entry.cancelled_until(&of, count.cell.part, now) <= began {
-                entry.count(&count, &of, complete, Timing::Open, peers.debtors(), now);
+                let received = Received { update: count, complete, timing: Timing::Open, debtors: peers.debtors() };
+                entry.merge(&received, &of, now);
             }
         }
         shard.note_urgent(key);
@@ -350,7 +351,7 @@ fn all_counts(entry: &Entry, is_wanted: impl Fn(&Cell) -> bool, now: Now) -> Vec
     let mut running: Vec<Cell> = entry.counter().cells().filter(is_wanted).collect();
     running.sort_by_key(|cell| cell.counted.net());
     for cell in running {
-        counts.push((Arc::clone(&entry.rule), CellUpdate { missing, ..entry.count_of(&cell, now) }));
+        counts.push((Arc::clone(&entry.rule), CellUpdate { missing, ..entry.update_of(&cell, now) }));
         missing = (missing - cell.counted.net()).max(Amount::ZERO);
     }
     counts

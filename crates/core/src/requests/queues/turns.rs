@@ -77,7 +77,7 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
                 wanted.want.cost = wanted.want.cost.saturating_sub(amount.ceil());
             }
             let piece = cut(entry, share, amount, now);
-            queue_piece(&mut cx.peers[peer], entry, KeyItem::Piece(piece), now);
+            queue_piece(cx.peers, peer, entry, KeyItem::Piece(piece), now);
         }
         if wanted.want.need > Amount::ZERO {
             return;

@@ -4,7 +4,7 @@
 //! [`crate::crdt`]. For a window, that delay makes no difference in the end. For a bucket, it can leave the level
 //! slightly too low, see `Use::apply`.
 
-use super::{Entry, Flag, Levels};
+use super::{AtStore, Entry, Flag, Levels};
 use crate::crdt::{CellUpdate, Counted};
 use crate::escrow::Step;
 use crate::escrow::policy::overshoot_max;
@@ -115,18 +115,6 @@ impl Entry {
         self.level.uses().0
     }
 
-    /// Sets the level of a concurrency limit to the whole limit minus the `held` tokens of all leases.
-    ///
-    /// If `paid` is given, also sets the slice to its capacity minus `paid`, which is this node's part of the held
-    /// tokens.
-    pub fn set_held(&mut self, held: Amount, paid: Option<Amount>, now: Now) {
-        let whole = self.rule.whole();
-        self.level.set(&self.rule, whole, now, whole - held);
-        if let Some(paid) = paid {
-            self.slice.set_level(&self.rule, now, self.capacity() - paid);
-        }
-    }
-
     /// Whether the whole limit has too few tokens left for `need`, even allowing for the level's error. The request can
     /// then be denied, whatever the slices hold.
     #[inline]
@@ -193,16 +181,11 @@ impl Entry {
         before
     }
 
-    /// Applies a grant or refund of this node. A central store will hear of it too, so this node's copy of the store's
-    /// level changes as well.
+    /// Applies a grant or refund of this node.
     #[inline(never)]
     pub(super) fn apply_own(&mut self, used: Use, timing: Timing, now: Now) {
         self.apply(used, timing, now);
-        let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
-        if let Some(stored) = cold.and_then(|cold| cold.account.as_mut()?.level_mut()) {
-            let whole = self.rule.whole();
-            stored.resize(&self.rule, whole, whole, now, -used.amount);
-        }
+        AtStore(self).note_own(used.amount, now);
     }
 
     /// Applies a grant or refund to the level, and to the separate level that a recount under way will divide.

@@ -7,7 +7,6 @@ use crdts::CmRDT as _;
 use super::level::{Use, error_max};
 use super::{Entry, Timing};
 use crate::crdt::{Cell, CellUpdate};
-use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::Now;
@@ -16,27 +15,35 @@ use crate::model::time::Now;
 /// clock must be wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
 
+/// A peer's update, with what this node knows of its sender.
+#[derive(Clone, Copy, Debug)]
+pub struct Received {
+    pub update: CellUpdate,
+    /// This node has all reports of the cell's run up to this number.
+    pub complete: u64,
+    pub timing: Timing,
+    /// How many nodes may have granted beyond their slices.
+    pub debtors: u16,
+}
+
 impl Entry {
     /// Applies an update from another run to the PN-counter and to the level.
     ///
-    /// `of` is the rule that the sender has for the key. This node has all reports of the other run up to the number
-    /// `complete`.
-    ///
-    /// An update for a part of the window that has expired is ignored, unless it is kept for billing. One for a future
-    /// part changes the level only when that part begins. An update for the running stay that is not ignored also drops
-    /// a central store's level.
-    pub fn count(&mut self, count: &CellUpdate, of: &Arc<Rule>, complete: u64, timing: Timing, members: u16, now: Now) {
+    /// `of` is the rule that the sender has for the key. An update for a part of the window that has expired is ignored.
+    /// One for a future part changes the level only when that part begins.
+    pub fn merge(&mut self, received: &Received, of: &Arc<Rule>, now: Now) {
+        let Received { ref update, complete, timing, debtors } = *received;
         if let Some(cold) = self.cold_if_any() {
-            cold.reset.note_carrier(count);
+            cold.reset.note_carrier(update);
         }
 
-        let is_next_report = count.cell.report == complete.wrapping_add(1);
-        let increase = if is_next_report { count.increase } else { None };
-        if let Some((rule, part)) = self.metered().stay_for_cell(of, &count.cell, now) {
-            return self.metered().count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
+        let is_next_report = update.cell.report == complete.wrapping_add(1);
+        let increase = if is_next_report { update.increase } else { None };
+        if self.metered().merge_if_ended(&update.cell, increase, of, timing, now) {
+            return;
         }
 
-        let Some(part) = self.part_for(count.cell.part, of, count.cell.counted, now) else { return };
+        let Some(part) = self.part_for(update.cell.part, of, update.cell.counted, now) else { return };
         let present = self.part();
         let is_bucket = !self.rule.algorithm().windowed();
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
@@ -45,7 +52,7 @@ impl Entry {
         }
 
         self.forget_stored();
-        let cell = Cell { part, ..count.cell }.changed(now.at);
+        let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
         let amount = match (known, increase) {
             (Some(_), _) if cell.is_restored => Amount::ZERO,
@@ -54,7 +61,7 @@ impl Entry {
             (None, Some(increase)) => increase.net(),
             // This node may have applied the cell's earlier grants, and dropped the key once they were refilled. So as
             // not to apply them twice, take no more than the sender says is missing, plus a tolerance.
-            (None, None) if is_bucket => cell.counted.net().min(count.missing + error_max(&self.rule)),
+            (None, None) if is_bucket => cell.counted.net().min(update.missing + error_max(&self.rule)),
             (None, None) => cell.counted.net(),
         };
 
@@ -69,11 +76,11 @@ impl Entry {
 
         if part <= present {
             if is_bucket {
-                let used = Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members);
+                let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, of, debtors);
                 // the floor follows from the peer's level, which comes without the tokens that will lapse
                 let floor = used.floor.map(|floor| floor - self.lapsing());
                 self.apply(Use { floor, ..used }, timing, now);
-                self.follow_lapse_of_peer(count, of, used.amount, now);
+                self.follow_lapse_of_peer(update, of, used.amount, now);
             } else {
                 self.apply(Use { part, amount, floor: None }, timing, now);
             }

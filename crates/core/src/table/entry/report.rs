@@ -11,7 +11,7 @@ impl Entry {
     /// Whether this node has to remember its new grants and refunds, because it has peers or a central store to report
     /// them to.
     pub(super) fn keeps_pending(&self) -> bool {
-        self.flags.has(Flag::Clustered) || self.cold().is_some_and(|cold| cold.account.is_some())
+        self.flags.has(Flag::Clustered) || self.account().is_some()
     }
 
     /// This node's grants and refunds that it has not yet added to its cells and reported.
@@ -87,7 +87,7 @@ impl Entry {
             let granted = if is_restored { 0 } else { u32::try_from(counted.granted).unwrap_or(u32::MAX) };
             shared.unheard = unheard.saturating_add(granted);
             shared.reported = now.at;
-            let count = CellUpdate { increase: Some(counted), ..self.count_of(&cell, now) };
+            let count = CellUpdate { increase: Some(counted), ..self.update_of(&cell, now) };
             if let Some(cold) = self.cold_if_any() {
                 cold.reset.note_carrier(&count);
             }
@@ -96,7 +96,7 @@ impl Entry {
     }
 
     /// Builds the update that carries the cell `cell` to a peer that may have missed earlier reports.
-    pub fn count_of(&self, cell: &Cell, now: Now) -> CellUpdate {
+    pub fn update_of(&self, cell: &Cell, now: Now) -> CellUpdate {
         let cell = Cell { changed: 0, ..*cell };
         CellUpdate {
             cell,

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::{Entry, Flag};
+use super::{Entry, Flag, Levels};
 use crate::model::algorithm::{Meter, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
@@ -55,6 +55,16 @@ impl Entry {
         self.account()?.level()
     }
 
+    /// What this node may grant of its own tokens.
+    ///
+    /// A central store grants without regard to the slices, so other nodes may have spent tokens that this slice still
+    /// holds. The node then uses at most its share of what the store has left.
+    #[inline(always)]
+    pub fn spendable(&self, levels: Levels) -> Amount {
+        let is_capped = self.stored().is_some() && self.rule.is_sliced();
+        if is_capped { levels.own.min(self.slice.part_of(levels.total)) } else { levels.own }
+    }
+
     /// Drops the central store's level, so that decisions use the level from the replicated counts again.
     pub fn forget_stored(&mut self) {
         self.edit_account(|account, _| account.drop_level());
@@ -66,6 +76,25 @@ impl Entry {
 }
 
 impl AtStore<'_> {
+    /// Applies this node's grant or refund to its copy of the store's level, because the store will hear of it too.
+    pub(super) fn note_own(&mut self, amount: Amount, now: Now) {
+        let cold = self.0.shared.as_mut().and_then(|shared| shared.cold.as_mut());
+        if let Some(stored) = cold.and_then(|cold| cold.account.as_mut()?.level_mut()) {
+            let whole = self.0.rule.whole();
+            stored.resize(&self.0.rule, whole, whole, now, -amount);
+        }
+    }
+
+    /// Drops the store's level when a peer responds to a search, if this node `reaches_all` members.
+    ///
+    /// With [`Entry::spendable`], a search could collect all tokens, and the request would still be denied. The peer has
+    /// reported its grants before its response, and any such update drops the level too.
+    pub fn after_peer_response(&mut self, reaches_all: impl FnOnce() -> bool) {
+        if self.0.stored().is_some() && reaches_all() {
+            self.0.forget_stored();
+        }
+    }
+
     /// A copy of the key's account in this episode, or the account that it would begin with if it has none.
     ///
     /// `heard` is when the peer that has been silent the longest sent its last message.

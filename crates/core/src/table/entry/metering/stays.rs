@@ -128,12 +128,28 @@ impl MeteredKey<'_> {
         }
     }
 
+    /// Merges a peer's cell that was counted under the rule `of`, unless it belongs to the running stay. Returns whether it
+    /// did.
+    #[inline]
+    pub fn merge_if_ended(
+        &mut self,
+        cell: &Cell,
+        increase: Option<Counted>,
+        of: &Arc<Rule>,
+        timing: Timing,
+        now: Now,
+    ) -> bool {
+        let Some((rule, part)) = self.stay_for_cell(of, cell, now) else { return false };
+        self.count_in_stay(Numbered { rule: &rule, part }, *cell, increase, timing, now);
+        true
+    }
+
     /// Finds the ended stay to which another run's cell belongs, as a rule and the number of a period under that rule.
     /// Returns `None` if the cell belongs to the running stay.
     ///
     /// `of` is the rule under which the cell was counted. A cell that this node already has remains in the stay that
     /// has it. If the peer has begun a later stay in the running period, this node begins that stay too.
-    pub(crate) fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
+    fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
         let stay = Numbered { rule: of, part: cell.part };
         let is_later_stay = of.stay() > self.entry.rule.stay() && self.entry.runs_in(stay.period());
         if is_later_stay {
@@ -155,14 +171,7 @@ impl MeteredKey<'_> {
 
     /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
     /// sender's clock was wrong, unless its period lies beyond the range of the clock.
-    pub(crate) fn count_in_stay(
-        &mut self,
-        of: Numbered<'_>,
-        cell: Cell,
-        increase: Option<Counted>,
-        timing: Timing,
-        now: Now,
-    ) {
+    fn count_in_stay(&mut self, of: Numbered<'_>, cell: Cell, increase: Option<Counted>, timing: Timing, now: Now) {
         let used = self.entry.missing(now);
         if of.period().ends < u64::MAX {
             self.edit_periods_only(|periods, running| {
@@ -267,6 +276,7 @@ mod tests {
     use crate::model::key::KeyId;
     use crate::model::limit::{Algorithm, Origin, RuleSpec};
     use crate::model::time::Instant;
+    use crate::table::Received;
 
     const NOW: Now = Now { at: Instant::START, wall: 1_000_000 };
 
@@ -281,6 +291,10 @@ mod tests {
 
     /// The members drop the cells of a run that has left. If such a cell grew later, they would take it for a new one
     /// and count all its tokens again.
+    fn received(cell: Cell) -> Received {
+        Received { update: CellUpdate { cell, ..CellUpdate::default() }, complete: 0, timing: Timing::Open, debtors: 2 }
+    }
+
     #[test]
     fn a_run_that_has_left_counts_in_new_cells() {
         let ((mut entry, _), mut serial) = (monthly(), 0);
@@ -298,7 +312,7 @@ mod tests {
             let (mut entry, rule) = monthly();
             let cell =
                 Cell { run: RunIndex(1), part: entry.part(), counted: Counted::grant(granted), ..Cell::default() };
-            entry.count(&CellUpdate { cell, ..CellUpdate::default() }, &rule, 0, Timing::Open, 2, NOW);
+            entry.merge(&received(cell), &rule, NOW);
             entry
         });
         own.merge_count(other, 1, NOW);
@@ -337,7 +351,7 @@ mod tests {
         entry.metered().begin_stay(5, NOW);
         let counted = Counted::grant(600);
         let cell = Cell { run: RunIndex(1), part: entry.part(), counted, is_restored: true, ..Cell::default() };
-        entry.count(&CellUpdate { cell, ..CellUpdate::default() }, &rule, 0, Timing::Open, 2, NOW);
+        entry.merge(&received(cell), &rule, NOW);
         assert_eq!(entry.slice.level(&entry.rule, NOW), Amount::tokens(400));
     }
 
@@ -349,7 +363,7 @@ mod tests {
         for (report, (stay, granted)) in (1..).zip([(0, 10), (5, 50), (5, 57)]) {
             let (part, counted) = (entry.part(), Counted::grant(granted));
             let cell = Cell { run: RunIndex(1), report, part, counted, ..Cell::default() };
-            entry.count(&CellUpdate { cell, ..CellUpdate::default() }, &rule.with_stay(stay), 0, Timing::Open, 2, NOW);
+            entry.merge(&received(cell), &rule.with_stay(stay), NOW);
             assert_eq!(crate::table::eviction::billed_tokens(&entry), Amount::tokens(granted));
         }
     }
