@@ -8,7 +8,7 @@ use std::time::Duration;
 use spillgate_cluster::{Cluster, Inbox};
 use spillgate_core::internals::wire::{DecodeError, Outdated};
 use spillgate_core::time::Nanos;
-use spillgate_core::view::{PeerState, ReplicaId};
+use spillgate_core::view::ReplicaId;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
@@ -56,7 +56,6 @@ pub(super) async fn run(driver: Driver, interval: Nanos, mut stopped: watch::Rec
     tokio::select! {
         () = ticking => {}
         () = driver.run_urgent() => {}
-        () = tell_forgotten(&driver) => {}
         () = wait_for_shutdown(&mut stopped) => {}
     }
 }
@@ -64,23 +63,6 @@ pub(super) async fn run(driver: Driver, interval: Nanos, mut stopped: watch::Rec
 /// Calls the driver of a node without a cluster at regular intervals, until stopped.
 pub(super) async fn run_alone(driver: Driver, stopped: watch::Receiver<bool>) {
     run(driver, ALONE_EVERY, stopped).await;
-}
-
-/// Logs when the others forget a peer that was silent for too long.
-async fn tell_forgotten(driver: &Driver) {
-    let mut silent: Vec<ReplicaId> = Vec::new();
-    loop {
-        sleep(Duration::from_secs(1)).await;
-        if silent.is_empty() && driver.node().summary().silent == 0 {
-            continue;
-        }
-        let peers = driver.peers();
-        // the peer may also have been replaced by a newer run of its node
-        for peer in silent.iter().filter(|peer| peers.iter().all(|known| known.replica.node != peer.node)) {
-            tracing::warn!(%peer, "peer was silent for too long and is forgotten: the other nodes divide what is left of the limits");
-        }
-        silent = peers.into_iter().filter(|peer| peer.state == PeerState::Silent).map(|peer| peer.replica).collect();
-    }
 }
 
 /// Waits until all peers that can be reached have this node's counts and know that it leaves, for up to `most`.

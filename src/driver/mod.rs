@@ -5,6 +5,7 @@ mod banned;
 mod clock;
 mod counts;
 mod durations;
+mod events;
 mod idempotency;
 mod idle;
 mod leases;
@@ -22,6 +23,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
+use spillgate_core::internals::events::Event;
 use spillgate_core::internals::store::{Status, When};
 use spillgate_core::internals::wire::DecodeError;
 use spillgate_core::limit::{Limits, OnPartition};
@@ -117,6 +119,10 @@ impl Outbox for &Shared {
             // the caller may have disconnected
             let _ = waiting.send(decisions);
         }
+    }
+
+    fn note_event(&mut self, event: Event) {
+        events::log(event);
     }
 
     fn note_settlements(&mut self) {

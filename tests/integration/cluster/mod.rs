@@ -7,6 +7,7 @@ mod dead_node;
 mod forming;
 mod joining;
 mod leaving;
+mod logs;
 mod outages;
 pub mod outdated;
 pub mod overload;

@@ -48,6 +48,12 @@ impl Portion {
     /// has announced for each limit that may be small.
     pub fn new(members: Vec<Arc<str>>, own: usize, capacities: BTreeMap<LimitId, u64>) -> Self {
         debug_assert!(own < members.len());
+        debug_assert_eq!(
+            (0..members.len()).map(|member| equal_share(member, members.len())).sum::<Share>(),
+            WHOLE,
+            "a recount hands out the whole limit"
+        );
+
         let portion = Self { equal: equal_share(own, members.len()), members, own, small: Vec::new() };
         let holders = capacities.into_iter().map(|(limit, capacity)| (limit, portion.owners_for(capacity)));
         Self { small: holders.filter(|(_, holders)| *holders < portion.members.len()).collect(), ..portion }

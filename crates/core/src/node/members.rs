@@ -148,8 +148,13 @@ impl Node {
     /// for the central store.
     pub(super) fn unlock(&self, mut cluster: MutexGuard<'_, Cluster>, outcomes: Outcomes, outbox: &mut impl Outbox) {
         let answers = cluster.queues.take_answers();
+        let events = cluster.peers.membership_mut().take_events();
         self.note_next_due(&cluster);
         drop(cluster);
+
+        for event in events {
+            outbox.note_event(event);
+        }
         if outcomes.has_settlements {
             outbox.note_settlements();
         }

@@ -1,5 +1,6 @@
 //! How messages and responses leave the core.
 
+use crate::cluster::events::Event;
 use crate::cluster::view::ReplicaId;
 use crate::model::decision::Decision;
 
@@ -23,4 +24,8 @@ pub trait Outbox {
     /// Tells the driver to call [`crate::node::Node::take_settlements`], because a settlement waits for the central
     /// store.
     fn note_settlements(&mut self) {}
+
+    /// Tells the driver what the protocol has done, for its log.
+    #[doc(hidden)]
+    fn note_event(&mut self, _event: Event) {}
 }

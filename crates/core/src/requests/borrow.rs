@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::Limiter;
 use super::lend::add_piece;
 use super::small_limits::SmallLimits;
+use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
 use crate::escrow::portion::Portion;
@@ -81,6 +82,7 @@ impl<'a> Searcher<'a> {
             metering::before_adding_piece(entry, piece, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
             add_piece(entry, piece, rule, is_current, now);
+            self.peers.note_piece(Event::Borrowed, peer, RuledKey { key, rule }, piece);
             if has_announcement(entry) {
                 shard.note_urgent(key);
             }

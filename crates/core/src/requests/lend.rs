@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy::{self, Ask, Giver};
 use crate::escrow::share::{Share, WHOLE, part_of, share_for};
@@ -74,6 +75,9 @@ impl Lender<'_> {
 
 /// Queues an `item` that may have a piece of `entry`.
 pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyItem, now: Now) {
+    if let KeyItem::Piece(piece) = &item {
+        peers.note_piece(Event::Lent, peer, RuledKey { key: entry.key, rule: &entry.rule }, piece);
+    }
     metering::before_piece(&mut peers[peer], entry, now);
     peers[peer].queue_for_key(entry.key, &entry.rule, item);
 }
@@ -181,14 +185,18 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
 
 /// Cuts a piece off this node's slice.
 pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
+    let before = entry.slice.share();
     let stamp = entry.slice.cut(&entry.rule, now, share, amount);
+    debug_assert_eq!(entry.slice.share() + share, before, "a piece has the share that its slice has lost");
+
     Piece { share, amount, stamp, reset: entry.reset().mark_to_send(now.at), left: None }
 }
 
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
 /// before the key's last reset.
 pub(super) fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
-    let share = piece.share.min(WHOLE - entry.slice.share());
+    let before = entry.slice.share();
+    let share = piece.share.min(WHOLE - before);
     // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
     // the piece's tokens are used, and not how many are left.
     let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
@@ -197,4 +205,9 @@ pub(super) fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current:
         entry.merge_window(Span(stamp), now);
     }
     entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
+    debug_assert_eq!(
+        entry.slice.share(),
+        before.saturating_add(piece.share).min(WHOLE),
+        "a slice gains the piece's share"
+    );
 }

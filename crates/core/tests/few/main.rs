@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
 mod dead_node;
+mod early_end;
 mod lower_rates;
 mod nodes;
 mod retry;

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::events::Event;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
@@ -20,11 +21,16 @@ pub struct Output {
     messages: VecDeque<(usize, ReplicaId, Vec<u8>)>,
     answer: Option<Decision>,
     from: usize,
+    pub events: Vec<Event>,
 }
 
 impl Outbox for Output {
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
         self.messages.push_back((self.from, to.clone(), bytes));
+    }
+
+    fn note_event(&mut self, event: Event) {
+        self.events.push(event);
     }
 
     fn answer(&mut self, _: u64, decisions: Vec<Decision>) {

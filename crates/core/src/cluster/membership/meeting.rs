@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::{List, Membership, Peer, Phase, Run, RunState, Slices, Status, TableId, run_after};
+use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
 /// What a node has to do after it has received a peer's status.
@@ -93,6 +94,7 @@ impl Membership {
         // Most statuses come with the same list as before, which need not be merged again.
         let is_known = self.peers.get_mut(node).is_some_and(|peer| Arc::ptr_eq(&peer.list, theirs));
         if !is_known {
+            self.note_ended_in(theirs, now);
             self.adopt(theirs, now);
         }
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == status.run) {
@@ -102,6 +104,20 @@ impl Membership {
             peer.list = Arc::clone(theirs);
         }
         Verdict::Taken
+    }
+
+    /// Notes an event for each member that a peer's list has ended.
+    fn note_ended_in(&mut self, theirs: &List, now: Instant) {
+        for (node, peer) in self.peers.iter().filter(|(node, peer)| theirs.has_ended(node, peer.status.run)) {
+            let number = peer.status.run;
+            let was_silent =
+                theirs.run(node) == Some(Run { number, state: RunState::Silent }) && !self.is_heard(peer, now);
+            self.events.push(Event::ended(
+                node,
+                number,
+                if was_silent { EndCause::EndedByPeer } else { EndCause::Gone },
+            ));
+        }
     }
 
     /// Begins a new run without a table. `list` is the list of the side that this node joins. `saved` is the wall-clock
@@ -114,6 +130,7 @@ impl Membership {
         for (node, peer) in self.peers.iter().filter(|(_, peer)| peer.status.table.is_some()) {
             if list.run(node).is_none_or(|known| known.number < peer.status.run) {
                 ended = ended.with(node, Run { number: peer.status.run, state: RunState::Silent }, now);
+                self.events.push(Event::ended(node, peer.status.run, EndCause::UnknownToOtherSide));
             }
         }
 

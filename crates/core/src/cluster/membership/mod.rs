@@ -27,6 +27,7 @@ use self::members::Members;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
 pub use self::status::{Stage, Status, TableId};
+use crate::cluster::events::{EndCause, Event};
 use crate::crdt::RunId;
 use crate::escrow::portion::Portion;
 use crate::model::time::{Instant, Nanos};
@@ -123,6 +124,8 @@ pub(crate) struct Membership {
     wants_recount: bool,
     /// Changes with every change of the list or the status.
     version: u64,
+    /// What the driver has yet to log.
+    events: Vec<Event>,
 }
 
 impl Membership {
@@ -152,6 +155,7 @@ impl Membership {
             outnumbered: None,
             wants_recount: false,
             version: 1,
+            events: Vec::new(),
         }
     }
 
@@ -295,6 +299,9 @@ impl Membership {
     /// The run gets the state [`RunState::Silent`], because the node's next process may bring more of the run's counts
     /// in a snapshot.
     pub fn end(&mut self, node: &Arc<str>, number: u64, now: Instant) {
+        if self.list.has(node, number) {
+            self.note_event(Event::ended(node, number, EndCause::Gone));
+        }
         self.end_as(node, Run { number, state: RunState::Silent }, now);
     }
 
@@ -324,6 +331,14 @@ impl Membership {
         self.slices = Slices::None;
         self.divided = None;
         self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state }, now);
+    }
+
+    pub fn note_event(&mut self, event: Event) {
+        self.events.push(event);
+    }
+
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     /// Merges another list into this node's list. If the list changes, a recount begins.

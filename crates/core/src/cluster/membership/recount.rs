@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Membership, Peer, Phase, Slices, Stage};
+use crate::cluster::events::Event;
 use crate::crdt::Progress;
 use crate::escrow::portion::Portion;
 use crate::escrow::{Step, StepKind};
@@ -56,12 +57,14 @@ impl Membership {
             Phase::Changed => Action::Prepare,
             Phase::Prepared if is_synced && self.have_all(Stage::Prepared) => {
                 self.phase = Phase::Synced(now.at);
+                self.note_step("counts sent");
                 Action::Announce
             }
             Phase::Synced(since) if is_synced && self.have_all(Stage::Synced) => self.close(since, now),
             Phase::Ready if self.have_all(Stage::Ready) => self.divide(now),
             Phase::Divided if self.have_all(Stage::Divided) => {
                 self.phase = Phase::Settled;
+                self.note_step("settled");
                 self.is_division_unsettled = false;
                 return Some(Action::Settle);
             }
@@ -70,6 +73,10 @@ impl Membership {
         };
         self.version += 1;
         Some(action)
+    }
+
+    fn note_step(&mut self, step: &'static str) {
+        self.note_event(Event::Recount { step, number: self.own.recount, members: self.members() });
     }
 
     fn is_requested_recount_due(&self, now: Instant) -> bool {
@@ -86,6 +93,7 @@ impl Membership {
         self.phase = Phase::Prepared;
         self.own.capacities = capacities;
         self.own.recount += 1;
+        self.note_step("prepared");
     }
 
     /// Returns this node's number for the current recount, and its [`super::Status::ended`]. `None` unless the node has
@@ -166,6 +174,7 @@ impl Membership {
         let portion = self.portion();
         self.slices = Slices::Closed { recount, division: self.next_division(), portion: Arc::clone(&portion), widen };
         self.phase = Phase::Ready;
+        self.note_step("closed");
         self.wants_recount = false;
         Action::Step(Step { change: StepKind::Close, portion, recount, at: now })
     }
@@ -190,7 +199,9 @@ impl Membership {
             return None;
         }
         *widen = Instant::NEVER;
-        Some(Action::Step(Step { change: StepKind::Widen, portion: Arc::clone(portion), recount: *recount, at: now }))
+        let step = Step { change: StepKind::Widen, portion: Arc::clone(portion), recount: *recount, at: now };
+        self.note_step("widened");
+        Some(Action::Step(step))
     }
 
     /// The number of the division under the current list. All members compute the same number once they have prepared,
@@ -209,6 +220,7 @@ impl Membership {
         debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
         let division = self.next_division();
         self.phase = Phase::Divided;
+        self.note_step("divided");
         self.slices = Slices::Open(division);
         self.divided = Some(now.at);
         self.recount_due = None;

@@ -4,7 +4,7 @@
 //! run that ends. A node that hears a majority therefore acts sooner, after [`EARLY`], in two cases:
 //!
 //! 1. **Too few shares are left.** Fewer than half of the runs of the last division still have their shares and
-//!    respond.
+//!    respond. Closed slices don't count, because most of their tokens are out of reach until the recount ends.
 //! 2. **The recount is overdue.** It has been due for `forget_after`.
 //!
 //! If no peer hears the member either, the node ends the member's run. Otherwise only a link is broken, and the node at
@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::{List, Membership, Peer, Phase, Run, RunState, Slices};
+use crate::cluster::events::{EndCause, Event};
 use crate::crdt::{AWAY_MAX, RunId};
 use crate::model::time::{Instant, Nanos};
 
@@ -135,7 +136,8 @@ impl Membership {
         let is_in_doubt = is_minority && is_broken;
         let is_doubt_confirmed = is_in_doubt && self.heard_peers(now).all(Peer::has_told_hearing);
 
-        let is_early = is_doubt_confirmed || self.must_end_early(now);
+        let early_cause = self.cause_to_end_early(now);
+        let is_early = is_doubt_confirmed || early_cause.is_some();
         let longest = if is_early { self.forget_after.min(EARLY) } else { self.forget_after };
         let is_due = |peer: &Peer| now.since(peer.heard) >= longest;
 
@@ -149,9 +151,12 @@ impl Membership {
         let must_step_out = is_cut_off_too_long || is_stranded_too_long;
 
         let mut ended: Option<List> = None;
-        for (node, peer) in gone.iter().filter(|(_, peer)| is_due(peer)) {
+        for (node, peer) in gone.iter().filter(|(_, peer)| is_due(peer) && !is_in_doubt) {
             let run = Run { number: peer.status.run, state: RunState::Silent };
             ended = Some(ended.unwrap_or_default().with(node, run, now));
+
+            let cause = early_cause.filter(|_| now.since(peer.heard) < self.forget_after);
+            self.events.push(Event::ended(node, run.number, cause.unwrap_or(EndCause::Silence)));
         }
 
         if is_broken {
@@ -159,7 +164,7 @@ impl Membership {
         } else {
             self.link_broken = None;
         }
-        if !is_in_doubt && let Some(list) = ended {
+        if let Some(list) = ended {
             if is_minority && !self.may_be_smaller_side(now) {
                 self.outnumbered = Some((self.members(), now.plus(AWAY_MAX)));
             }
@@ -216,14 +221,14 @@ impl Membership {
         self.is_out() && now >= self.out_until
     }
 
-    /// Whether silent members have to be ended before `forget_after` has passed. The module's documentation lists the
+    /// Why silent members have to be ended before `forget_after` has passed. The module's documentation lists the
     /// cases.
     ///
     /// A new member counts as heard before its first status, although it may be unreachable. So no member is ended
     /// early until that status arrives.
-    fn must_end_early(&self, now: Instant) -> bool {
+    fn cause_to_end_early(&self, now: Instant) -> Option<EndCause> {
         if !self.heard_peers(now).all(Peer::has_told_hearing) {
-            return false;
+            return None;
         }
         let heard = 1 + self.heard_peers(now).count();
         let table = self.own.table.or_else(|| self.peers.values().find_map(|peer| peer.status.table));
@@ -233,7 +238,9 @@ impl Membership {
         let is_overdue = self.recount_due.is_some_and(|since| now.since(since) >= self.forget_after);
         let hears_enough = 2 * heard + usize::from(self.breaks_tie(now)) > self.members();
         let has_too_few_shares = 2 * holders < divided_among.max(1);
-        hears_enough && (has_too_few_shares || is_overdue)
+
+        let cause = if has_too_few_shares { EndCause::TooFewShares } else { EndCause::OverdueRecount };
+        (hears_enough && (has_too_few_shares || is_overdue)).then_some(cause)
     }
 
     /// Whether half of the members are enough for this node. They are if it has joined beside a silent member, and has since

@@ -28,11 +28,14 @@ pub use self::feed::{Flow, Gap, Wanted};
 use self::gone::GoneLinks;
 pub use self::link::Link;
 use crate::cluster::clock::Votes;
+use crate::cluster::events::{Event, Transfer};
 use crate::cluster::membership::{Hearing, Membership, Peer, first_run, process_of};
 use crate::cluster::protocol::Revision;
 use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::cluster::view::{PeerView, ReplicaId};
+use crate::cluster::wire::Piece;
 use crate::crdt::RunId;
+use crate::model::limit::RuledKey;
 use crate::model::pace::Pace;
 use crate::model::time::{Instant, Nanos, WallClock};
 
@@ -128,6 +131,14 @@ impl Peers {
 
     pub const fn membership_mut(&mut self) -> &mut Membership {
         &mut self.membership
+    }
+
+    /// Notes a piece for the driver's log. `direction` is [`Event::Lent`] or [`Event::Borrowed`].
+    pub fn note_piece(&mut self, direction: fn(Transfer) -> Event, peer: PeerIndex, of: RuledKey<'_>, piece: &Piece) {
+        let peer = self[peer].replica.clone();
+        let transfer =
+            Transfer { peer, key: of.key, rule: Arc::clone(of.rule), share: piece.share, tokens: piece.amount };
+        self.membership.note_event(direction(transfer));
     }
 
     /// The indices of all links.

@@ -3,6 +3,7 @@
 //! A *recount* makes all slices anew when the members change. Entries apply its steps lazily, see `escrow/steps.rs`.
 
 use super::{Entry, Flag};
+use crate::escrow::share::Share;
 use crate::escrow::{Step, StepKind, Steps};
 use crate::model::amount::Amount;
 use crate::model::time::Now;
@@ -34,10 +35,15 @@ impl Entry {
         let share = step.portion.share(self.key, &self.rule);
         let Step { recount, at, .. } = *step;
         match step.change {
-            StepKind::Close => return self.slice.close(&self.rule, at, share),
-            StepKind::Widen => return self.slice.widen(&self.rule, at, share),
-            StepKind::Divide => {}
+            StepKind::Close => self.slice.close(&self.rule, at, share),
+            StepKind::Widen => self.slice.widen(&self.rule, at, share),
+            StepKind::Divide => self.divide(recount, share, at),
         }
+        debug_assert!(self.slice.share() <= share, "no step leaves a node more than its new share");
+    }
+
+    /// Replaces the slice with this `share` of the tokens that are left.
+    fn divide(&mut self, recount: u32, share: Share, at: Now) {
         self.roll(at);
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
