@@ -81,14 +81,14 @@ impl Api {
         let outcome = match first {
             FirstResult::Decided(decision) => return Ok(decision),
             FirstResult::Open(_permit, decided) if wait == Nanos::ZERO => {
-                let deciding = pin!(self.driver.check_wait(&check, wait, decided));
+                let deciding = pin!(self.driver.check_one(&check, wait, decided));
                 let (outcome, has_timed_out) = self.watch_caller(deciding, reached(eof)).await;
                 if has_timed_out && let Ok(decision) = &outcome {
                     self.driver.count_abandoned(&[check], &[*decision]);
                 }
                 outcome
             }
-            FirstResult::Open(_permit, decided) => self.check_open(check, wait, decided, eof).await,
+            FirstResult::Open(_permit, decided) => self.check_without_ban(check, wait, decided, eof).await,
         };
         self.require_decision(self.driver.conclude(&check, outcome.map_err(|e| self.problem(&e))?))
     }
@@ -113,7 +113,7 @@ impl Api {
     }
 
     /// Like [`Self::check`], but counts no denial toward a ban. `decided` is this node's decision, if it has made one.
-    pub(super) async fn check_open(
+    pub(super) async fn check_without_ban(
         &self,
         check: Check<'_>,
         wait: Nanos,
@@ -121,9 +121,9 @@ impl Api {
         eof: Option<&Eof>,
     ) -> Result<Decision, CheckError> {
         let mut held = [Held { check, wait, outcome: decided.map(Ok) }];
-        self.hold_open(&mut held, reached(eof)).await;
+        self.decide_until_eof(&mut held, reached(eof)).await;
         let [Held { outcome, .. }] = held;
-        outcome.unwrap_or_else(|| self.driver.check(&check))
+        outcome.unwrap_or_else(|| self.driver.check_now(&check))
     }
 
     /// Decides several checks, and holds the response like [`Self::check`]. `wait` returns how long the check at an
@@ -168,7 +168,7 @@ impl Api {
             let held =
                 held.map(|(i, (check, decision))| Held { check: *check, wait: wait(i), outcome: Some(Ok(*decision)) });
             let mut held: Vec<_> = held.collect();
-            self.hold_open(&mut held, reached(eof)).await;
+            self.decide_until_eof(&mut held, reached(eof)).await;
             for (decision, held) in decisions.iter_mut().zip(held) {
                 // if the limit has been deleted meanwhile, the first decision stays
                 if let Some(Ok(last)) = held.outcome {
@@ -202,14 +202,13 @@ impl Api {
         Ok(decisions)
     }
 
-    /// Decides and holds like [`Driver::hold_all`](crate::driver::Driver::hold_all). At `eof` the client may have
-    /// disconnected, or may still read. From then on, responses are held only as long as their limits require.
-    pub(super) async fn hold(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
+    /// Like [`Self::finish`], for several checks that are decided each by itself.
+    pub(super) async fn finish_each(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
         let mut has_timed_out = false;
         if held.iter().any(|held| held.wait > Nanos::ZERO) {
-            self.hold_open(held, eof).await;
+            self.decide_until_eof(held, eof).await;
         } else {
-            ((), has_timed_out) = self.watch_caller(pin!(self.driver.hold_all(held)), eof).await;
+            ((), has_timed_out) = self.watch_caller(pin!(self.driver.decide_each(held)), eof).await;
         }
         for Held { check, outcome, .. } in held {
             let Some(Ok(decision)) = outcome else { continue };
@@ -220,16 +219,17 @@ impl Api {
         }
     }
 
-    /// Like [`Self::hold`], but the caller must conclude the decisions.
-    async fn hold_open(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
+    /// Lets the driver decide each check. At `eof` the client may have disconnected, or may still read. From then on,
+    /// responses are held only as long as their limits require. The caller must conclude the decisions.
+    async fn decide_until_eof(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
         let for_client = held.iter().any(|held| held.wait > Nanos::ZERO);
         tokio::select! {
             biased;
-            () = self.driver.hold_all(held) => return,
+            () = self.driver.decide_each(held) => return,
             () = eof, if for_client => {}
         }
         held.iter_mut().for_each(|held| held.wait = Nanos::ZERO);
-        self.driver.hold_all(held).await;
+        self.driver.decide_each(held).await;
     }
 
     /// Decides at once, unless Redis decides.
@@ -251,7 +251,7 @@ impl Api {
 
     /// Decides at once, without Redis.
     fn decide(&self, wanted: &CheckRequest<'_>) -> Result<Decision, Problem> {
-        self.driver.check(&wanted.check()).map_err(|e| self.problem(&e))
+        self.driver.check_now(&wanted.check()).map_err(|e| self.problem(&e))
     }
 
     /// The kind of a limit. All connections share the table of named limits, so don't call this for every response.

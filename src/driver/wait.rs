@@ -1,5 +1,14 @@
 //! Holds the responses to requests that wait for tokens. The node keeps these requests and decides them again by
 //! itself. Another decider is asked again at intervals.
+//!
+//! | call | decides |
+//! | --- | --- |
+//! | [`Driver::check_now`] | one check, without waiting and without a central store |
+//! | [`Driver::check_one`] | one check |
+//! | [`Driver::check_all`] | several checks, all or none |
+//! | [`Driver::check_each`], [`Driver::decide_each`] | several checks, each by itself. The second can be cancelled |
+//!
+//! All waiting happens in `hold`.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -77,6 +86,18 @@ impl Caller {
     }
 }
 
+/// How a denied request waits.
+#[derive(Clone, Copy)]
+struct Terms {
+    /// When the request came.
+    start: Instant,
+    /// How long its caller has asked to wait.
+    wait: Nanos,
+    caller: Caller,
+    /// Whether its checks are a batch that is granted as a whole. Otherwise it has one check.
+    is_batch: bool,
+}
+
 impl Driver {
     /// See [`spillgate_core::node::Node::count_abandoned`].
     pub fn count_abandoned(&self, checks: &[Check<'_>], decisions: &[Decision]) {
@@ -90,7 +111,7 @@ impl Driver {
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
-    pub async fn check_wait(
+    pub async fn check_one(
         &self,
         check: &Check<'_>,
         wait: Nanos,
@@ -101,35 +122,45 @@ impl Driver {
             Some(decision) => decision,
             None => self.decide(check, Attempt::First).await?,
         };
-        self.hold(check, wait, decision, start, Caller::of(wait)).await
+        self.await_final(check, decision, Terms { start, wait, caller: Caller::of(wait), is_batch: false }).await
     }
 
-    /// Holds the response to a request that came at `start` and has just been denied, if it may still be granted.
+    /// Returns the final decision for a check that has got a `first` one.
+    async fn await_final(&self, check: &Check<'_>, first: Decision, terms: Terms) -> Result<Decision, CheckError> {
+        if !worth_holding(&first, terms.wait) {
+            return Ok(first);
+        }
+
+        let decisions = self.hold(std::slice::from_ref(check), vec![first], terms).await.map_err(|e| e.error)?;
+        Ok(decisions.first().copied().unwrap_or(first))
+    }
+
+    /// Holds the response to a request that has just been denied, until it is granted or its time is up.
     async fn hold(
         &self,
-        check: &Check<'_>,
-        wait: Nanos,
-        mut decision: Decision,
-        start: Instant,
-        caller: Caller,
-    ) -> Result<Decision, CheckError> {
-        if !worth_holding(&decision, wait) {
-            return Ok(decision);
-        }
+        checks: &[Check<'_>],
+        mut decisions: Vec<Decision>,
+        terms: Terms,
+    ) -> Result<Vec<Decision>, BatchError> {
+        let lacking = checks.iter().zip(&decisions).filter(|(_, decision)| decision.reason.is_some());
+        let seat = self.seat(lacking.map(|(check, _)| check), terms.wait);
 
-        let seat = self.seat([check], wait);
-        if seat.may_wait() && self.is_left_to_node(std::slice::from_ref(check)) {
-            let response = self.wait(std::slice::from_ref(check), vec![decision], seat.wait, caller).await;
-            return Ok(seat.explain(response.first().copied().unwrap_or(decision)));
+        if seat.may_wait() && self.is_left_to_node(checks) {
+            decisions = self.queue_in_node(checks, decisions, seat.wait, terms.caller).await;
+        } else {
+            while let Some(pause) = self.pause(&decisions, seat.wait, terms.start)
+                && seat.may_wait()
+            {
+                tokio::time::sleep(pause.into()).await;
+                if terms.is_batch {
+                    decisions = self.decide_all(checks, &decisions).await?;
+                } else {
+                    let outcome = self.decide(&checks[0], Attempt::Again(decisions[0].reason)).await;
+                    decisions[0] = outcome.map_err(|error| BatchError { index: 0, error })?;
+                }
+            }
         }
-
-        while let Some(pause) = self.pause(&[decision], seat.wait, start)
-            && seat.may_wait()
-        {
-            tokio::time::sleep(pause.into()).await;
-            decision = self.decide(check, Attempt::Again(decision.reason)).await?;
-        }
-        Ok(seat.explain(decision))
+        Ok(decisions.into_iter().map(|decision| seat.explain(decision)).collect())
     }
 
     fn is_left_to_node(&self, checks: &[Check<'_>]) -> bool {
@@ -147,7 +178,13 @@ impl Driver {
     }
 
     /// Lets the node keep a request until it is granted or its time is up.
-    async fn wait(&self, checks: &[Check<'_>], denied: Vec<Decision>, wait: Nanos, caller: Caller) -> Vec<Decision> {
+    async fn queue_in_node(
+        &self,
+        checks: &[Check<'_>],
+        denied: Vec<Decision>,
+        wait: Nanos,
+        caller: Caller,
+    ) -> Vec<Decision> {
         if self.0.closing.load(Relaxed) {
             return denied;
         }
@@ -194,7 +231,7 @@ impl Driver {
             shorten_wait(decision, waited);
         }
 
-        self.hold_all(&mut held).await;
+        self.decide_each(&mut held).await;
         let outcomes = held.into_iter().enumerate();
         outcomes.filter_map(|(index, held)| Some(held.outcome?.map_err(|error| BatchError { index, error }))).collect()
     }
@@ -221,19 +258,17 @@ impl Driver {
     /// Decides the requests that have no decision yet, and holds the denied ones that may still be granted, each for as
     /// long as its limit and its `wait` allow. Every `outcome` is valid at any time, so the caller may drop the future
     /// and send the responses as they are.
-    pub async fn hold_all(&self, held: &mut [Held<'_>]) {
+    pub async fn decide_each(&self, held: &mut [Held<'_>]) {
         let start = self.now().at;
         self.decide_new(held).await;
         let caller = Caller::of(held.iter().map(|held| held.wait).max().unwrap_or_default());
-        join_all(held.iter_mut().map(|held| self.hold_one(held, start, caller))).await;
-    }
 
-    async fn hold_one(&self, held: &mut Held<'_>, start: Instant, caller: Caller) {
-        if let Some(Ok(decision)) = held.outcome
-            && worth_holding(&decision, held.wait)
-        {
-            held.outcome = Some(self.hold(&held.check, held.wait, decision, start, caller).await);
-        }
+        join_all(held.iter_mut().map(|held| async move {
+            let Some(Ok(first)) = held.outcome else { return };
+            let terms = Terms { start, wait: held.wait, caller, is_batch: false };
+            held.outcome = Some(self.await_final(&held.check, first, terms).await);
+        }))
+        .await;
     }
 
     /// Decides the requests that have no decision yet, through the other decider if it is active, and through the node
@@ -268,7 +303,7 @@ impl Driver {
         }
     }
 
-    /// Decides all checks together, all or none, and holds the response as [`Driver::check_wait`] does. If one check is
+    /// Decides all checks together, all or none, and holds the response as [`Driver::check_one`] does. If one check is
     /// denied, nothing is taken. The checks that were not at fault have `allowed: false` and no reason.
     ///
     /// # Errors
@@ -286,19 +321,7 @@ impl Driver {
             return Ok(decisions);
         }
 
-        let lacking = checks.iter().zip(&decisions).filter(|(_, decision)| decision.reason.is_some());
-        let seat = self.seat(lacking.map(|(check, _)| check), wait);
-        if seat.may_wait() && self.is_left_to_node(checks) {
-            decisions = self.wait(checks, decisions, seat.wait, Caller::of(wait)).await;
-        } else {
-            while let Some(pause) = self.pause(&decisions, seat.wait, start)
-                && seat.may_wait()
-            {
-                tokio::time::sleep(pause.into()).await;
-                decisions = self.decide_all(checks, &decisions).await?;
-            }
-        }
-        Ok(decisions.into_iter().map(|decision| seat.explain(decision)).collect())
+        self.hold(checks, decisions, Terms { start, wait, caller: Caller::of(wait), is_batch: true }).await
     }
 
     async fn decide_all(&self, checks: &[Check<'_>], before: &[Decision]) -> Result<Vec<Decision>, BatchError> {

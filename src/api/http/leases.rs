@@ -135,9 +135,9 @@ async fn check_rate(
     let needs_permit = request.wait == Nanos::ZERO && !api.driver.decides_alone();
     let permit = if needs_permit { api.permit() } else { None };
     if needs_permit && permit.is_none() {
-        return api.driver.check(&request.check);
+        return api.driver.check_now(&request.check);
     }
-    api.check_open(request.check, request.wait, None, eof).await
+    api.check_without_ban(request.check, request.wait, None, eof).await
 }
 
 /// Whether another request with the same idempotency key has got the lease.
@@ -156,7 +156,7 @@ async fn granted_elsewhere(api: &Api, request: &LeaseRequest<'_>) {
 async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>) -> HandlerResult {
     let lease = api.driver.change_lease(terms.id, Change::Renew, false).await.map_err(|e| problem(api, &e))?;
     let peek = Check { cost: 0, ..*check };
-    let mut decision = api.check_open(peek, Nanos::ZERO, None, None).await.map_err(|e| api.problem(&e))?;
+    let mut decision = api.check_without_ban(peek, Nanos::ZERO, None, None).await.map_err(|e| api.problem(&e))?;
     decision.allowed = true;
     decision.reason = None;
     decision.cost = check.cost;

@@ -208,7 +208,7 @@ async fn decide(
     if !held.is_empty() {
         tokio::select! {
             biased;
-            () = api.hold(&mut held, reached(phase.clone(), Phase::Ended)) => {}
+            () = api.finish_each(&mut held, reached(phase.clone(), Phase::Ended)) => {}
             () = reached(phase.clone(), Phase::Stopped) => {}
         }
     }
