@@ -8,6 +8,7 @@ use spillgate_cluster::{Cluster, DialFailure, OutdatedPeer, Seed, Validity};
 use spillgate_core::view::{PeerState, ReplicaId};
 
 use crate::api::{CertificateHealth, Health, Member, SeedHealth};
+use crate::responses::SeedState;
 
 /// The health of the process, and of the node's part in the cluster.
 pub(super) fn of(cluster: Option<&Cluster>) -> Health {
@@ -65,13 +66,13 @@ fn address(peer: &Member) -> Option<SocketAddr> {
 
 fn seed(seed: Seed) -> SeedHealth {
     let (state, reason) = match seed.unreached {
-        None => ("ok", None),
-        Some(DialFailure::Myself) => ("self", None),
-        Some(DialFailure::Virtual) => ("self", Some("it is a virtual address".to_owned())),
-        Some(DialFailure::Silent(reason)) => ("silent", Some(reason)),
-        Some(DialFailure::Refused(reason)) => ("refused", Some(reason)),
+        None => (SeedState::Ok, None),
+        Some(DialFailure::Myself) => (SeedState::Myself, None),
+        Some(DialFailure::Virtual) => (SeedState::Myself, Some("it is a virtual address".to_owned())),
+        Some(DialFailure::Silent(reason)) => (SeedState::Silent, Some(reason)),
+        Some(DialFailure::Refused(reason)) => (SeedState::Refused, Some(reason)),
     };
-    SeedHealth { seed: seed.name, state: state.to_owned(), reason }
+    SeedHealth { seed: seed.name, state, reason }
 }
 
 pub(super) fn certificate(validity: Validity, now: SystemTime) -> CertificateHealth {

@@ -11,6 +11,7 @@ use crate::config::{CLUSTER_NAME_DEFAULT, Config, JOIN_TIMEOUT_DEFAULT, RedisMod
 use crate::driver::Driver;
 use crate::memcached::{Memcached, Workers};
 use crate::redis::{self, Central};
+use crate::responses::ServerState;
 
 /// Where a node keeps its counts, besides in its own table.
 #[derive(Clone)]
@@ -84,7 +85,7 @@ impl Store {
                 let store = Redis {
                     mode: when.as_str().to_owned(),
                     address: view.address,
-                    state: if view.is_up { "up" } else { "down" }.to_owned(),
+                    state: if view.is_up { ServerState::Up } else { ServerState::Down },
                     cluster: view.is_cluster,
                     shares: view.shares,
                     switched_over: view.switches.0,

@@ -3,7 +3,9 @@
 use spillgate_toml::nearest;
 
 use super::{Check, Facts, Finding, one_line};
-use crate::responses::{CertificateHealth, Cluster, Health, Limits, MemcachedServer, Orphans, Redis};
+use crate::responses::{
+    CertificateHealth, Cluster, Health, Limits, MemcachedServer, NodeState, Orphans, Redis, ServerState,
+};
 use crate::text::{format_millis, printable};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
@@ -36,12 +38,12 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 }
 
 fn readiness(cluster: &Cluster) -> Check {
-    let finding = match cluster.state.as_str() {
-        "joining" => Some(Finding::new(
+    let finding = match &cluster.state {
+        NodeState::Joining => Some(Finding::new(
             "the node is not ready: it waits for its cluster, or for Redis",
             "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not respond. The log says why it waits.",
         )),
-        "draining" => Some(Finding::new(
+        NodeState::Draining => Some(Finding::new(
             "the node rejects all checks, because it was drained or is being stopped",
             "Send `DELETE /v1/drain` if it should get traffic again.",
         )),
@@ -56,7 +58,7 @@ fn readiness(cluster: &Cluster) -> Check {
 
 fn redis(redis: &Redis) -> Check {
     let address = printable(&redis.address);
-    let outage = (redis.state == "down").then(|| {
+    let outage = (redis.state == ServerState::Down).then(|| {
         let reason = redis.last_error.as_ref().map(|error| format!(": {}", one_line(error))).unwrap_or_default();
         Finding::new(
             format!("Redis at {address} does not respond{reason}"),
@@ -86,7 +88,7 @@ fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
 }
 
 fn failing_server(server: &MemcachedServer) -> Option<Finding> {
-    let (what, cause) = match (server.state == "up", server.failing) {
+    let (what, cause) = match (server.state == ServerState::Up, server.failing) {
         (false, _) => ("does not respond", &server.last_error),
         (true, true) => ("does not share all counts", &server.last_error),
         (true, false) => ("may not share the counts", &server.warning),

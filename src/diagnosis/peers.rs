@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use spillgate_core::view::PeerState;
 
 use super::{Check, Facts, Finding, one_line};
-use crate::responses::{Health, LinkHealth, Member, SeedHealth};
+use crate::responses::{Health, LinkHealth, Member, SeedHealth, SeedState};
 use crate::text::{format_millis, printable, printable_or_dash};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
@@ -114,13 +114,14 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
     let mut findings = Vec::from_iter(health.duplicate_ids.iter().map(|(address, node)| duplicate_id(address, node)));
     let unexplained = seeds.iter().filter(|seed| !health.duplicate_ids.contains_key(&seed.seed));
     findings.extend(unexplained.filter_map(|seed| failing_seed(seed, is_settling)));
-    if seeds.iter().all(|seed| seed.state != "refused") {
+    if seeds.iter().all(|seed| seed.state != SeedState::Refused) {
         findings.extend(health.seeds_refusing.iter().map(|address| {
             Finding::new(format!("this node and the one at {} refuse each other", printable(address)), MAKE_ALIKE)
         }));
     }
 
-    let virtual_seeds = seeds.iter().filter(|seed| is_alone && seed.state == "self" && seed.reason.is_some());
+    let virtual_seeds =
+        seeds.iter().filter(|seed| is_alone && seed.state == SeedState::Myself && seed.reason.is_some());
     findings.extend(virtual_seeds.map(virtual_seed));
 
     if facts.cluster.began_alone {
@@ -130,7 +131,7 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
         ));
     } else if is_alone
         && facts.cluster.health.is_some()
-        && seeds.iter().all(|seed| seed.state == "self" && seed.reason.is_none())
+        && seeds.iter().all(|seed| seed.state == SeedState::Myself && seed.reason.is_none())
     {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
@@ -164,16 +165,16 @@ fn duplicate_id(address: &str, node: &str) -> Finding {
 fn failing_seed(seed: &SeedHealth, is_settling: bool) -> Option<Finding> {
     let name = printable(&seed.seed);
     let reason = one_line(seed.reason.as_deref().unwrap_or_default());
-    match seed.state.as_str() {
-        "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
-        "silent" => Some(Finding::new(
+    match &seed.state {
+        SeedState::Silent if is_settling && name.parse::<SocketAddr>().is_err() => None,
+        SeedState::Silent => Some(Finding::new(
             format!("no node responds at the seed {name} ({reason})"),
             format!(
                 "Start the node there, let its UDP port through, or correct `seeds` in [cluster]. If it exits at once, \
                  its log says why: for example, another process has its `data_dir` or its id. {CHECK_MTU}"
             ),
         )),
-        "refused" => Some(Finding::new(
+        SeedState::Refused => Some(Finding::new(
             format!("this node and the one at the seed {name} refuse each other: {reason}"),
             MAKE_ALIKE,
         )),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::responses::MemcachedServer;
+use crate::responses::{MemcachedServer, ServerState};
 
 /// An error is shown for so long. No other error about a key is logged meanwhile.
 const ERROR_SHOWN: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ impl Health {
         let failure = recent(self.key_error.as_ref()).or(self.flaw.as_ref());
         MemcachedServer {
             address: self.server.clone(),
-            state: if self.is_up { "up" } else { "down" }.to_owned(),
+            state: if self.is_up { ServerState::Up } else { ServerState::Down },
             failing: !self.is_up || failure.is_some(),
             last_error: failure.or(recent(self.connection_error.as_ref())).cloned(),
             warning: self.name_warning.clone(),

@@ -5,6 +5,7 @@ use spillgate_core::view::PeerState;
 use utoipa::ToSchema;
 
 use super::health::Health;
+use super::{NodeState, ServerState};
 use crate::schemas;
 
 /// The nodes of the cluster, and the state of this one.
@@ -22,7 +23,7 @@ pub struct Cluster {
     /// The time since the node started.
     pub uptime_ms: u64,
     #[schema(schema_with = schemas::readiness)]
-    pub state: String,
+    pub state: NodeState,
     /// The same as `began_alone` in `health`.
     pub began_alone: bool,
     /// `local`, `redis`, `memcached`, or `degraded` if a server should decide but fails.
@@ -49,7 +50,8 @@ pub struct Redis {
     /// The address, without any secret.
     pub address: String,
     /// `up` if Redis responds, else `down`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: ServerState,
     /// Whether it is a Redis Cluster; `null` before the first connection.
     pub cluster: Option<bool>,
     /// Whether a grant must fit this node's share as well.
@@ -71,7 +73,8 @@ pub struct MemcachedServer {
     /// Its host and port.
     pub address: String,
     /// `up` if it responds, else `down`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: ServerState,
     /// Whether it is down, has failed for a key in the last minute, or lacks what a peer writes.
     pub failing: bool,
     /// Why it is failing, or was down in the last minute.

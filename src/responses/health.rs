@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use spillgate_core::view::BrokenLink;
 use utoipa::ToSchema;
 
+use super::SeedState;
 use super::warnings::Orphans;
 use crate::schemas;
 
@@ -161,7 +162,7 @@ pub struct SeedHealth {
     /// `ok`, `self` (this node's own address), `silent` (no response) or `refused` (one of the two nodes refuses the
     /// other).
     #[schema(schema_with = schemas::seed_state)]
-    pub state: String,
+    pub state: SeedState,
     /// Why the state is `silent` or `refused`, or why it is `self` although the address is none of this node's.
     pub reason: Option<String>,
 }

@@ -11,6 +11,7 @@ mod history;
 mod journal;
 mod keys;
 mod limits;
+mod states;
 mod usage;
 mod warnings;
 
@@ -25,6 +26,7 @@ pub use journal::{
 };
 pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
 pub use limits::{BanRule, DeletedLimit, Limit, Limits, OffLimit, Override, Plan, Rate, SetLimit, Switched};
+pub use states::{NodeState, SeedState, ServerState};
 pub use usage::{UsagePage, UsagePeriods, UsageRaised, UsageRow};
 pub use warnings::{Orphans, Warning};
 

@@ -26,7 +26,7 @@ use spillgate_gateways::{Gateways, RuleCounts};
 use crate::diagnosis::Check;
 use crate::driver::{Crowd, Durations};
 use crate::redis;
-use crate::responses::{InlineLimit, MemcachedServer};
+use crate::responses::{InlineLimit, MemcachedServer, ServerState};
 use crate::storage::snapshot::Written;
 
 const CONVERGENCE: &str = "spillgate_gossip_convergence_seconds";
@@ -418,7 +418,7 @@ fn memcached(server: &MemcachedServer) {
         "Writes that were repeated, because another node came first"
     );
     let address = || server.address.clone();
-    gauge!("spillgate_memcached_up", "server" => address()).set(f64::from(server.state == "up"));
+    gauge!("spillgate_memcached_up", "server" => address()).set(f64::from(server.state == ServerState::Up));
     for (outcome, n) in [("answered", server.answered), ("failed", server.failed)] {
         counter!("spillgate_memcached_requests_total", "server" => address(), "outcome" => outcome).absolute(n);
     }

@@ -3,7 +3,7 @@
 use spillgate_core::view::PeerState;
 
 use crate::api::{DeciderView, Health, NodeView, Readiness};
-use crate::responses::{Cluster, Member};
+use crate::responses::{Cluster, Member, NodeState};
 
 /// This node, and its peers as it sees them.
 pub fn cluster(
@@ -21,7 +21,11 @@ pub fn cluster(
         incarnation: identity.incarnation,
         version: identity.version.to_owned(),
         uptime_ms: identity.uptime.as_millis_ceil(),
-        state: readiness.as_str().to_owned(),
+        state: match readiness {
+            Readiness::Ready => NodeState::Ready,
+            Readiness::Joining => NodeState::Joining,
+            Readiness::Draining => NodeState::Draining,
+        },
         began_alone: health.began_alone,
         mode: decider.mode.to_owned(),
         redis: decider.store,

@@ -12,6 +12,7 @@ use crate::config::{Config, ConfigError, CredentialFiles};
 use crate::daemon::{access, credentials};
 use crate::diagnosis::{Check, Facts, Finding};
 use crate::responses;
+use crate::responses::NodeState;
 
 /// The checks that need no running node.
 pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<Check> {
@@ -96,7 +97,7 @@ pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check 
         let remedy = "Name the address of the right node with --addr, or the right file with --config.";
         return Check::new("limits in force", "", [Finding::new(cause, remedy)]);
     }
-    if facts.cluster.state == "joining" {
+    if facts.cluster.state == NodeState::Joining {
         return Check::new("limits in force", "not checked while the node joins", []);
     }
 

@@ -10,7 +10,7 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::{format_millis, printable, printable_or_dash, table};
-use crate::responses::{BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, OffLimit, TopKey};
+use crate::responses::{BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, NodeState, OffLimit, TopKey};
 use crate::text::escaped;
 
 /// How many keys each list of `status` shows.
@@ -66,7 +66,7 @@ fn list(response: Option<&Value>, field: &str) -> Value {
 fn status_text(status: &Status) -> String {
     let Status { cluster, limits, granted, denied, .. } = status;
     let name = cluster.cluster.as_ref().map_or("no cluster".to_owned(), |name| format!("cluster {}", printable(name)));
-    let [node, state, version] = [&cluster.node, &cluster.state, &cluster.version].map(|text| printable(text));
+    let [node, state, version] = [&cluster.node, cluster.state.as_str(), &cluster.version].map(printable);
     let uptime = format_millis(cluster.uptime_ms as f64);
     let mut parts = vec![
         format!("node {node}, {name}, {state}, up {uptime}, version {version}{}", store_text(cluster)),
@@ -75,7 +75,7 @@ fn status_text(status: &Status) -> String {
         keys_text("BUSIEST KEYS", granted),
         denied_text(denied),
     ];
-    if cluster.state == "joining" && granted.is_empty() {
+    if cluster.state == NodeState::Joining && granted.is_empty() {
         return parts[..2].join("\n\n") + "\n\nlimits and keys are shown once the node has joined";
     }
 
@@ -92,7 +92,7 @@ fn clients_text(title: &str, clients: &[BusyClient]) -> Option<String> {
 
 fn memcached_line(server: &MemcachedServer) -> String {
     let error = server.last_error.as_ref().map(|error| format!(": {}", escaped(error))).unwrap_or_default();
-    format!("\nmemcached {} is {}{error}", printable(&server.address), printable(&server.state))
+    format!("\nmemcached {} is {}{error}", printable(&server.address), printable(server.state.as_str()))
 }
 
 /// Returns further lines about the central store, if one is configured.
@@ -104,7 +104,8 @@ fn store_text(cluster: &Cluster) -> String {
         .or(redis.last_error.as_ref())
         .map(|e| format!(": {}", escaped(e)))
         .unwrap_or_default();
-    let [address, when, state, mode] = [&redis.address, &redis.mode, &redis.state, &cluster.mode].map(|t| printable(t));
+    let [address, when, state, mode] =
+        [&redis.address, &redis.mode, redis.state.as_str(), &cluster.mode].map(printable);
     let line = format!("\nredis {address} ({when}) is {state}{error}; mode now {mode}");
     match redis.mode.as_str() {
         "always" if cluster.cluster.is_none() && cluster.mode == "degraded" => {

@@ -144,7 +144,7 @@ impl Screen {
         };
         let name = cluster.cluster.as_ref().map(|name| format!(", cluster {}", printable(name))).unwrap_or_default();
         let node = printable(&cluster.node);
-        let state = printable(&cluster.state);
+        let state = printable(cluster.state.as_str());
         let uptime = format_millis(cluster.uptime_ms as f64);
         format!("{node}: {state}, {decides}{name}, up {uptime}")
     }
