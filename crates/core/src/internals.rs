@@ -1,19 +1,20 @@
-//! How the core works, and the terms that its comments use.
+//! How the core works, and the terms that its comments use. The exports are for the daemon and the simulator, and may
+//! change in any version.
 //!
-//! **The `counts` say what is left.** Each key has a PN-counter. Nodes report their grants and refunds to their
-//! `peers`. Each node applies all of them to one bucket or window (`algorithm`) for the whole limit.
+//! **The counts say what is left.** Each key has a PN-counter (`crdt`). Nodes report their grants and refunds to their
+//! peers (`gossip`). Each node applies all of them to one bucket or window (`model`) for the whole limit.
 //!
-//! **A `slice` is a node's permission to grant a part of a limit without asking its peers.** A check locks
+//! **A slice is a node's permission to grant a part of a limit without asking its peers** (`escrow`). A check locks
 //! one shard of the `table`, and takes its tokens from the key's slice. If there are too few, the request waits
-//! (`queues`) while the node asks peers for a piece of their slices.
+//! (`requests`) while the node asks peers for a piece of their slices.
 //!
-//! **A recount makes all slices anew from the counts**, whenever the members change (`membership`). So no token has
+//! **A recount makes all slices anew from the counts**, whenever the members change (`cluster`). So no token has
 //! to be handed over, and none can be lost. `docs/internals/accuracy.md` has the proof.
 //!
-//! **A `lease` is a grant that the cluster remembers.** Leases limit concurrent work, and let a caller replace an
+//! **A lease is a grant that the cluster remembers.** Leases limit concurrent work, and let a caller replace an
 //! estimated cost with the real one.
 //!
-//! **The `records` are what callers change while the cluster runs**: limits, and the `settings` and `bans` of
+//! **The records are what callers change while the cluster runs**: limits, and the settings and bans of
 //! keys.
 //!
 //! **A metered limit keeps usage for billing**: each key's text and its ended periods, see `metering`.
@@ -37,7 +38,7 @@
 //! | slice | A node's part of a key's limit: its share, together with the tokens in it. |
 //! | piece | A part of a slice on its way to a peer. |
 //! | division | The slices that one recount has made. Only slices of the same division exchange pieces. |
-//! | cell | One run's grants and refunds in a key's PN-counter. Its type is `counts::Cell`. |
+//! | cell | One run's grants and refunds in a key's PN-counter. Its type is `crdt::Cell`. |
 //! | slot | One unit of a concurrency limit. |
 //! | report | A numbered batch of the cells that a run has changed. |
 //! | sync | To tell a central store what a node has done without it. |

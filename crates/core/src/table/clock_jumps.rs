@@ -1,7 +1,7 @@
 //! Keeps the usage of windows that the clock has left by a jump, in case it comes back.
 //!
 //! For example, the clock jumps from March to June, and is corrected an hour later. The key then gets its usage of
-//! March back, plus what it has used during that hour. A metered key keeps its periods itself, see `entry/clock.rs`.
+//! March back, plus what it has used during that hour. A metered key keeps its periods itself, see `entry/metering/clock.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
