@@ -128,7 +128,7 @@ fn messages() -> Vec<Vec<u8>> {
     });
     let keys: Vec<Item> = keys.collect();
 
-    let recount = [Stage::Prepared, Stage::Synced, Stage::Ready, Stage::Divided].map(member);
+    let recount = [Stage::Prepared, Stage::Synced, Stage::Closed, Stage::Divided].map(member);
     let rest = [Item::Reported { run: RunIndex(1), after: 0, until: 1 }, Item::AskCopy(1)];
     let lineage = Lineage { cluster: 9, ancestors: vec![(5, 6)] };
     let head = CopyHead { attempt: 1, hash_key: [7; 16], lineage, digest: digest() };
@@ -141,7 +141,7 @@ fn messages() -> Vec<Vec<u8>> {
         message(&[&names[..], &recount, &keys, &rest].concat()),
         message(&[&names[..], &copy, &keys, &[Item::EndCopy]].concat()),
         message(&[member(Stage::Prepared), status(cluster, Stage::Divided, RunState::Silent)]),
-        message(&[status(u64::MAX, Stage::Ready, RunState::Ended), last(u64::MAX >> 2), last(u64::MAX)]),
+        message(&[status(u64::MAX, Stage::Closed, RunState::Ended), last(u64::MAX >> 2), last(u64::MAX)]),
     ];
     messages.extend(keys.into_iter().map(|item| message(&[&names[..], &[member(Stage::Prepared), item]].concat())));
 

@@ -31,7 +31,8 @@
 //! | --- | --- |
 //! | run | One membership of a node. A process begins a new run when it starts, and whenever it has to rejoin. |
 //! | count | The tokens that a key has used under one rule. Most keys have one count, and so one table entry. |
-//! | level | The tokens that a key has left in the whole cluster, computed from its count. |
+//! | level | The tokens that are left. A key's level is that of the whole cluster, computed from its count. |
+//! | lapse | The end of a debt that a lower rate has caused. |
 //! | in debt | A key or a slice is in debt while its level is negative. This is unrelated to a `store::Debt`. |
 //! | slow limit | A limit whose window, or whose empty bucket's time to fill, is a minute or more. Others are *fast*. |
 //! | share | A node's fraction of a key's limit. |
@@ -41,7 +42,7 @@
 //! | cell | One run's grants and refunds in a key's PN-counter. Its type is `crdt::Cell`. |
 //! | slot | One unit of a concurrency limit. |
 //! | report | A numbered batch of the cells that a run has changed. |
-//! | sync | To tell a central store what a node has done without it. |
+//! | sync | To send a central store or a member all that it has missed. |
 //! | link | The ordered messages to one peer. It outlasts a broken connection. |
 //! | record | A limit that was set over the API, a key's settings, a ban or a top-up. |
 //! | turn | The oldest requests that wait for a key at one node. Peers see a turn as a `Want`. |

@@ -7,15 +7,16 @@
 use std::sync::Arc;
 
 use super::Limiter;
-use super::lend::add_piece;
 use super::small_limits::SmallLimits;
 use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
 use crate::escrow::portion::Portion;
+use crate::escrow::share::{WHOLE, part_of};
 use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
 use crate::gossip::peers::{PeerIndex, Peers};
 use crate::gossip::replication::{Replication, has_announcement, metering, reset_stage};
+use crate::model::algorithm::Span;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Rule, RuledKey};
@@ -300,4 +301,24 @@ fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
     let is_busy = granted / 2 > rule.capacity();
     let remains_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
     entry.search().is_calm(rule, now) && !remains_full
+}
+
+/// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
+/// before the key's last reset.
+fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
+    let before = entry.slice.share();
+    let share = piece.share.min(WHOLE - before);
+    // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
+    // the piece's tokens are used, and not how many are left.
+    let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
+    let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
+    if is_current {
+        entry.merge_window(Span(stamp), now);
+    }
+    entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
+    debug_assert_eq!(
+        entry.slice.share(),
+        before.saturating_add(piece.share).min(WHOLE),
+        "a slice gains the piece's share"
+    );
 }

@@ -1,4 +1,4 @@
-//! Decides checks from this node's slice alone. Missing tokens are requested from peers, see `borrow.rs`.
+//! Decides checks from what this node knows. Missing tokens are requested from peers, see `borrow.rs`.
 //!
 //! The functions that a grant passes through are always inlined. That saves a tenth of a grant's time in
 //! `benches/check.rs`.
@@ -145,6 +145,7 @@ impl Limiter {
     ///
     /// A request needs no entry if its key is banned, if its rule counts nothing (a blocked or unlimited rate), if the
     /// limit is a concurrency limit, if it [changes nothing](Self::decide_unchanged), or if the node is starting.
+    /// One that must be billed always needs an entry.
     #[inline(never)]
     pub(super) fn check_without_entry(
         &self,

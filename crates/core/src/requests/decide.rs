@@ -119,9 +119,9 @@ fn decide_beyond_slice(
 
     let is_search_outdated = search.is_incomplete() && !summary.is_recounting;
     let has_search_failed = search.is_over(now.at) && !is_search_outdated;
-    let is_over = summary.is_closed || has_search_failed;
+    let has_search_ended = summary.is_closed || has_search_failed;
     let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().base_wait());
-    let has_missed_peer = is_over && summary.silent > 0;
+    let has_missed_peer = has_search_ended && summary.silent > 0;
     // a peer that may have tokens does not respond
     let is_unanswered = waited || has_missed_peer;
 
@@ -131,7 +131,7 @@ fn decide_beyond_slice(
     let may_overdraw = if summary.has_share {
         is_unanswered
     } else {
-        let can_borrow = levels.total.covers(amount) && summary.has_lender && !is_over;
+        let can_borrow = levels.total.covers(amount) && summary.has_lender && !has_search_ended;
         entry.counter().is_empty() && can_borrow
     };
     if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
@@ -141,7 +141,7 @@ fn decide_beyond_slice(
     if !summary.is_ready() {
         return Err(Reason::Unavailable);
     }
-    if !is_over {
+    if !has_search_ended {
         return Err(Reason::Unconfirmed);
     }
     Err(reason_after_search(entry, levels, need, summary))

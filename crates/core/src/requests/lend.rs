@@ -8,12 +8,12 @@ use std::sync::Arc;
 use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy::{self, Ask, Giver};
-use crate::escrow::share::{Share, WHOLE, part_of, share_for};
+use crate::escrow::share::{Share, part_of, share_for};
 use crate::gossip::peers::{Link, PeerIndex, Peers};
 use crate::gossip::replication::{Replication, metering};
-use crate::model::algorithm::{DEBT_MAX, Span};
+use crate::model::algorithm::DEBT_MAX;
 use crate::model::amount::Amount;
-use crate::model::limit::{Rule, RuledKey};
+use crate::model::limit::RuledKey;
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Shard, Table};
 
@@ -115,8 +115,8 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     let share = entry.slice.share();
     let own = entry.slice.level(&rule, now);
     let total = entry.levels(now).total;
-    let used = policy::to_keep(&rule, share, own, &entry.slice.demand, peers.membership().members(), now.at);
-    let can_spare = used < share && entry.search().is_idle();
+    let kept = policy::to_keep(&rule, share, own, &entry.slice.demand, peers.membership().members(), now.at);
+    let can_spare = kept < share && entry.search().is_idle();
     let receiver = if can_spare { next } else { None };
     let Some(peer) = receiver else {
         // Nothing can be returned now. If this limit keeps borrowed shares for long anyway, the next sweep of the table
@@ -128,10 +128,10 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
         // In a window, the share that belongs to used tokens stays here until the window ends. Of the unused tokens,
         // this node keeps its usual part, or what its demand needs if that is more. It passes on the rest, which peers
         // could not reach if this node fell silent.
-        let tokens = own - part_of(total.max(Amount::ZERO), usual).max(part_of(rule.whole(), used));
+        let tokens = own - part_of(total.max(Amount::ZERO), usual).max(part_of(rule.whole(), kept));
         if tokens < Amount::TOKEN { (0, Amount::ZERO) } else { (share_for(rule.whole(), tokens), tokens) }
     } else {
-        let spare = share - used.max(usual);
+        let spare = share - kept.max(usual);
         (spare, own.max(Amount::ZERO).scaled(spare, share).min(part_of(rule.whole(), spare)))
     };
 
@@ -190,24 +190,4 @@ pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
     debug_assert_eq!(entry.slice.share() + share, before, "a piece has the share that its slice has lost");
 
     Piece { share, amount, stamp, reset: entry.reset().mark_to_send(now.at), left: None }
-}
-
-/// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
-/// before the key's last reset.
-pub(super) fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
-    let before = entry.slice.share();
-    let share = piece.share.min(WHOLE - before);
-    // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
-    // the piece's tokens are used, and not how many are left.
-    let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
-    let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
-    if is_current {
-        entry.merge_window(Span(stamp), now);
-    }
-    entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
-    debug_assert_eq!(
-        entry.slice.share(),
-        before.saturating_add(piece.share).min(WHOLE),
-        "a slice gains the piece's share"
-    );
 }

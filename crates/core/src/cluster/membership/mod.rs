@@ -45,7 +45,7 @@ enum Phase {
     /// members have done the same.
     Synced(Instant),
     /// The node has closed its slices, and waits until all members have closed theirs.
-    Ready,
+    Closed,
     /// The node has made its new slices, and waits until all members have made theirs.
     Divided,
     /// All members have divided.
@@ -196,7 +196,7 @@ impl Membership {
             Phase::Joining | Phase::Changed | Phase::Left | Phase::Out => Stage::Absent,
             Phase::Prepared => Stage::Prepared,
             Phase::Synced(_) => Stage::Synced,
-            Phase::Ready => Stage::Ready,
+            Phase::Closed => Stage::Closed,
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
         Status { stage, division: self.division(), ..self.own.clone() }

@@ -1,10 +1,10 @@
 //! The recount, which makes all slices anew from the counts. With `n` members, it has three steps:
 //!
 //! 1. **Prepare.** A node that has the table announces the list. It keeps granting, and sends each member the counts
-//!    that the member lacks. A silent member only delays this step.
+//!    that the member lacks. It is then *synced*. A silent member only delays this step.
 //! 2. **Close.** Once all members have done so, the node keeps `1/n` of each slice, and sends its unreported counts.
 //! 3. **Divide.** Once all members have closed, each slice becomes `1/n` of the key's level, less what the node has
-//!    granted since it closed.
+//!    granted since it closed. The recount is *settled* once all have divided.
 //!
 //! Every member closes before any member divides. So all members divide a level that includes every grant of the old
 //! slices. A closed slice grants at most `1/n` of the tokens that are really left, which is no more than the division
@@ -51,7 +51,7 @@ pub enum Action {
 }
 
 impl Membership {
-    /// Takes the next step that is due. `is_synced` says whether every member has been sent all counts that it lacked.
+    /// Takes the next step that is due. `is_synced` says whether every member has been sent all that it lacked.
     pub fn advance(&mut self, is_synced: bool, now: Now) -> Option<Action> {
         let action = match self.phase {
             Phase::Changed => Action::Prepare,
@@ -61,7 +61,7 @@ impl Membership {
                 Action::Announce
             }
             Phase::Synced(since) if is_synced && self.have_all(Stage::Synced) => self.close(since, now),
-            Phase::Ready if self.have_all(Stage::Ready) => self.divide(now),
+            Phase::Closed if self.have_all(Stage::Closed) => self.divide(now),
             Phase::Divided if self.have_all(Stage::Divided) => {
                 self.phase = Phase::Settled;
                 self.note_step("settled");
@@ -113,8 +113,8 @@ impl Membership {
 
     /// This node's number for the current recount, if the peer has closed for it and this node has yet to divide.
     pub fn closed_for(&self, peer: &Peer) -> Option<u32> {
-        let is_under_way = matches!(self.phase, Phase::Prepared | Phase::Synced(_) | Phase::Ready);
-        (is_under_way && self.has_reached(peer, Stage::Ready)).then_some(self.own.recount)
+        let is_under_way = matches!(self.phase, Phase::Prepared | Phase::Synced(_) | Phase::Closed);
+        (is_under_way && self.has_reached(peer, Stage::Closed)).then_some(self.own.recount)
     }
 
     /// Whether this node has divided, and has not settled since. That stays so if a new list interrupts the recount.
@@ -173,7 +173,7 @@ impl Membership {
         let recount = self.own.recount;
         let portion = self.portion();
         self.slices = Slices::Closed { recount, division: self.next_division(), portion: Arc::clone(&portion), widen };
-        self.phase = Phase::Ready;
+        self.phase = Phase::Closed;
         self.note_step("closed");
         self.wants_recount = false;
         Action::Step(Step { change: StepKind::Close, portion, recount, at: now })
@@ -216,7 +216,7 @@ impl Membership {
     }
 
     fn divide(&mut self, now: Now) -> Action {
-        debug_assert!(self.have_all(Stage::Ready), "every member closes before any member divides");
+        debug_assert!(self.have_all(Stage::Closed), "every member closes before any member divides");
         debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
         let division = self.next_division();
         self.phase = Phase::Divided;

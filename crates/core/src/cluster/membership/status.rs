@@ -17,7 +17,7 @@ pub enum Stage {
     /// The node has sent every member the counts that the member lacked.
     Synced,
     /// The node has closed its slices, and has sent all counts from before it closed.
-    Ready,
+    Closed,
     /// The node has made its new slices.
     Divided,
 }

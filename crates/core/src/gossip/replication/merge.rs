@@ -14,6 +14,8 @@ impl Replication {
     /// Merges a cell that a peer has reported for a key. `key` has the peer's rule, and `shard` is the key's shard.
     ///
     /// Passes the key's entry to `visit` if the cell may be new. Returns whether the key's level has risen.
+    ///
+    /// Unless the key is metered, its place is its own entry, and it is merged under the peer's rule if `is_after_reset`.
     pub fn handle_update(
         &mut self,
         from: PeerRef<'_>,
@@ -57,7 +59,7 @@ impl Replication {
     fn accept<'p>(&mut self, from: PeerRef<'p>, mut update: CellUpdate) -> Option<(&'p Peer, Received)> {
         let membership = from.peers.membership();
         let member = from.peers.member(from.index).filter(|member| membership.shares_table_with(member))?;
-        update.cell.run = self.reporter(from.peers, from.index, update.cell.run)?;
+        update.cell.run = self.permitted_run(from.peers, from.index, update.cell.run)?;
         if !self.runs.may_lack(&update.cell) {
             return None;
         }
@@ -74,7 +76,7 @@ impl Replication {
         if !peers.shares_counts(peer) {
             return;
         }
-        let Some(run) = self.reporter(peers, peer, gap.run) else { return };
+        let Some(run) = self.permitted_run(peers, peer, gap.run) else { return };
         if self.runs.complete(run) >= gap.after {
             self.runs.advance(Dot::new(run, gap.until));
         }
@@ -96,7 +98,7 @@ impl Replication {
 
     /// The run that a peer names by `number`, if the peer may send that run's counts. A member may only send its own
     /// counts, and the counts of runs that have ended.
-    fn reporter(&self, peers: &Peers, peer: PeerIndex, number: RunIndex) -> Option<RunIndex> {
+    fn permitted_run(&self, peers: &Peers, peer: PeerIndex, number: RunIndex) -> Option<RunIndex> {
         let run = peers[peer].run_of(number)?;
         let id = self.runs.id(run)?;
         let is_peers_run = peers[peer].is_run(&id.node, id.number);

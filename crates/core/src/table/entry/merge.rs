@@ -29,9 +29,9 @@ pub struct Received {
 impl Entry {
     /// Applies an update from another run to the PN-counter and to the level.
     ///
-    /// `of` is the rule that the sender has for the key. An update for a part of the window that has expired is ignored.
+    /// An update for a part of the window that has expired is ignored.
     /// One for a future part changes the level only when that part begins.
-    pub fn merge(&mut self, received: &Received, of: &Arc<Rule>, now: Now) {
+    pub fn merge(&mut self, received: &Received, peers_rule: &Arc<Rule>, now: Now) {
         let Received { ref update, complete, timing, debtors } = *received;
         if let Some(cold) = self.cold_if_any() {
             cold.reset.note_carrier(update);
@@ -39,11 +39,12 @@ impl Entry {
 
         let is_next_report = update.cell.report == complete.wrapping_add(1);
         let increase = if is_next_report { update.increase } else { None };
-        if self.metered().merge_if_ended(&update.cell, increase, of, timing, now) {
+        // only a metered key keeps ended periods
+        if self.metered().merge_if_ended(&update.cell, increase, peers_rule, timing, now) {
             return;
         }
 
-        let Some(part) = self.part_for(update.cell.part, of, update.cell.counted, now) else { return };
+        let Some(part) = self.part_for(update.cell.part, peers_rule, update.cell.counted, now) else { return };
         let present = self.part();
         let is_bucket = !self.rule.algorithm().windowed();
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
@@ -51,6 +52,7 @@ impl Entry {
             return;
         }
 
+        // the counts are now newer than any level from a central store
         self.forget_stored();
         let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
@@ -76,11 +78,11 @@ impl Entry {
 
         if part <= present {
             if is_bucket {
-                let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, of, debtors);
+                let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, peers_rule, debtors);
                 // the floor follows from the peer's level, which comes without the tokens that will lapse
                 let floor = used.floor.map(|floor| floor - self.lapsing());
                 self.apply(Use { floor, ..used }, timing, now);
-                self.follow_lapse_of_peer(update, of, used.amount, now);
+                self.follow_lapse_of_peer(update, peers_rule, used.amount, now);
             } else {
                 self.apply(Use { part, amount, floor: None }, timing, now);
             }

@@ -17,12 +17,12 @@ impl Entry {
             || !self.level.is_current(&self.rule, now)
             || self.flags.has(Flag::MoreMeters)
         {
-            self.catch_up(steps, now);
+            self.apply_missed(steps, now);
         }
     }
 
     #[inline(never)]
-    fn catch_up(&mut self, steps: &Steps, now: Now) {
+    fn apply_missed(&mut self, steps: &Steps, now: Now) {
         for step in steps.missed(self.steps_taken) {
             self.apply_step(step);
         }

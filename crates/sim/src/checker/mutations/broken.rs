@@ -108,7 +108,7 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
     let double = |counted: Counted| counted.plus(counted);
     match (how, &mut item) {
         (DividesEarly, Item::Status(_, status)) if status.stage >= Stage::Prepared => {
-            status.stage = status.stage.max(Stage::Ready);
+            status.stage = status.stage.max(Stage::Closed);
         }
         (Twice, Item::Key { about: KeyItem::Piece(_), .. }) => return vec![item.clone(), item],
         (EmptyPieces, Item::Key { about: KeyItem::Piece(piece), .. }) => piece.amount = piece.amount.scaled(0, 1),
