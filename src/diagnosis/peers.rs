@@ -120,8 +120,10 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
         }));
     }
 
+    // even with peers, other nodes may have found only each other
+    let has_working_seed = seeds.iter().any(|seed| seed.state == SeedState::Ok);
     let virtual_seeds =
-        seeds.iter().filter(|seed| is_alone && seed.state == SeedState::Myself && seed.reason.is_some());
+        seeds.iter().filter(|seed| !has_working_seed && seed.state == SeedState::Myself && seed.reason.is_some());
     findings.extend(virtual_seeds.map(virtual_seed));
 
     if facts.cluster.began_alone {

@@ -101,13 +101,40 @@ class Discovery(TestCase):
         for machine in machines:
             machine.serve([f"{VIRTUAL}:8471"])
         assert_share_one_limit(machines)
-        self.assertNotIn("virtual", machines[0].doctor())
+        until("doctor accepts the seed", lambda: "the seed" not in machines[-1].doctor())
 
     def test_nodes_meet_although_a_virtual_seed_leads_each_to_itself(self) -> None:
         self.assert_meet_through_virtual_address([1, 2, 3])
 
     def test_nodes_meet_although_a_virtual_seed_forms_pairs(self) -> None:
         self.assert_meet_through_virtual_address([2, 1, 4, 3])
+
+    def test_a_node_joins_although_a_virtual_seed_leads_it_to_a_node_that_is_gone(self) -> None:
+        self.assert_meet_through_virtual_address([9, 9])
+
+    def test_a_virtual_seed_that_each_machine_has_is_not_advertised(self) -> None:
+        machines = self.machines(2, "10.0.0.N/24")
+        for machine in machines:
+            machine.shell("""
+                ip route add default via 10.0.0.254
+                ip address add 10.96.0.5/32 dev lo
+                nft 'table ip service {
+                    chain own { type nat hook output priority -100; ip daddr 10.96.0.5 dnat to 10.0.0.1; }
+                    chain after { type nat hook postrouting priority srcnat; ct status dnat masquerade random; }
+                }'""")
+            machine.serve(["service:8471"], hosts="10.96.0.5 service\n")
+
+        assert_share_one_limit(machines)
+        self.assertEqual(advertised(machines), ["10.0.0.1", "10.0.0.2"])
+
+    def test_a_sticky_virtual_seed_is_a_finding_even_with_a_peer(self) -> None:
+        self.add_virtual_address("dnat to 10.0.0.1")
+        machines = self.machines(2, "10.0.0.N/24")
+        for machine in machines:
+            machine.serve([f"{VIRTUAL}:8471"])
+
+        assert_share_one_limit(machines)
+        self.assertIn("is a virtual address", machines[0].doctor())
 
     def test_only_a_virtual_seed_that_leads_to_no_peer_raises_the_alert(self) -> None:
         self.add_virtual_address("dnat to ip saddr")

@@ -61,12 +61,14 @@ impl<'r> Forwarded<'r> {
         self.headers.get_all(name).into_iter().map(|value| text_of(value.as_bytes()))
     }
 
-    /// The bearer tokens in `Authorization`. Many servers ignore any words after the token.
+    /// The bearer tokens in `Authorization`. Many servers ignore any words after the token. Rails also ignores a
+    /// semicolon, quotes, and `token=` before it.
     pub fn bearer_tokens(&self) -> impl Iterator<Item = Cow<'r, str>> + use<'r> {
         address::entries(self.headers, "authorization").filter_map(|entry| {
-            let mut words = entry.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+            let mut words = entry.split(|byte| b" \t;\"".contains(byte)).filter(|word| !word.is_empty());
             let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
-            words.next().filter(|_| is_bearer).map(text_of)
+            let token = words.map(|word| word.strip_prefix(b"token=").unwrap_or(word)).find(|word| !word.is_empty());
+            token.filter(|_| is_bearer).map(text_of)
         })
     }
 

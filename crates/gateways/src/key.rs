@@ -198,6 +198,7 @@ mod tests {
     fn all_spellings_of_a_bearer_token_have_one_key() {
         let of = |value| key(&[&["bearer"]], &[("authorization", value), ("x-forwarded-for", "192.0.2.7")]);
         assert_eq!(["Bearer k1", "bEARER  k1 ", "Bearer\tk1 x", "Basic eA==, Bearer k1"].map(of), ["k1"; 4]);
+        assert_eq!(["Bearer k1;x", "Bearer \"k1\"", "Bearer token=k1", "Bearer token=\"k1\""].map(of), ["k1"; 4]);
         assert_eq!(["Basic k1", "Bearer ", "Bearerk1", "k1"].map(of), ["192.0.2.7"; 4]);
         assert_eq!(of("Bearer K1, Bearer k1"), "K1 k1");
     }

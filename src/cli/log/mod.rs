@@ -101,7 +101,9 @@ impl<'r> Request<'r> {
     /// Whether a CDN has responded without asking the origin.
     pub fn is_cache_hit(&self) -> bool {
         let result = self.get(Field::CacheResult).unwrap_or_default();
-        ["Hit", "OriginShieldHit"].iter().any(|hit| hit.eq_ignore_ascii_case(result))
+        ["Hit", "OriginShieldHit", "Redirect", "FunctionGeneratedResponse", "updating"]
+            .iter()
+            .any(|hit| hit.eq_ignore_ascii_case(result))
     }
 
     /// The last address in `X-Forwarded-For`.

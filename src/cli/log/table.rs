@@ -1,11 +1,13 @@
 //! Recognises and splits logs in CSV or TSV, with the reader of `spillgate key import`.
 
+use std::borrow::Cow;
+
 use anyhow::Context as _;
 use csv::StringRecord;
 
 use super::fields::{Columns, Field};
 use super::source::{BLOCK_BYTES, Source};
-use super::w3c::W3c;
+use super::w3c::{W3c, cloudfront_header, is_cloudfront_header};
 use super::{Reader, Take, json, text};
 use crate::cli::sheet::{NEEDS_DATE_ORDER, Rows, cells};
 
@@ -171,7 +173,12 @@ impl Table {
         }
         reader.values.clear();
         reader.values.decimal_mark = if self.separator == b';' { ',' } else { '.' };
-        self.columns.fill(&mut reader.values, row.iter().map(cells::read));
+
+        let decoded = row.iter().map(cells::read).enumerate().map(|(index, cell)| {
+            let name = self.header.as_ref().and_then(|names| names.get(index));
+            if name.is_some_and(is_cloudfront_header) { cloudfront_header(cell).into() } else { Cow::Borrowed(cell) }
+        });
+        self.columns.fill(&mut reader.values, decoded);
         Ok(())
     }
 }

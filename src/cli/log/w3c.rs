@@ -11,7 +11,7 @@ pub(super) fn cloudfront_header(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().replace("\\x20", " ")
 }
 
-/// Whether CloudFront's JSON has an escaped header under this name. A raw `X-Forwarded-For` has no escapes either way.
+/// Whether CloudFront writes an escaped header under this name.
 pub(super) fn is_cloudfront_header(name: &str) -> bool {
     name.starts_with("cs(") || ["cs-user-agent", "cs-referer", "cs-cookie", "x-forwarded-for"].contains(&name)
 }

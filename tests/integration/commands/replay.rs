@@ -313,6 +313,7 @@ async fn cloudfronts_cache_hits_are_left_out_and_its_user_agents_are_decoded() {
     let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\n\
                 limits = [{ limit = 'api', when = { 'header:user-agent' = 'Alpha Bot' } }]\n";
     for (head, line) in [
+        ("time,c-ip,cs(User-Agent),x-edge-result-type\n", "1,192.0.2.1,Alpha%20Bot,KIND"),
         ("#Fields: time c-ip cs(User-Agent) x-edge-result-type\n", "1\t192.0.2.1\tAlpha%20Bot\tKIND"),
         ("", r#"{"time":"1","c-ip":"192.0.2.1","cs(User-Agent)":"Alpha%20Bot","x-edge-result-type":"KIND"}"#),
     ] {

@@ -60,6 +60,17 @@ pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
+/// Returns whether this machine has the address, but on no network. kube-proxy gives each machine the addresses of all
+/// services in that way.
+pub(crate) fn is_isolated(address: SocketAddr) -> bool {
+    let neighbour = |bits: u8| match address.ip() {
+        IpAddr::V4(ip) => IpAddr::V4((ip.to_bits() ^ u32::from(bits)).into()),
+        IpAddr::V6(ip) => IpAddr::V6((ip.to_bits() ^ u128::from(bits)).into()),
+    };
+    let is_source_for = |ip| outgoing_ip(SocketAddr::new(ip, address.port())) == Some(address.ip());
+    is_source_for(address.ip()) && !(1..=3).map(neighbour).any(is_source_for)
+}
+
 fn is_of_this_machine(ip: IpAddr) -> bool {
     // with `ip_nonlocal_bind`, a socket can be bound to any address, but can't send from it
     ip.is_loopback() || UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 9))).is_ok()

@@ -80,6 +80,14 @@ impl Dials {
         self.ended.notify_waiters();
     }
 
+    /// Notes that `address` has led from another port to the node that advertises `advertised`.
+    pub(crate) fn note_probe(&self, address: SocketAddr, advertised: SocketAddr) {
+        if let Some(dial) = self.by_address.lock().get_mut(&address) {
+            dial.advertised = Some(advertised);
+            dial.unreached.take_if(|failure| advertised != address && !matches!(failure, DialFailure::Refused(_)));
+        }
+    }
+
     /// Waits until no dial to one of the addresses is in progress.
     pub(crate) async fn ended(&self, addresses: &[SocketAddr]) {
         loop {

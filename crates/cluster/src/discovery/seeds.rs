@@ -11,7 +11,7 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::connections::addresses::can_send;
+use crate::connections::addresses::{can_send, is_isolated};
 use crate::connections::mesh::Mesh;
 use crate::connections::refusal::{DialFailure, Refusal};
 use crate::roster::Roster;
@@ -173,7 +173,9 @@ pub(crate) async fn route_targets(seeds: &[String]) -> Vec<SocketAddr> {
     let lookups: JoinSet<_> = seeds.iter().cloned().map(|seed| async move { resolve(&seed).await }).collect();
 
     let resolved = BTreeSet::from_iter(lookups.join_all().await.into_iter().flatten().flatten());
-    literal.chain(resolved.into_iter().filter(|address| !address.ip().is_loopback())).collect()
+    literal
+        .chain(resolved.into_iter().filter(|address| !address.ip().is_loopback() && !is_isolated(*address)))
+        .collect()
 }
 
 async fn resolve(seed: &str) -> Outcome {

@@ -31,16 +31,26 @@ pub(crate) async fn follow(mesh: Arc<Mesh>, seeds: Arc<SeedAddresses>) {
 
         let forwarding = Vec::from_iter(seeds.addresses().into_iter().filter(|seed| may_be_virtual(&mesh, *seed)));
         let Some(index) = turn.checked_rem(forwarding.len()) else { continue };
-        if let Ok(Some(hello)) = timeout(HANDSHAKE_TIMEOUT, probe(&mesh, forwarding[index])).await {
+        if let Ok(Some(hello)) = timeout(HANDSHAKE_TIMEOUT, probe(&mesh, forwarding[index])).await
+            && hello.node != mesh.hello.node
+        {
+            mesh.dials.note_probe(forwarding[index], hello.address);
             mesh.dial(hello.address, None);
         }
     }
 }
 
-/// Returns whether the seed has led to a node that has another address.
 fn may_be_virtual(mesh: &Mesh, seed: SocketAddr) -> bool {
-    mesh.unreached(seed) == Some(DialFailure::Virtual)
-        || mesh.dials.advertised_at(seed).is_some_and(|advertised| advertised != seed)
+    let has_led_elsewhere = mesh.dials.advertised_at(seed).is_some_and(|advertised| advertised != seed);
+    let is_suspect = match mesh.unreached(seed) {
+        Some(DialFailure::Virtual) => true,
+        _ if seed.ip().is_loopback() => false,
+        Some(DialFailure::Myself) => seed != mesh.hello.address,
+        // this node's own port may be tied to a node that is gone
+        Some(DialFailure::Silent(_)) => mesh.peers_up() == 0,
+        Some(DialFailure::Refused(_)) | None => false,
+    };
+    has_led_elsewhere || is_suspect
 }
 
 /// Reads the hello of the node that responds to a new port. That node gets no hello, so it registers no connection.
