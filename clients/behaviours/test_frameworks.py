@@ -104,6 +104,12 @@ class Framework:
         self.assert_as_with_own_store("/named", "upgrade", [200, 200])
         self.assert_as_with_own_store("/named", "upgrade", [200, 200, 418], PLAN)
 
+    def test_a_changed_limit_counts_at_all_nodes(self):
+        plans = [None, None, PLAN, PLAN, PLAN]
+        for user in (f"roamer{n}" for n in range(5)):
+            seen = [get(self.apps[n % 3], "/named", user, plan).status for n, plan in enumerate(plans)]
+            self.assertEqual(seen, [200] * 4 + [418])
+
     def test_a_login_resets_the_count(self):
         self.assert_as_with_own_store("/login", "zoë:1", [401, 401])
         self.assert_as_with_own_store("/login", "zoë:1", [200], PASSWORD)

@@ -58,9 +58,8 @@ impl Lender<'_> {
         let is_queued = has_turns && shard.queued().before(key, 0) > 0;
         let claimed = Amount::tokens(shard.queued().claimed(key));
         let entry = shard.entry_for(key, rule, now);
-        // An expiring counter that is defined in the request may get another rule with each request. The peer has seen the
-        // latest request, so its rule applies.
-        if rule.is_inline_counter() && entry.rule.is_inline_counter() {
+        // the peer has seen the latest request, so its rule applies
+        if rule.is_inline_variant_of(&entry.rule) {
             entry.set_rule(Arc::clone(rule), now.wall, now);
         }
 

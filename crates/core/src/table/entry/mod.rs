@@ -355,7 +355,8 @@ impl Entry {
     /// Drops what this node has learned from its peers under the rule `before`.
     fn forget_estimates(&mut self, before: &Rule) {
         self.forget_throttle();
-        if self.rule.is_inline_counter() && self.rule.capacity() > before.capacity() {
+        let varies = self.rule.is_inline_counter() || self.rule.is_inline_variant_of(before);
+        if varies && self.rule.capacity() > before.capacity() {
             // The capacity has grown, so peers that had nothing to give have tokens now. Let the next search begin at
             // once.
             self.forget_search_results();

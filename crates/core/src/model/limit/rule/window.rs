@@ -87,6 +87,13 @@ impl Rule {
         self.origin == Origin::Inline && self.algorithm() == Algorithm::ExpiringCounter
     }
 
+    /// Whether both rules came with requests for one count in a window. Frameworks compute its capacity for each request.
+    pub(crate) fn is_inline_variant_of(&self, other: &Self) -> bool {
+        let are_both =
+            |algorithm| [self, other].iter().all(|rule| rule.origin == Origin::Inline && rule.algorithm() == algorithm);
+        are_both(Algorithm::ExpiringCounter) || are_both(Algorithm::FixedWindow) && self.has_same_parts(other)
+    }
+
     /// This rule with the period of `other`. `None` unless both are inline counters, and their periods differ.
     pub(crate) fn with_period_of(&self, other: &Self) -> Option<Self> {
         let are_inline_counters = self.is_inline_counter() && other.is_inline_counter();
