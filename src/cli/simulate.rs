@@ -1,5 +1,6 @@
 //! `spillgate simulate`: its arguments, what it prints and which files it writes.
 
+pub(super) mod limits;
 mod outcome;
 mod progress;
 mod traced;
@@ -18,22 +19,21 @@ use spillgate_core::time::Nanos;
 use spillgate_sim::expectations::failures;
 use spillgate_sim::report::{self, tables::Outcome};
 use spillgate_sim::run::{Job, RunResult, run_jobs};
-use spillgate_sim::scenario::{NO_LEASES, Scenario, ScenarioLimit, Setup};
+use spillgate_sim::scenario::{NO_LEASES, Scenario};
 use spillgate_sim::strategy::{self, Registered};
 
 use super::log::LogArgs;
 use super::output::note;
 use super::terminal_text::counted;
 use super::{Exit, latency};
-use crate::config::{LimitFlag, parse_limits};
+use crate::config::{LimitFlag, parse_unnamed_limits};
+use limits::Trial;
 use progress::Progress;
-
-/// How long requests come if there is no file.
-const OVERLOAD_DURATION: Nanos = Nanos::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
   spillgate simulate --limit api=100/s --nodes 10           one busy key; needs no file
+  spillgate simulate --config spillgate.toml --crash        what users lose when a node dies
   spillgate simulate simulations/flash-crowd.toml
   spillgate simulate simulations --out report               all of a directory; writes report/report.html
                                                             and more
@@ -57,18 +57,27 @@ its scenario and breaks no invariant, with 1 if not, and with 2 if a scenario is
 #[command(after_help = EXAMPLES)]
 pub struct SimulateArgs {
     /// Scenario files, or directories whose *.toml files are all run.
-    #[arg(required_unless_present = "limit", value_name = "FILE")]
+    #[arg(required_unless_present_any = ["limit", "config"], value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Without a file: a limit as for `spillgate serve`. One key asks for twice what it allows, for 10 seconds.
-    #[arg(long, value_name = "NAME=RATE[:BURST][,KEY=VALUE]", value_parser = parse_limits, conflicts_with = "files")]
+    /// Without a file: a limit like 100/s, or as for `spillgate serve`.
+    #[arg(long, value_name = "[NAME=]RATE[:BURST][,KEY=VALUE]", value_parser = parse_unnamed_limits, conflicts_with = "files")]
     pub limit: Vec<LimitFlag>,
+    /// Without a file: simulate each limit of this configuration at its own rate, without plans and bans.
+    #[arg(long, short, value_name = "FILE", conflicts_with = "files")]
+    pub config: Option<PathBuf>,
+    /// Without a file: kill a node, and say what users lose.
+    #[arg(long, conflicts_with = "files")]
+    pub crash: bool,
+    /// Without a file: split the network in two, and say what users lose.
+    #[arg(long, conflicts_with = "files")]
+    pub partition: bool,
     /// Without a file: the number of nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000), conflicts_with = "files")]
     pub nodes: Option<u16>,
     /// Without a file: the delay between two nodes, in one direction [default: 500us].
     #[arg(long, value_name = "DURATION", value_parser = latency, conflicts_with = "files")]
     pub latency: Option<Nanos>,
-    /// Print a wide table with all columns, instead of the summary.
+    /// Print a wide table with all columns and strategies, instead of the summary.
     #[arg(long)]
     pub all: bool,
     /// Run these strategies instead of the scenario's, separated by commas.
@@ -102,6 +111,17 @@ pub struct SimulateArgs {
     pub reading: LogArgs,
 }
 
+impl SimulateArgs {
+    /// Whether the summary has only spillgate and the two usual designs.
+    fn shows_few(&self) -> bool {
+        self.files.is_empty() && self.strategy.is_empty() && !self.all
+    }
+
+    fn uses_all_results(&self) -> bool {
+        self.out.is_some() || self.trace.is_some() || self.baseline.is_some() || !self.table.is_empty()
+    }
+}
+
 fn names() -> PossibleValuesParser {
     PossibleValuesParser::new(strategy::ALL.iter().map(|s| s.name))
 }
@@ -128,7 +148,8 @@ impl Plan {
 
 /// Runs the simulations, and prints and writes their results.
 pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
-    let plans = plan(args)?;
+    let trials = limits::trials(args)?;
+    let plans = plan(args, &trials)?;
     let baseline = args.baseline.as_deref().map(outcome::read).transpose()?;
     let pages = args.table.iter().map(|path| outcome::Page::read(path)).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(dir) = &args.out {
@@ -151,7 +172,11 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
         outcomes.push(Outcome { scenario: &plan.scenario, results });
     }
 
-    let mut text = if args.all { report::terminal(&all) } else { report::brief(&all) };
+    let mut text = summary(args, &all);
+    for (trial, plan) in trials.iter().zip(&plans) {
+        text.push_str(&trial.advice(plan.seeds[0])?);
+    }
+
     let swarms = outcomes.iter().filter(|outcome| outcome.scenario.swarm.is_some());
     text.extend(swarms.map(|swarm| report::coverage_table(swarm.results)));
     if let Some(baseline) = baseline {
@@ -173,6 +198,17 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     Ok(if wrong.is_empty() && violations == 0 { Exit::Ok } else { Exit::Negative })
 }
 
+fn summary(args: &SimulateArgs, all: &[RunResult]) -> String {
+    if args.shows_few() {
+        let shown = Vec::from_iter(all.iter().filter(|result| limits::is_shown(&result.strategy)).cloned());
+        report::brief(&shown) + &limits::legend()
+    } else if args.all {
+        report::terminal(all)
+    } else {
+        report::brief(all)
+    }
+}
+
 /// Runs all plans. The results have the order of the plans.
 fn run_all(plans: &[Plan], trace: Option<&Path>) -> anyhow::Result<Vec<RunResult>> {
     let progress = Progress::new(plans.iter().map(|plan| (plan.scenario.name.as_str(), plan.runs())));
@@ -186,8 +222,12 @@ fn run_all(plans: &[Plan], trace: Option<&Path>) -> anyhow::Result<Vec<RunResult
 }
 
 /// Reads all files before it fails, so that the error contains the problems of all of them.
-fn plan(args: &SimulateArgs) -> anyhow::Result<Vec<Plan>> {
-    let mut plans = plans_of_flags(args)?;
+fn plan(args: &SimulateArgs, trials: &[Trial]) -> anyhow::Result<Vec<Plan>> {
+    let mut plans = Vec::new();
+    for trial in trials {
+        plans.push(plan_one(args, None, trial.scenario()?));
+    }
+
     let mut problems = Vec::new();
     for file in files(&args.files)? {
         match Scenario::load_with(&file, &|trace| traces::read(trace, &args.reading)) {
@@ -201,20 +241,6 @@ fn plan(args: &SimulateArgs) -> anyhow::Result<Vec<Plan>> {
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
     for Plan { scenario, .. } in &plans {
         scenario.notes().iter().for_each(|text| note(&format!("{}: {text}", scenario.name)));
-    }
-    Ok(plans)
-}
-
-/// A plan for each limit of `--limit`.
-fn plans_of_flags(args: &SimulateArgs) -> anyhow::Result<Vec<Plan>> {
-    let setup = Setup::uniform(args.nodes.map(usize::from), args.latency)?;
-    let mut plans = Vec::new();
-    args.limit.iter().flat_map(|flag| &flag.warnings).for_each(|warning| note(warning));
-    for rule in args.limit.iter().flat_map(|flag| &flag.limits).map(|limit| limit.rule()) {
-        let has_rate = !rule.rate().is_fixed() && !rule.is_concurrency();
-        ensure!(has_rate, "limit {}: a simulation without a file needs a rate like 100/s", rule.limit());
-        let scenario = setup.overloading(ScenarioLimit::like(rule, Vec::new())?, OVERLOAD_DURATION);
-        plans.push(plan_one(args, None, scenario));
     }
     Ok(plans)
 }
@@ -255,6 +281,10 @@ fn plan_one(args: &SimulateArgs, file: Option<PathBuf>, scenario: Scenario) -> P
     if strategies.is_empty() {
         strategies.clone_from(&scenario.strategies);
     }
+    if args.shows_few() && !args.uses_all_results() {
+        strategies.retain(|strategy| limits::is_shown(strategy.name));
+    }
+
     let first = args.seed.unwrap_or(scenario.seed);
     // --seed without --seeds runs only that seed
     let count = args.seeds.unwrap_or(if args.seed.is_some() { 1 } else { scenario.seeds });

@@ -84,6 +84,15 @@ pub fn parse_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
     Ok(flag)
 }
 
+/// Like [`parse_limits`], for commands that need no name. A first limit without one, like `100/s:200`, is called `api`.
+///
+/// # Errors
+/// [`LimitFlagError`], which says what is allowed.
+pub fn parse_unnamed_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
+    let has_name = text.split_once('=').is_some_and(|(name, _)| !name.contains(','));
+    if has_name { parse_limits(text) } else { parse_limits(&format!("api={text}")) }
+}
+
 /// The help text of `--limit`. It is made from the values that [`parse_limits`] accepts.
 #[must_use]
 pub fn limit_flag_help() -> String {

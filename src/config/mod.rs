@@ -48,7 +48,7 @@ pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
 pub use limit_change::{LegacyChange, limit_of_change};
 pub(crate) use limit_difference::limit_difference;
-pub use limit_flag::{LimitFlag, LimitFlagError, limit_flag_help, parse_limits};
+pub use limit_flag::{LimitFlag, LimitFlagError, limit_flag_help, parse_limits, parse_unnamed_limits};
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
 pub use memcached::{MemcachedSection, MemcachedTls};

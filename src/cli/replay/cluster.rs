@@ -19,6 +19,7 @@ use super::results::{AccuracyResults, ClusterResults, Results, format_time};
 use super::route::{Names, Routed};
 use super::sorted::{self, LoggedCheck};
 use super::timeline::BUSIEST_SECONDS;
+use crate::cli::simulate::limits::adopt_times;
 use crate::cli::terminal_text::counted;
 use crate::config::Config;
 
@@ -41,11 +42,7 @@ pub(super) fn setup(
     }
     let nodes = args.nodes.map(usize::from).or((logged_nodes > 0).then_some(logged_nodes));
     let mut setup = Setup::uniform(nodes, args.latency).context("the log names too many nodes; give --nodes")?;
-    if let Some(cluster) = &config.cluster {
-        setup.nodes.gossip_interval = cluster.gossip_interval;
-        setup.nodes.stale_after = cluster.stale_after;
-        setup.nodes.forget_after = cluster.forget_after;
-    }
+    adopt_times(&mut setup, config);
     Ok(Some(setup))
 }
 

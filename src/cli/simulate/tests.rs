@@ -134,3 +134,55 @@ fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     let args = Line::try_parse_from(["simulate", empty.path().to_str().unwrap()]).unwrap().args;
     assert!(run(&args, &mut Vec::new()).unwrap_err().to_string().contains("no scenario in this directory"));
 }
+
+/// Runs the command without a scenario. Returns its output with single spaces.
+fn without_file(flags: &str) -> String {
+    let args = Line::try_parse_from(["simulate"].into_iter().chain(flags.split(' '))).unwrap().args;
+    let mut out = Vec::new();
+    let exit = run(&args, &mut out).unwrap();
+
+    let out = Vec::from_iter(str::from_utf8(&out).unwrap().split_whitespace()).join(" ");
+    assert_eq!(exit, Exit::Ok, "{out}");
+    out
+}
+
+/// The number after each `start`.
+fn numbers_after(out: &str, start: &str) -> Vec<f64> {
+    out.split(start).skip(1).map(|rest| rest.split(' ').next().unwrap().replace(',', "").parse().unwrap()).collect()
+}
+
+#[test]
+fn a_limit_alone_tells_five_strategies_apart_and_the_files_keep_all() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = without_file(&format!("--limit 100/s --out {}", directory.path().display()));
+    assert!(out.contains("static the limit divided by") && !out.contains("oracle"), "{out}");
+    assert!(without_file("--limit api=10/s --all").contains("oracle"));
+
+    let results = outcome::read(&directory.path().join("results.json")).unwrap();
+    let of = |name, measure| results.iter().find(|run| run.strategy == name).unwrap().measures.value(measure).unwrap();
+    assert_eq!(results.len(), strategy::ALL.len());
+    assert!(of("static", "utilisation_percent") < 75.0 && of("bounded", "utilisation_percent") > 95.0, "{out}");
+    assert!(of("gossip", "overshoot") > 5.0 && of("strict", "overshoot") == 0.0, "{out}");
+}
+
+#[test]
+fn a_crash_shows_that_continue_denies_fewer_requests() {
+    let out = without_file("--limit 20/s --crash");
+    let denied = numbers_after(&out, "their limit are denied ");
+    assert!(out.contains(r#"With accuracy = "bounded" and on_partition = "continue""#), "{out}");
+    assert!(denied[0] > 100.0 && denied[1] < denied[0] / 5.0, "{out}");
+}
+
+#[test]
+fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("spillgate.toml");
+    let limits = "[[limit]]\nname = 'web'\nrate = '20/s'\n[[limit]]\nname = 'jobs'\nconcurrency = 2";
+    fs::write(directory.path().join("secret"), "a secret").unwrap();
+    fs::write(&file, format!("[cluster]\nsecret_file = 'secret'\non_partition = 'continue'\n{limits}")).unwrap();
+
+    let out = without_file(&format!("--config {} --partition", file.display()));
+    let overshoot = numbers_after(&out, "gets at most ");
+    assert!(out.contains(r#"With your accuracy = "bounded" and on_partition = "continue""#), "{out}");
+    assert!(overshoot.len() == 2 && overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");
+}

@@ -249,7 +249,7 @@ fn read_side(value: &toml::de::DeValue<'_>, nodes: &Nodes) -> Option<Vec<Endpoin
     found.map(|all| all.concat())
 }
 
-fn pairs(from: &[Endpoint], to: &[Endpoint]) -> Vec<(Endpoint, Endpoint)> {
+pub(super) fn pairs(from: &[Endpoint], to: &[Endpoint]) -> Vec<(Endpoint, Endpoint)> {
     from.iter().flat_map(|a| to.iter().filter(move |b| *b != a).map(move |b| (*a, *b))).collect()
 }
 

@@ -49,6 +49,16 @@ impl ScenarioLimit {
         Self::new(rule.limit(), spec, overrides, max_overshoot)
     }
 
+    /// The same limit with another `on_partition`.
+    ///
+    /// # Errors
+    /// The limit does not allow that choice.
+    pub fn with_on_partition(mut self, on_partition: OnPartition) -> Result<Self, LimitError> {
+        self.spec.choose_on_partition(on_partition);
+        self.limit = Limit::new(&self.name, self.spec.clone(), &self.overrides)?;
+        Ok(self)
+    }
+
     /// Says which of its keys have no effect.
     pub(super) fn note(&self) -> Option<String> {
         let name = &self.name;

@@ -13,6 +13,7 @@
 //! ```
 
 mod billing;
+mod built_in;
 mod bursts;
 mod events;
 mod expect;
@@ -37,6 +38,7 @@ use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Table, shorten, suggestion};
 
 pub use billing::{Action, BILLED_LIMIT, Billing};
+pub use built_in::Fault;
 pub use bursts::Burst;
 pub use events::{EventKind, LinkChange, LinkState, TimedEvent};
 pub use expect::Expect;

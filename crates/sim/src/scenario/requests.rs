@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use spillgate_core::limit::{COST_MAX, KEY_BYTES_MAX, Rule};
+use spillgate_core::limit::{COST_MAX, KEY_BYTES_MAX};
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Table, shorten};
 
@@ -70,23 +70,6 @@ impl Workload {
             wait: Nanos::ZERO,
             lasts: None,
             retry: None,
-        }
-    }
-
-    /// One key that asks for twice what `rule` allows in `duration`. Under a large limit, requests cost more than one
-    /// token, so that a run stays short.
-    pub(super) fn overload(rule: &Rule, key: KeyIndex, nodes: &Nodes, duration: Nanos) -> Self {
-        const REQUESTS_MAX: f64 = 100_000.0;
-        let seconds = duration.as_secs_f64();
-        let tokens = 2.0 * (rule.capacity() as f64 + rule.rate().per_second() * seconds);
-        let cost = ((tokens / REQUESTS_MAX).ceil() as u64).clamp(1, rule.capacity().clamp(1, COST_MAX));
-        Self {
-            rate: (tokens / cost as f64).min(10.0 * REQUESTS_MAX) / seconds,
-            shape: Shape::Steady,
-            nodes: zipf(nodes.all.len(), 1.0),
-            keys: KeyChoice { first: key, count: 1, skew: 0.0 },
-            cost: Cost::OneOf(vec![cost]),
-            ..Self::recorded(Vec::new(), nodes, duration)
         }
     }
 
@@ -496,7 +479,7 @@ fn read_node_choice(table: &Table<'_>, nodes: &Nodes) -> NodeChoice {
     }
 }
 
-fn zipf(nodes: usize, skew: f64) -> NodeChoice {
+pub(super) fn zipf(nodes: usize, skew: f64) -> NodeChoice {
     NodeChoice::Weighted((1..=nodes).map(|rank| crate::math::power(rank as f64, -skew)).collect())
 }
 

@@ -108,19 +108,6 @@ impl Setup {
         self.clone().scenario(duration, vec![limit], keys, vec![workload])
     }
 
-    /// A scenario in which one key asks for twice what `limit` allows in `duration`, mostly at the first nodes.
-    #[must_use]
-    pub fn overloading(&self, limit: ScenarioLimit, duration: Nanos) -> Scenario {
-        let mut keys = Keys::default();
-        let workload = Workload::overload(limit.own_rule(), keys.one("k"), &self.nodes, duration);
-        let question = format!(
-            "What happens on {}, if one key asks for twice what {} allows in {duration}, and some nodes get most of it?",
-            self.description,
-            limit.own_rule().rate()
-        );
-        Scenario { question, ..self.clone().scenario(duration, vec![limit], keys, vec![workload]) }
-    }
-
     /// A scenario with the name of its first limit, and with defaults for all that is not given.
     pub(super) fn scenario(
         self,

@@ -1,0 +1,107 @@
+//! The scenarios that need only a limit: a busy key, a crash and a partition.
+
+use spillgate_core::limit::{COST_MAX, Rule};
+use spillgate_core::time::Nanos;
+
+use super::events::pairs;
+use super::requests::zipf;
+use super::{
+    Burst, Cost, EventKind, KeyChoice, Keys, LinkChange, LinkState, Scenario, ScenarioLimit, Setup, Shape, TimedEvent,
+    Workload,
+};
+
+const OVERLOAD_DURATION: Nanos = Nanos::from_secs(10);
+/// A fault begins at the first time, and lasts until the run ends at the second.
+const FAULT_AT: Nanos = Nanos::from_secs(2);
+const FAULT_DURATION: Nanos = Nanos::from_secs(30);
+/// Under a large limit, requests cost more than one token, so that a workload has about this many at most.
+const REQUESTS_MAX: f64 = 100_000.0;
+/// The number of ordinary users during a fault, and the part of their limit that they ask for.
+const USERS: u32 = 20;
+const USERS_LOAD: f64 = 0.8;
+
+/// What goes wrong in a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The last node dies.
+    Crash,
+    /// Half of the nodes, rounded down, lose the others and any central store.
+    Partition,
+}
+
+impl Setup {
+    /// A scenario in which one key asks for twice what `limit` allows, in bursts and mostly at the first node.
+    #[must_use]
+    pub fn overloading(&self, limit: ScenarioLimit) -> Scenario {
+        let mut keys = Keys::default();
+        let even = self.flood(limit.own_rule(), &mut keys, OVERLOAD_DURATION);
+        let burst = Burst { requests: (even.rate as u32 / 4).clamp(1, 1000), within: Nanos::from_millis(20), batch: 1 };
+        let workload = Workload { nodes: zipf(self.nodes.all.len(), 3.0), burst, ..even };
+
+        let question = format!(
+            "What happens on {}, if one key asks for twice what {} allows in {OVERLOAD_DURATION}, in bursts and mostly at \
+             one node?",
+            self.description,
+            limit.own_rule().rate()
+        );
+        Scenario { question, ..self.clone().scenario(OVERLOAD_DURATION, vec![limit], keys, vec![workload]) }
+    }
+
+    /// A scenario with a `fault`. Some users keep `limit`, and one key asks for twice as much.
+    #[must_use]
+    pub fn failing(&self, limit: ScenarioLimit, fault: Fault) -> Scenario {
+        let rule = limit.own_rule();
+        let mut keys = Keys::default();
+        let flood = self.flood(rule, &mut keys, FAULT_DURATION);
+
+        let allowed = (rule.rate().per_second() * FAULT_DURATION.as_secs_f64()).max(rule.capacity() as f64);
+        let users = KeyChoice { first: keys.range("user", USERS), count: USERS, skew: 0.0 };
+        let users =
+            Workload { name: "users".to_owned(), ..self.steady(rule, users, USERS_LOAD * allowed, FAULT_DURATION) };
+
+        let (name, words, what) = match fault {
+            Fault::Crash => ("crash", "a node dies", EventKind::Crash(self.nodes.all.len() - 1, None)),
+            Fault::Partition => ("partition", "the network splits in two", EventKind::Links(self.split(), None)),
+        };
+        let question = format!(
+            "What happens on {} in {FAULT_DURATION}, if {words} after {FAULT_AT}? {USERS} users ask for {} % of {}, and one \
+             key for twice the limit.",
+            self.description,
+            100.0 * USERS_LOAD,
+            rule.rate()
+        );
+
+        Scenario {
+            name: format!("{}-{name}", limit.name()),
+            question,
+            events: vec![TimedEvent { at: FAULT_AT, what }],
+            ..self.clone().scenario(FAULT_DURATION, vec![limit], keys, vec![flood, users])
+        }
+    }
+
+    fn split(&self) -> LinkChange {
+        let all = Vec::from_iter(0..=self.nodes.store());
+        let (few, rest) = all.split_at(self.nodes.all.len() / 2);
+        let links = [pairs(few, rest), pairs(rest, few)].concat();
+        LinkChange { label: "partition".to_owned(), links, how: LinkState::Cut }
+    }
+
+    /// One key that asks for twice what `rule` allows in `duration`.
+    fn flood(&self, rule: &Rule, keys: &mut Keys, duration: Nanos) -> Workload {
+        let allowed = rule.capacity() as f64 + rule.rate().per_second() * duration.as_secs_f64();
+        self.steady(rule, KeyChoice { first: keys.one("k"), count: 1, skew: 0.0 }, 2.0 * allowed, duration)
+    }
+
+    /// Keys that each ask for so many `tokens` in `duration`, at random nodes.
+    fn steady(&self, rule: &Rule, keys: KeyChoice, tokens: f64, duration: Nanos) -> Workload {
+        let tokens = tokens * f64::from(keys.count);
+        let cost = ((tokens / REQUESTS_MAX).ceil() as u64).clamp(1, rule.capacity().clamp(1, COST_MAX));
+        Workload {
+            rate: (tokens / cost as f64).min(10.0 * REQUESTS_MAX) / duration.as_secs_f64(),
+            shape: Shape::Steady,
+            keys,
+            cost: Cost::OneOf(vec![cost]),
+            ..Workload::recorded(Vec::new(), &self.nodes, duration)
+        }
+    }
+}
