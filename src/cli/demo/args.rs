@@ -1,12 +1,13 @@
 //! The arguments of `spillgate demo`.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
-use spillgate_core::rate::Rate;
+use spillgate_core::limit::{Algorithm, OnPartition, RuleSpec};
 use spillgate_core::time::Nanos;
 
 use super::Plan;
 use crate::cli::{Exit, duration};
+use crate::config::parse_unnamed_limits;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,22 +24,23 @@ pub struct DemoArgs {
     /// How many nodes to start. Each is a process with free ports on the loopback interface.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub nodes: u16,
-    /// The limit that all nodes share.
-    #[arg(long, value_name = "RATE", default_value = "1000/s")]
-    pub limit: Rate,
+    /// The limit that all nodes share: a rate, or a token bucket as for `spillgate serve`.
+    #[arg(long, value_name = "[NAME=]RATE[:BURST][,KEY=VALUE]", default_value = "1000/s", value_parser = limit)]
+    pub limit: RuleSpec,
     /// Capacity of a full bucket in tokens [default: the limit's tokens].
     #[arg(long, value_name = "TOKENS", value_parser = clap::value_parser!(u64).range(1..))]
     pub burst: Option<u64>,
-    /// How exactly the nodes enforce the limit.
-    #[arg(long, value_enum, default_value_t = AccuracyName::Bounded)]
-    pub accuracy: AccuracyName,
+    /// How exactly the nodes enforce the limit [default: bounded].
+    #[arg(long, value_enum)]
+    pub accuracy: Option<AccuracyName>,
     /// Request rate as a multiple of the limit. The first node gets most of the requests.
     #[arg(long, value_name = "TIMES", default_value = "3", value_parser = load)]
     pub load: f64,
     /// How long to send requests.
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = run_time)]
     pub run_for: Nanos,
-    /// Kill the node b after a third of the time, and start it again after another third.
+    /// Kill the node b after a third of the time, and start it again after another third. Unless the limit is strict, it gets
+    /// `on_partition=continue`.
     #[arg(long)]
     pub crash: bool,
     /// Leave the nodes running, and print commands to try on them.
@@ -69,25 +71,45 @@ impl AccuracyName {
     }
 }
 
+impl DemoArgs {
+    fn plan(&self) -> Plan {
+        let accuracy = self.accuracy.map_or(self.limit.accuracy.as_str(), AccuracyName::as_str);
+        let recommended = if self.crash && accuracy != "strict" { OnPartition::Continue } else { OnPartition::Share };
+        Plan {
+            nodes: usize::from(self.nodes),
+            rate: self.limit.rate,
+            burst: self.burst.or(self.limit.burst).unwrap_or(self.limit.rate.tokens()),
+            accuracy,
+            on_partition: self.limit.chosen_on_partition().unwrap_or(recommended),
+            load: self.load,
+            run_for: self.run_for.into(),
+            crash: self.crash,
+            stay: self.stay,
+        }
+    }
+}
+
 pub(in crate::cli) fn run(args: &DemoArgs) -> anyhow::Result<Exit> {
     if args.crash {
         ensure!(args.nodes >= 2, "--crash needs --nodes 2 or more, so that a node survives");
         ensure!(args.run_for >= Nanos::from_secs(3), "--crash needs --for 3s or more, to start the node again");
     }
 
-    let plan = Plan {
-        nodes: usize::from(args.nodes),
-        rate: args.limit,
-        burst: args.burst.unwrap_or(args.limit.tokens()),
-        accuracy: args.accuracy.as_str(),
-        load: args.load,
-        run_for: args.run_for.into(),
-        crash: args.crash,
-        stay: args.stay,
-    };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(super::run(&plan))?;
+    runtime.block_on(super::run(&args.plan()))?;
     Ok(Exit::Ok)
+}
+
+fn limit(text: &str) -> anyhow::Result<RuleSpec> {
+    let limits = parse_unnamed_limits(text)?.limits;
+    let [limit] = &limits[..] else { bail!("the demo runs one limit") };
+
+    let spec = limit.rule().spec();
+    ensure!(
+        spec.algorithm == Algorithm::TokenBucket,
+        "the demo runs a token bucket; `spillgate simulate` takes any algorithm"
+    );
+    Ok(spec.clone())
 }
 
 fn load(text: &str) -> Result<f64, String> {
@@ -118,9 +140,24 @@ mod tests {
     #[test]
     fn the_defaults_are_those_of_the_manual() {
         let args = parsed(&[]).unwrap();
-        assert_eq!((args.nodes, args.limit.to_string().as_str(), args.burst), (3, "1000/s", None));
-        assert_eq!((args.accuracy.as_str(), args.load, args.run_for), ("bounded", 3.0, Nanos::from_secs(10)));
+        assert_eq!((args.nodes, args.limit.rate.to_string().as_str(), args.burst), (3, "1000/s", None));
+        assert_eq!((args.plan().accuracy, args.load, args.run_for), ("bounded", 3.0, Nanos::from_secs(10)));
         assert!(!args.stay);
+    }
+
+    #[test]
+    fn a_limit_may_have_a_name_and_options_and_only_a_strict_one_keeps_its_share_in_a_crash() {
+        for (limit, burst, accuracy, on_partition) in [
+            ("1,000/s", 1000, "bounded", OnPartition::Continue),
+            ("api=1000/s:50,on_partition=share", 50, "bounded", OnPartition::Share),
+            ("1000/s,accuracy=strict", 1000, "strict", OnPartition::Share),
+        ] {
+            let plan = parsed(&["--crash", "--limit", limit]).unwrap().plan();
+            assert_eq!(
+                (plan.rate.tokens(), plan.burst, plan.accuracy, plan.on_partition),
+                (1000, burst, accuracy, on_partition)
+            );
+        }
     }
 
     #[test]

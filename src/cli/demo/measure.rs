@@ -51,6 +51,8 @@ pub struct Verdict {
     pub overshoot: f64,
     /// The tokens granted, divided by those that one central bucket would have granted for the same requests.
     pub utilisation: f64,
+    /// How many more tokens that bucket would have granted.
+    pub unused: u64,
 }
 
 /// Measures how far the allowed requests exceed the limit.
@@ -119,6 +121,12 @@ impl Measure {
         &self.by_node
     }
 
+    /// The tokens that one bucket has left `at` that time, after the grants so far.
+    #[must_use]
+    pub fn left(&self, at: Duration) -> f64 {
+        (self.burst - self.admitted.clone().drained(at)).max(0.0)
+    }
+
     /// Tokens beyond the limit so far, at the worst moment.
     #[must_use]
     pub const fn overshoot(&self) -> f64 {
@@ -143,6 +151,7 @@ impl Measure {
             offered: sent.len() as u64,
             admitted,
             overshoot: self.overshoot,
+            unused: oracle_admitted.saturating_sub(admitted),
             utilisation: if oracle_admitted == 0 { 1.0 } else { admitted as f64 / oracle_admitted as f64 },
         }
     }

@@ -12,6 +12,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use spillgate_core::limit::OnPartition;
 use spillgate_core::rate::Rate;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
@@ -20,7 +21,7 @@ use crash::Crash;
 use load::Load;
 use measure::Measure;
 use nodes::Nodes;
-use table::COLUMNS_MAX;
+use table::{COLUMNS_MAX, Mark};
 
 /// The settings of a demonstration.
 #[derive(Clone, Debug)]
@@ -33,6 +34,8 @@ pub struct Plan {
     pub burst: u64,
     /// The limit's accuracy, as in the configuration.
     pub accuracy: &'static str,
+    /// What a node does while a peer is silent.
+    pub on_partition: OnPartition,
     /// The request rate as a multiple of the limit.
     pub load: f64,
     /// How long to send requests.
@@ -115,7 +118,7 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
     let mut measure = Measure::new(plan.rate, plan.burst, plan.nodes);
     let mut load = Load::start(plan, &nodes.addresses());
     let seconds = plan.run_for.as_secs().max(1);
-    let mut before = vec![0; plan.nodes];
+    let mut before = Mark::of(&measure, Duration::ZERO);
     let mut crash = plan.crash.then(|| Crash::during(seconds));
     for second in 1..=seconds {
         let until = start + plan.run_for.mul_f64(second as f64 / seconds as f64);
@@ -129,18 +132,17 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
             load.collect(Instant::now(), &mut measure).await?;
         }
 
-        let age = nodes.longest_update_age().await?;
-        writeln!(out, "{}", table::row(plan, second, &measure, &before, age))?;
+        let after = Mark::of(&measure, start.elapsed());
+        writeln!(out, "{}", table::row(plan, second, &before, &after))?;
         if let Some(event) = event {
             writeln!(out, "  -- {event}")?;
         }
         out.flush()?;
-        before = measure.admitted_by_node().to_vec();
+        before = after;
         sleep_until(until).await;
     }
 
     load.finish(&mut measure).await?;
-    let verdict = measure.verdict();
     if measure.unsent() > 0 {
         writeln!(
             out,
@@ -154,15 +156,7 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
         )?;
     }
 
-    let per_cent = 100.0 * verdict.overshoot / plan.burst as f64;
-    writeln!(
-        out,
-        "\nadmitted {} of {} offered, overshoot {:.1} tokens ({per_cent:.2} %), utilisation {:.1} %",
-        verdict.admitted,
-        verdict.offered,
-        verdict.overshoot,
-        100.0 * verdict.utilisation,
-    )?;
+    writeln!(out, "\n{}", table::conclusion(plan, measure.verdict()))?;
     out.flush().context("cannot print")
 }
 

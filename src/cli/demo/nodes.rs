@@ -97,7 +97,7 @@ impl Nodes {
     async fn meet(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         for node in &self.nodes {
-            while self.heard(node).await.len() + 1 < self.nodes.len() || !ready(node).await {
+            while self.heard(node).await + 1 < self.nodes.len() || !ready(node).await {
                 if Instant::now() > deadline {
                     bail!("the daemons did not find one another within {} s", START_TIMEOUT.as_secs());
                 }
@@ -107,19 +107,10 @@ impl Nodes {
         Ok(())
     }
 
-    /// For each peer that `node` considers alive: the time since its last message, in milliseconds.
-    async fn heard(&self, node: &Node) -> Vec<f64> {
-        let Ok(cluster) = client(node.http).read::<responses::Cluster>("/v1/cluster").await else { return Vec::new() };
-        cluster.peers().filter(|peer| peer.is(PeerState::Alive)).filter_map(|peer| peer.news_age_ms).collect()
-    }
-
-    /// The longest time since any node last heard from a peer; `None` for a single node.
-    pub(super) async fn longest_update_age(&self) -> anyhow::Result<Option<Duration>> {
-        let mut slowest: Option<f64> = None;
-        for node in &self.nodes {
-            slowest = self.heard(node).await.into_iter().chain(slowest).reduce(f64::max);
-        }
-        Ok(slowest.map(|ms| Duration::from_secs_f64(ms / 1e3)))
+    /// How many peers `node` considers alive.
+    async fn heard(&self, node: &Node) -> usize {
+        let Ok(cluster) = client(node.http).read::<responses::Cluster>("/v1/cluster").await else { return 0 };
+        cluster.peers().filter(|peer| peer.is(PeerState::Alive) && peer.news_age_ms.is_some()).count()
     }
 
     /// Stops all daemons and waits until they have exited.
@@ -174,11 +165,12 @@ fn config(plan: &Plan, name: &str, seed: Option<SocketAddr>) -> String {
     );
     format!(
         "[node]\nid = {name:?}\n\n[http]\nlisten = \"127.0.0.1:0\"\n\n{}[[limit]]\nname = \"demo\"\nrate = \"{}\"\n\
-         burst = {}\naccuracy = {:?}\n",
+         burst = {}\naccuracy = {:?}\non_partition = {:?}\n",
         if plan.nodes > 1 { cluster.as_str() } else { "" },
         plan.rate,
         plan.burst,
         plan.accuracy,
+        plan.on_partition.as_str(),
     )
 }
 

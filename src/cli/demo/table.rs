@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::measure::Measure;
+use spillgate_core::limit::OnPartition;
+
+use super::measure::{Measure, Verdict};
 use super::nodes::node_name;
 use super::{Plan, load};
 
@@ -18,10 +20,11 @@ pub(super) fn introduction(plan: &Plan) -> String {
     let offered = if offered > load * rate.per_second() { format!("{offered:.0}/s") } else { format!("{load} x that") };
     let share = 100.0 * load::shares(*nodes)[0];
     let first = node_name(0);
+    let setting = if plan.crash { format!(", on_partition = {:?}", plan.on_partition.as_str()) } else { String::new() };
     let mut text = format!(
-        "{nodes} daemons hold {rate} together (burst {burst}, accuracy {accuracy}); {offered} is offered over HTTP, \
-         {share:.0} % of it to {first}"
+        "{nodes} nodes share {rate} (burst {burst}, accuracy {accuracy}{setting}).\n{offered} is offered over HTTP, {share:.0} % of it to {first}."
     );
+
     let peers = *nodes as u64 - 1;
     if *accuracy == "bounded" && peers > 0 && *burst < SMALL * (peers + 1) {
         text += &format!(
@@ -29,7 +32,7 @@ pub(super) fn introduction(plan: &Plan) -> String {
              {peers}. --accuracy strict exceeds none."
         );
     }
-    if plan.crash && *accuracy != "gossip" {
+    if plan.crash && *accuracy != "gossip" && plan.on_partition == OnPartition::Share {
         text += "\n\nA killed node's share stays unused. When it is back, the nodes can grant those tokens, up to the burst.";
     }
     text
@@ -43,11 +46,9 @@ pub(super) fn legend(plan: &Plan) -> String {
         ("s", "seconds since the start"),
         (&names, "requests that each node allowed in that second"),
         ("total", "requests that all nodes allowed in that second"),
-        ("limit", "what the limit allows in that second: the rate, and in the first second also the burst"),
-        ("overshoot", "tokens beyond the limit, at the worst moment so far"),
-        ("update age", "the longest time since a node last heard from another"),
+        ("limit", "the most that the limit allowed then: its rate, and the tokens left from before"),
     ];
-    lines.map(|(column, meaning)| format!("  {column:<10} {meaning}\n")).concat()
+    lines.map(|(column, meaning)| format!("  {column:<7} {meaning}\n")).concat()
 }
 
 pub(super) fn header(plan: &Plan) -> String {
@@ -58,13 +59,27 @@ pub(super) fn header(plan: &Plan) -> String {
     if plan.nodes > COLUMNS_MAX {
         text += &format!("{:>8} ", "others");
     }
-    text + &format!("{:>8} {:>8} {:>10} {:>10}", "total", "limit", "overshoot", "update age")
+    text + &format!("{:>8} {:>8}", "total", "limit")
 }
 
-/// The row for one second. `before` is what each node had allowed until then, and `age` the longest time since a node
-/// last heard from another.
-pub(super) fn row(plan: &Plan, second: u64, measure: &Measure, before: &[u64], age: Option<Duration>) -> String {
-    let admitted: Vec<u64> = measure.admitted_by_node().iter().zip(before).map(|(now, then)| now - then).collect();
+/// The state between two rows.
+pub(super) struct Mark {
+    at: Duration,
+    /// What each node has allowed so far.
+    admitted: Vec<u64>,
+    /// The tokens that are left of the limit.
+    left: f64,
+}
+
+impl Mark {
+    pub(super) fn of(measure: &Measure, at: Duration) -> Self {
+        Self { at, admitted: measure.admitted_by_node().to_vec(), left: measure.left(at) }
+    }
+}
+
+/// The row for one second.
+pub(super) fn row(plan: &Plan, second: u64, before: &Mark, after: &Mark) -> String {
+    let admitted: Vec<u64> = after.admitted.iter().zip(&before.admitted).map(|(now, then)| now - then).collect();
     let mut text = format!("{second:>4} ");
     for n in admitted.iter().take(COLUMNS_MAX) {
         text += &format!("{n:>8} ");
@@ -72,23 +87,43 @@ pub(super) fn row(plan: &Plan, second: u64, measure: &Measure, before: &[u64], a
     if plan.nodes > COLUMNS_MAX {
         text += &format!("{:>8} ", admitted[COLUMNS_MAX..].iter().sum::<u64>());
     }
+
     let total: u64 = admitted.iter().sum();
-    let seconds = plan.run_for.as_secs_f64() / plan.run_for.as_secs().max(1) as f64;
-    let limit = plan.rate.per_second() * seconds + if second == 1 { plan.burst as f64 } else { 0.0 };
+    let limit = before.left + plan.rate.per_second() * after.at.saturating_sub(before.at).as_secs_f64();
     // a rate below one token per second would otherwise be shown as 0
     let digits = usize::from(plan.rate.per_second() < 10.0);
-    let age = age.map_or_else(|| "-".to_owned(), |age| format!("{:.1} ms", age.as_secs_f64() * 1e3));
-    text + &format!("{total:>8} {limit:>8.digits$} {:>10.1} {age:>10}", measure.overshoot())
+    text + &format!("{total:>8} {limit:>8.digits$}")
+}
+
+/// The last line, with both errors of the cluster.
+pub(super) fn conclusion(plan: &Plan, verdict: Verdict) -> String {
+    let Verdict { offered, admitted, overshoot, unused, utilisation } = verdict;
+    format!(
+        "allowed {admitted} of {offered}; beyond the limit: {overshoot:.0} ({:.2} % of the burst); left unused: {unused} ({:.1} %)",
+        100.0 * overshoot / plan.burst as f64,
+        100.0 * (1.0 - utilisation).max(0.0)
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::demo::measure::Sample;
 
     fn plan(rate: &str, nodes: usize, load: f64) -> Plan {
         let rate: spillgate_core::rate::Rate = rate.parse().unwrap();
         let run_for = Duration::from_secs(10);
-        Plan { nodes, rate, burst: rate.tokens(), accuracy: "bounded", load, run_for, crash: false, stay: false }
+        Plan {
+            nodes,
+            rate,
+            burst: rate.tokens(),
+            accuracy: "bounded",
+            on_partition: OnPartition::Share,
+            load,
+            run_for,
+            crash: false,
+            stay: false,
+        }
     }
 
     #[test]
@@ -96,12 +131,21 @@ mod tests {
         for nodes in [1, 3, 20] {
             let plan = plan("1000/s", nodes, 3.0);
             let (legend, header) = (legend(&plan), header(&plan));
-            for column in
-                header.replace("update age", "update").split_whitespace().filter(|c| c.len() > 1 && *c != "others")
-            {
+            for column in header.split_whitespace().filter(|c| c.len() > 1 && *c != "others") {
                 assert!(legend.lines().any(|line| line.trim_start().starts_with(column)), "{column}: {legend}");
             }
         }
+    }
+
+    #[test]
+    fn the_limit_of_a_row_includes_the_tokens_left_from_before() {
+        let plan = plan("100/s", 1, 3.0);
+        let mut measure = Measure::new(plan.rate, plan.burst, 1);
+        let at = Duration::from_secs(1);
+        (0..70).for_each(|_| measure.take(Sample { node: 0, sent: at, answered: at, allowed: true }));
+
+        let row = row(&plan, 2, &Mark::of(&measure, at), &Mark::of(&measure, 2 * at));
+        assert_eq!(Vec::from_iter(row.split_whitespace()), ["2", "0", "0", "130"]);
     }
 
     #[test]

@@ -20,16 +20,16 @@ impl Verdict {
         assert_eq!(outcome.code, 0, "{outcome:?}");
         let line = outcome.out.lines().last().unwrap();
         let read = || {
-            let (admitted, rest) = line.strip_prefix("admitted ")?.split_once(" of ")?;
-            let (offered, rest) = rest.split_once(" offered, overshoot ")?;
-            let (tokens, rest) = rest.split_once(" tokens (")?;
-            let (overshoot, rest) = rest.split_once(" %), utilisation ")?;
+            let (admitted, rest) = line.strip_prefix("allowed ")?.split_once(" of ")?;
+            let (offered, rest) = rest.split_once("; beyond the limit: ")?;
+            let (tokens, rest) = rest.split_once(" (")?;
+            let (overshoot, rest) = rest.split_once(" % of the burst); left unused: ")?;
             tokens.parse::<f64>().ok()?;
             Some(Self {
                 admitted: admitted.parse().ok()?,
                 offered: offered.parse().ok()?,
                 overshoot_percent: overshoot.parse().ok()?,
-                utilisation_percent: rest.strip_suffix(" %")?.parse().ok()?,
+                utilisation_percent: 100.0 - rest.split_once(" (")?.1.strip_suffix(" %)")?.parse::<f64>().ok()?,
             })
         };
         read().unwrap_or_else(|| panic!("the last line is {line:?} of\n{}", outcome.out))
@@ -73,7 +73,7 @@ async fn five_nodes_hold_one_limit() {
 async fn a_signal_stops_the_demo_and_all_its_daemons() {
     for (signal, more) in [(Signal::INT, "--stay"), (Signal::TERM, "--stay"), (Signal::HUP, "--load=2")] {
         let mut running = Running::start(&["--for", "60s", more]);
-        running.read_to("update age").await;
+        running.read_to("total    limit").await;
         let children = running.children();
         assert_eq!(children.iter().filter(|pid| runs(**pid)).count(), 3, "{children:?}");
         assert_eq!(running.end(signal).await, Some(0));
@@ -90,7 +90,7 @@ async fn next_row(running: &mut Running) -> Vec<u64> {
 #[tokio::test]
 async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its_restart() {
     let mut running = Running::start(&["--crash", "--for", "24s", "--limit", "100/s"]);
-    running.read_to("update age").await;
+    running.read_to("total    limit").await;
     let before = running.children();
 
     running.read_to("-- b is killed").await;
