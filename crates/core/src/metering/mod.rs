@@ -17,7 +17,7 @@
 //! - A *top-up* is extra tokens for one key in one period. An *import* raises a key's usage to what another system has
 //!   counted.
 //!
-//! [`crate::crdt`] defines *run*, *cell*, *update* and *base usage*.
+//! `crdt` defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;
 mod periods;

@@ -94,7 +94,7 @@ impl Entry {
     /// usage now. `of` is the rule that `level` was counted under.
     ///
     /// Does nothing if the key is metered, or was metered under `of`. Such a key keeps that usage among its ended
-    /// periods, see [`Self::follow_return`].
+    /// periods, see `metering/clock.rs`.
     pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
         level.roll(of, now);
         let is_either_metered = self.rule.is_metered() || of.is_metered();

@@ -25,7 +25,7 @@ impl Table {
         self.usage_saved.load(Relaxed) > 0
     }
 
-    /// Begins to track which metered keys change, for [`Shard::take_unsaved`].
+    /// Begins to track which metered keys change, for [`MeteredKeys::take_unsaved`].
     pub(crate) fn track_usage(&self) {
         for mut shard in self.each_shard() {
             shard.metering.unsaved.is_tracked = true;
