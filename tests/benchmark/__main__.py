@@ -25,6 +25,7 @@ import neighbours
 import network
 import nodes
 import page
+import peers
 import replay
 import scripts
 import settings
@@ -36,6 +37,7 @@ from host import Setup, machine, run
 MODULES = (
     network,
     neighbours,
+    peers,
     checks,
     clients,
     core,
@@ -63,6 +65,7 @@ NEED_ONLY_THE_DAEMON = {
     "neighbours",
     "network",
     "nodes",
+    "peers",
     "replay",
     "settings",
     "usage",
