@@ -23,13 +23,16 @@ LOGIN = limit("login", "5/15m", 'accuracy = "strict"')
 class Daemon(Server):
     """A spillgate. Only one thread at a time may send it requests."""
 
-    def __init__(self, setup: Setup, directory: Path, settings: str, core: int | None, on_disk: bool) -> None:
+    def __init__(
+        self, setup: Setup, directory: Path, settings: str, core: int | None, on_disk: bool, name: str = ""
+    ) -> None:
         self.http, self.resp = free_port(), free_port()
+        name = name or f"n{self.http}"
         self.unix = directory / f"{self.http}.sock"
         self.connection = http.client.HTTPConnection("127.0.0.1", self.http, timeout=60)
         file = directory / f"{self.http}.toml"
         file.write_text(
-            f'[node]\nid = "n{self.http}"\nmax_keys = {max(1_000_000, 2 * setup.customers)}\n'
+            f'[node]\nid = "{name}"\nmax_keys = {max(1_000_000, 2 * setup.customers)}\n'
             f'[http]\nlisten = "127.0.0.1:{self.http}"\nunix = "{self.unix}"\n'
             f'[resp]\nlisten = "127.0.0.1:{self.resp}"\n{settings}'
         )
@@ -110,8 +113,9 @@ class Fleet:
         for daemon in [self.start(f'{cluster}listen = "{address}"\n', None) for address in addresses]:
             daemon.wait_until(daemon.is_ready)
 
-    def start(self, settings: str, core: int | None) -> Daemon:
-        self.nodes.append(self.stack.enter_context(Daemon(self.setup, self.directory, settings, core, self.on_disk)))
+    def start(self, settings: str, core: int | None, name: str = "") -> Daemon:
+        daemon = Daemon(self.setup, self.directory, settings, core, self.on_disk, name)
+        self.nodes.append(self.stack.enter_context(daemon))
         return self.nodes[-1]
 
     def running(self) -> list[Daemon]:
