@@ -19,12 +19,12 @@ fn log_end(peer: &ReplicaId, cause: EndCause) {
         EndCause::Silence => "forget_after has passed",
         EndCause::TooFewShares => "fewer than half of the members could use a share until the next recount",
         EndCause::OverdueRecount => "a recount has been due for forget_after",
-        EndCause::EndedByPeer => "another member has ended it, and logs why",
-        EndCause::Gone => "it has left, stepped out or restarted",
+        EndCause::EndedByPeer { .. } => "another node has ended this membership, and logs why",
+        EndCause::Gone => "it has left or restarted",
         EndCause::UnknownToOtherSide => "this node joins a cluster that does not know it",
     };
 
-    if matches!(cause, EndCause::Gone | EndCause::UnknownToOtherSide) {
+    if matches!(cause, EndCause::Gone | EndCause::EndedByPeer { is_heard: true } | EndCause::UnknownToOtherSide) {
         tracing::info!(%peer, why, "peer is no member any more");
     } else {
         tracing::warn!(%peer, why, "peer was silent for too long and is forgotten: the other nodes divide what is left of the limits");

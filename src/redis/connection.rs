@@ -20,8 +20,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The shortest timeout for a reply. It is longer than callers wait, because a late reply still says what Redis
 /// counted.
 const RESPONSE_LEAST: Duration = Duration::from_secs(10);
-/// The shortest time for which a report waits for its reply.
-const REPORT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The shortest time for which a sync waits for its reply.
+const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The timeout for a reply, as a multiple of the time that callers wait.
 const RESPONSE_TIMEOUTS: u32 = 4;
 /// The most requests that wait for replies at once.
@@ -133,9 +133,9 @@ fn words(reply: Value) -> Result<Vec<String>, RedisError> {
 }
 
 impl Target {
-    /// How long a report waits for its reply. No request waits for a report.
-    pub(super) fn report_timeout(&self) -> Duration {
-        self.timeout.max(REPORT_TIMEOUT_MIN)
+    /// How long a sync waits for its reply. No request waits for a sync.
+    pub(super) fn sync_timeout(&self) -> Duration {
+        self.timeout.max(SYNC_TIMEOUT_MIN)
     }
 
     /// How many queries may be under way before pipelines send no more. The others' requests need room too.

@@ -1,6 +1,6 @@
 //! Lets Redis decide in place of the nodes. Each request that reads or changes a count runs in a script. The node then
 //! makes the same change to its own counters, so that every token counts once, even when the decider changes. If Redis
-//! is slow, down, full or returns nonsense, the node decides, and reports to Redis afterwards.
+//! is slow, down, full or returns nonsense, the node decides, and syncs Redis afterwards.
 //!
 //! This module only carries messages. [`spillgate_core::node::Store`] decides what is sent, and what follows from a reply.
 

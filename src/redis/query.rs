@@ -247,7 +247,7 @@ impl Session {
                 }
             }
             // the reply counts even if it comes later
-            let _ = timeout_at(deadline, self.report(&granted)).await;
+            let _ = timeout_at(deadline, self.sync(&granted)).await;
         }
         Some(replies)
     }

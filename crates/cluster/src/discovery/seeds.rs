@@ -167,7 +167,8 @@ fn dialable(all: &[SocketAddr], local: SocketAddr) -> Outcome {
 }
 
 /// The addresses of all seeds, for choosing a route to them. Those of names come last, and have no loopback address:
-/// Debian gives a machine's own name the address 127.0.1.1.
+/// Debian gives a machine's own name the address 127.0.1.1. A literal address counts even if it is isolated, as
+/// the node's own address in a VPN can be.
 pub(crate) async fn route_targets(seeds: &[String]) -> Vec<SocketAddr> {
     let literal = seeds.iter().filter_map(|seed| seed.parse().ok());
     let lookups: JoinSet<_> = seeds.iter().cloned().map(|seed| async move { resolve(&seed).await }).collect();

@@ -59,9 +59,12 @@ pub enum EndCause {
     TooFewShares,
     /// It was silent, and a recount was due for `forget_after`.
     OverdueRecount,
-    /// It was silent, and a peer has ended it first.
-    EndedByPeer,
-    /// It has left, stepped out or begun another run.
+    /// Another node has ended it first, or it has stepped out.
+    EndedByPeer {
+        /// Whether this node has not missed it so far.
+        is_heard: bool,
+    },
+    /// It has left, or begun another run.
     Gone,
     /// This node joins the other side of a partition, which does not know the member.
     UnknownToOtherSide,

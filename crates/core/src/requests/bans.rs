@@ -136,7 +136,7 @@ impl DenialCounter {
 
 /// Resets a key's counter of denials, which has the id `id`.
 ///
-/// A node with peers passes `reset_stage` (see `reset.rs`), and reports the reset to them. A node without peers passes
+/// A node with peers passes `reset_stage` (see `crdt/reset.rs`), and reports the reset to them. A node without peers passes
 /// `None`.
 pub(crate) fn forget_denials(shard: &mut Shard, id: KeyId, reset_stage: Option<Nanos>, now: Now) {
     let Some(entry) = shard.find(id, now) else { return };

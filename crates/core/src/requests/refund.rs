@@ -216,7 +216,7 @@ impl Limiter {
 
     /// Gives a key of a rate limit all its tokens back.
     ///
-    /// `stage` is the length of the stages in which a node forgets a reset (see `reset.rs`), or `None` for a node
+    /// `stage` is the length of the stages in which a node forgets a reset (see `crdt/reset.rs`), or `None` for a node
     /// without peers.
     pub(crate) fn reset(
         &self,

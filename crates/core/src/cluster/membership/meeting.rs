@@ -110,19 +110,20 @@ impl Membership {
     fn note_ended_in(&mut self, theirs: &List, now: Instant) {
         for (node, peer) in self.peers.iter().filter(|(node, peer)| theirs.has_ended(node, peer.status.run)) {
             let number = peer.status.run;
-            let was_silent =
-                theirs.run(node) == Some(Run { number, state: RunState::Silent }) && !self.is_heard(peer, now);
-            self.events.push(Event::ended(
-                node,
-                number,
-                if was_silent { EndCause::EndedByPeer } else { EndCause::Gone },
-            ));
+            let cause = if theirs.run(node) == Some(Run { number, state: RunState::Silent }) {
+                EndCause::EndedByPeer { is_heard: self.is_heard(peer, now) }
+            } else {
+                EndCause::Gone
+            };
+            self.events.push(Event::ended(node, number, cause));
         }
     }
 
     /// Begins a new run without a table. `list` is the list of the side that this node joins. `saved` is the wall-clock
     /// time at which the counts that this node brings along were current.
     pub fn rejoin(&mut self, list: &List, saved: WallNanos, now: Instant) {
+        self.note_ended_in(list, now);
+
         let known = list.run(&self.me).map_or(0, |run| run.number);
         let mut ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
         // Some peers on this node's old side have runs that the other side doesn't know. Their tables lack the other

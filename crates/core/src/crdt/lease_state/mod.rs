@@ -11,7 +11,7 @@
 //! the lease's state, which is called *booking* it. The keeper is the granting node, or another member while that node
 //! is silent or gone.
 //!
-//! This module has the types that callers and messages use. The module `leasing` keeps a node's leases.
+//! This module has the types that callers and messages use. The module `requests::leases` keeps a node's leases.
 
 mod bookings;
 mod record;

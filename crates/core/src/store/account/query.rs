@@ -136,7 +136,7 @@ impl Account {
         query.merged = self.pending.merged.clone();
         if self.imports.sync_as == SyncAs::AddedTokens && self.pending.merged.is_empty() {
             // The store adds at most the imported tokens, and stops at the node's total before refunds. Peers may have
-            // yet to report their refunds, so only a count above that total is sure to include the import.
+            // yet to sync their refunds, so only a count above that total is sure to include the import.
             query.least = own.missing_before_refunds;
             query.most_added = Some(self.imports.raised.unsigned_abs());
         }

@@ -206,7 +206,7 @@ impl AtStore<'_> {
         let level = meter.level(rule, whole, now);
         let rest = whole - self.0.slice.capacity(rule);
         // For a fast bucket, the store's level may cancel a debt of the slice but adds no tokens to it. After an
-        // outage, the store's bucket looks full until the peers have reported their grants.
+        // outage, the store's bucket looks full until the peers have synced their grants.
         let least = if is_fast_bucket(rule) { (level - rest).min(Amount::ZERO) } else { level - rest };
         // a peer without a share pays its grants as a debt, which only a fast bucket refills by itself
         let is_whole = rest == Amount::ZERO && is_fast_bucket(rule);

@@ -289,12 +289,12 @@ mod tests {
         (entry, rule)
     }
 
-    /// The members drop the cells of a run that has left. If such a cell grew later, they would take it for a new one
-    /// and count all its tokens again.
     fn received(cell: Cell) -> Received {
         Received { update: CellUpdate { cell, ..CellUpdate::default() }, complete: 0, timing: Timing::Open, debtors: 2 }
     }
 
+    /// The members drop the cells of a run that has left. If such a cell grew later, they would take it for a new one
+    /// and count all its tokens again.
     #[test]
     fn a_run_that_has_left_counts_in_new_cells() {
         let ((mut entry, _), mut serial) = (monthly(), 0);
