@@ -34,6 +34,8 @@ pub(super) fn introduction(plan: &Plan) -> String {
     }
     if plan.crash && *accuracy != "gossip" && plan.on_partition == OnPartition::Share {
         text += "\n\nA killed node's share stays unused. When it is back, the nodes can grant those tokens, up to the burst.";
+    } else if plan.crash && plan.on_partition == OnPartition::Continue {
+        text += "\n\nThe others take over a killed node's share. They can exceed the limit a little until it is back.";
     }
     text
 }
