@@ -47,7 +47,7 @@ fn may_be_virtual(mesh: &Mesh, seed: SocketAddr) -> bool {
         _ if seed.ip().is_loopback() => false,
         Some(DialFailure::Myself) => seed != mesh.hello.address,
         // this node's own port may be tied to a node that is gone
-        Some(DialFailure::Silent(_)) => mesh.peers_up() == 0,
+        Some(DialFailure::Silent(_)) => true,
         Some(DialFailure::Refused(_)) | None => false,
     };
     has_led_elsewhere || is_suspect
