@@ -17,12 +17,16 @@ async fn the_debt_at_an_old_node_takes_no_tokens_from_a_new_one() {
     let [old, new] = &nodes[..] else { unreachable!() };
 
     assert_eq!(old.check("k", 10_000).await["allowed"], true);
+    // A grant that the old node reports only after the change looks like a charge under the new rate, which never lapses.
+    until("the new node knows of the grant", async || new.level("k").await < 60_000.0).await;
+
     change(new, "PUT", "/v1/limits/api", json!({"rate": "60/h", "accuracy": "strict"})).await;
     until("both nodes have the debt", async || old.level("k").await < 0.0 && new.level("k").await < 0.0).await;
     until("the debt lapses at the new node", async || new.level("k").await > 59.0).await;
 
     for _ in 0..20 {
         assert_eq!(old.check("k", 1).await["allowed"], false);
-        assert_eq!(new.check("k", 1).await["allowed"], true);
+        let response = new.check("k", 1).await;
+        assert_eq!(response["allowed"], true, "{response} {}", new.get("/v1/keys/api/k").await);
     }
 }
