@@ -149,7 +149,7 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
 
     let key = entry.key;
     let own = entry.levels(now).own;
-    if entry.has_no_such_debt(ask.need, now) {
+    if entry.refuses_debt(ask.need, now) {
         return KeyItem::Nothing { left: own.max(-DEBT_MAX) };
     }
 

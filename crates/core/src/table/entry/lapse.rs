@@ -44,11 +44,18 @@ impl Entry {
         self.lapse().map_or(Amount::ZERO, |lapse| lapse.tokens)
     }
 
-    /// Whether a peer's `need` is for a debt that has lapsed here. A node of 0.6.0 keeps such a debt, and would pay it with
-    /// the tokens of all nodes. No request alone needs more than the whole bucket.
-    pub fn has_no_such_debt(&self, need: Amount, now: Now) -> bool {
+    /// Whether a peer's `need` is for a debt that this node must not pay. No request alone needs more than the whole bucket.
+    pub fn refuses_debt(&self, need: Amount, now: Now) -> bool {
         let whole = self.rule.whole();
-        !self.rule.algorithm().windowed() && !whole.covers(need) && whole.covers(self.missing(now))
+        if self.rule.algorithm().windowed() || whole.covers(need) {
+            return false;
+        }
+
+        // A node of 0.6.0 keeps a debt that has lapsed here, and would pay it with the tokens of all nodes.
+        let has_lapsed = whole.covers(self.missing(now));
+        // A share that is on its way when the debt lapses stays empty. A part of a token is not worth that risk.
+        let awaits_lapse = self.lapse().is_some() && self.slice.level(&self.rule, now) < Amount::TOKEN;
+        has_lapsed || awaits_lapse
     }
 
     /// The same part lapses of what each slice lacks. So it does not matter how the slices have passed the debt around.
