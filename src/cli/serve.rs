@@ -64,6 +64,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE", env = "SPILLGATE_READ_TOKEN_FILE")]
     pub read_token_file: Option<PathBuf>,
     /// UDP address for the other nodes [default: [::]:8471].
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets belong to an IPv6 address in the help")]
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_CLUSTER_LISTEN", value_parser = address)]
     pub cluster_listen: Option<SocketAddr>,
     /// Address at which the other nodes reach this one [default: derived from the listening address].
