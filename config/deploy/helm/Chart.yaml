@@ -2,6 +2,6 @@ apiVersion: v2
 name: spillgate
 description: A distributed rate limiter, with one limit over all its pods
 type: application
-version: 0.6.0
-appVersion: 0.6.0
+version: 0.7.0
+appVersion: 0.7.0
 kubeVersion: ">=1.26.0-0"
