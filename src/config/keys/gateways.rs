@@ -84,12 +84,7 @@ pub(super) static RULE: &[Key] = &[
          take 500 or more for an outage.",
     )
     .defaults_to("429"),
-    key(
-        "deny_body",
-        Kind::Text,
-        "The body of a denial, up to 8192 bytes. Replace NGINX's script of version 0.5.0 first: it lets a request pass \
-         if the denial has a body. Default: none.",
-    ),
+    key("deny_body", Kind::Text, "The body of a denial, up to 8192 bytes. Default: none."),
     key("deny_content_type", Kind::Text, "The media type of deny_body.").defaults_to("\"text/plain; charset=utf-8\""),
     key(
         "cors_origins",
