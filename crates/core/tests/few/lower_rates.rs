@@ -53,6 +53,31 @@ fn old_usage_lapses_at_all_nodes_whenever_they_hear_of_it() {
 }
 
 #[test]
+fn a_slow_link_during_the_lapse_loses_no_tokens() {
+    let per_hour = RuleSpec::new(Algorithm::TokenBucket, "60/h".parse().unwrap());
+    let per_hour = Limit::new("api", RuleSpec { accuracy: Accuracy::Strict, ..per_hour }, &[]).unwrap();
+    let per_hour = Limits::new([per_hour]).unwrap();
+
+    for link in [(0, 1), (1, 0)] {
+        for lead in (100..2000).step_by(100).map(Nanos::from_millis) {
+            let cluster = &mut Cluster::new(2, &per_minute(6000));
+            let lapse_at = cluster.now.plus(Nanos::from_secs(15));
+            assert!(cluster.take(0, 1500).allowed);
+            cluster.pass(Nanos::SECOND);
+            (0..2).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(per_hour.clone(), now)));
+
+            cluster.pass(lapse_at.since(cluster.now).since(lead));
+            cluster.late = Some(link);
+            cluster.pass(lead.plus(Nanos::from_millis(300)));
+            cluster.late = None;
+
+            cluster.pass(Nanos::from_secs(3));
+            assert_eq!(cluster.drain(&[0, 1], 100), 60, "{link:?} is slow from {lead} before the lapse");
+        }
+    }
+}
+
+#[test]
 fn neither_a_restart_nor_a_new_member_brings_the_debt_back() {
     let cluster = &mut Cluster::new(1, &per_minute(6000));
     let used_at = cluster.now;
