@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::model::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, OnPartition, RuleSpec};
+use crate::model::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, OnPartition, Rule, RuleSpec};
 use crate::model::time::{Instant, Nanos};
 
 /// The longest time for which a [guest](ClusterSummary::is_guest) lets a request wait for borrowed tokens, unless
@@ -78,7 +78,7 @@ pub struct ClusterSummary {
     pub stale_after: u8,
     /// What this node has learned since its start.
     pub knowledge: Knowledge,
-    /// The default of the rules that choose none, see [`Rule::on_partition`](crate::model::limit::Rule::on_partition).
+    /// The default of the rules that choose none, see [`Rule::on_partition`].
     pub on_partition: OnPartition,
 }
 
@@ -100,6 +100,12 @@ impl ClusterSummary {
     #[must_use]
     pub const fn is_ready(self) -> bool {
         self.has_share || self.has_lender
+    }
+
+    /// Whether the nodes grant a dead member's tokens under `rule`, so that their slices no longer bound their grants.
+    #[inline]
+    pub(crate) fn continues(self, rule: &Rule) -> bool {
+        self.has_dead && rule.on_partition(self.on_partition) == OnPartition::Continue
     }
 
     /// Whether the node may grant now, and can get tokens.

@@ -9,6 +9,7 @@ use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 use crate::escrow::policy::Ask;
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef};
+use crate::gossip::replication::Sender;
 use crate::metering::{Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
@@ -207,7 +208,8 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                return replication.handle_update(PeerRef { peers, index: peer }, shard, of, count, now, cover_debt);
+                let sender = Sender { peer: PeerRef { peers, index: peer }, cluster: limiter.summary().get() };
+                return replication.handle_update(sender, shard, of, count, now, cover_debt);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {

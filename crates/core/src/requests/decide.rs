@@ -43,7 +43,7 @@ pub(super) fn decide(
     if summary.silent > 0 && rule.on_partition(summary.on_partition) == OnPartition::Deny {
         return Err(Reason::Partition);
     }
-    if entry.is_used_up(levels, need, now) {
+    if entry.is_used_up(levels, need, now, summary) {
         return Err(Reason::OverLimit);
     }
     // The reserve is also checked against the whole limit. The slice holds back only its own part of the reserve, and
@@ -110,8 +110,7 @@ fn decide_beyond_slice(
         return Ok(levels.own.min(need));
     }
 
-    let ignores_partition = summary.has_dead && rule.on_partition(summary.on_partition) == OnPartition::Continue;
-    if ignores_partition && levels.total >= amount {
+    if summary.continues(rule) && levels.total >= amount {
         // With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers. The slice pays
         // only what it has.
         return Ok(levels.own.clamp(Amount::ZERO, need));

@@ -185,7 +185,7 @@ impl Limiter {
         let silent = if summary.silent > 0 { now.at.since(self.summary.heard_all()) } else { Nanos::ZERO };
         if entry.capacity() == rule.whole() && own > Nanos::ZERO {
             // this node has the whole share, so the peers have no tokens to give
-            return own.max(entry.used_up_for(need, now));
+            return own.max(entry.used_up_for(need, now, summary));
         }
 
         let together = entry.wait_for_level(all, now);
@@ -201,7 +201,7 @@ impl Limiter {
         let trip = summary.trip();
         // If this slice already holds enough, its refill is not what the request waits for. Only the estimate for the
         // whole limit applies then.
-        let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now)) };
+        let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now, summary)) };
         own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
     }
 }

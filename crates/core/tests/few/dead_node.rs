@@ -1,7 +1,8 @@
-//! Compares counts that include denied requests with those of one central counter, while a node is dead.
+//! Compares grants and counts with those of one central limiter, while a node is dead.
 
 use spillgate_core::decision::{Check, LimitRef};
-use spillgate_core::limit::{Algorithm, Limit, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, RuleSpec};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, RuleSpec};
+use spillgate_core::node::Attempt;
 use spillgate_core::time::Nanos;
 
 use crate::nodes::Cluster;
@@ -47,5 +48,50 @@ fn random_counts_beside_a_dead_node_take_only_what_a_central_counter_would() {
             assert_eq!(cluster.take(1 - i, 0).used, central, "{default:?}, after {decision:?}");
         }
         assert!(granted as f64 <= TOKENS as f64 * (1.0 + MAX_OVERSHOOT_DEFAULT), "{granted} under {default:?}");
+    });
+}
+
+/// So many `survivors` grant the tokens of one dead node under a token bucket.
+fn continuing(survivors: usize, rate: &str, accuracy: Accuracy) -> Cluster {
+    let mut spec = RuleSpec { accuracy, ..RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap()) };
+    spec.choose_on_partition(OnPartition::Continue);
+    let mut cluster = Cluster::new(survivors + 1, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+
+    cluster.crash(survivors);
+    cluster.pass(Nanos::from_secs(2));
+    cluster
+}
+
+#[test]
+fn a_slice_grants_no_tokens_that_a_continuing_peer_has_granted() {
+    let mut cluster = continuing(2, "60/m", Accuracy::default());
+    assert!(cluster.take(0, 60).allowed);
+    cluster.pass(Nanos::from_millis(500));
+
+    assert_eq!(cluster.drain(&[1], 60), 0);
+}
+
+#[test]
+fn random_floods_beside_a_dead_node_get_the_rate_of_one_central_bucket() {
+    spillgate_seeds::run(1..40, |seed| {
+        let survivors = 2 + seed as usize % 5;
+        let accuracy = [Accuracy::Strict, Accuracy::default()][seed as usize % 2];
+        let mut cluster = continuing(survivors, "1000/s", accuracy);
+        cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let start = cluster.now;
+        let mut granted = 0;
+
+        while cluster.now.since(start) < Nanos::from_secs(10) {
+            for i in 0..survivors {
+                let cost = 1 + cluster.chance(30) as u64;
+                let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
+                let decision = cluster.call(i, |node, now, _| node.check(&check, now, Attempt::First)).unwrap();
+                granted += if decision.allowed { cost } else { 0 };
+            }
+            cluster.pass(Nanos::from_millis(10));
+        }
+
+        let central = 1000 + cluster.now.since(start).as_millis_ceil();
+        assert!(granted.abs_diff(central) < central / 40, "{granted} in place of {central} under {accuracy:?}");
     });
 }

@@ -4,11 +4,19 @@ use crdts::Dot;
 
 use super::{Replication, has_announcement, metering, reset_stage};
 use crate::cluster::membership::{Membership, Peer};
+use crate::cluster::summary::ClusterSummary;
 use crate::crdt::{CellUpdate, RunIndex};
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
 use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Now};
 use crate::table::{Entry, Received, Shard, Timing};
+
+/// The peer that has sent an update, and the state of the cluster in which it grants.
+#[derive(Clone, Copy)]
+pub struct Sender<'p> {
+    pub peer: PeerRef<'p>,
+    pub cluster: ClusterSummary,
+}
 
 impl Replication {
     /// Merges a cell that a peer has reported for a key. `key` has the peer's rule, and `shard` is the key's shard.
@@ -18,13 +26,14 @@ impl Replication {
     /// Unless the key is metered, its place is its own entry, and it is merged under the peer's rule if `is_after_reset`.
     pub fn handle_update(
         &mut self,
-        from: PeerRef<'_>,
+        sender: Sender<'_>,
         shard: &mut Shard,
         key: RuledKey<'_>,
         update: CellUpdate,
         now: Now,
         visit: impl FnOnce(&mut Entry),
     ) -> bool {
+        let from = sender.peer;
         let Some((member, received)) = self.accept(from, update) else { return false };
         let place = metering::place_of(shard, from.link(), key, &received.update, now);
 
@@ -36,7 +45,8 @@ impl Replication {
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
         if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
-            entry.merge(&received, &rule, now);
+            let continues = sender.cluster.continues(&entry.rule);
+            entry.merge(&Received { continues, ..received }, &rule, now);
         }
         metering::after_merge(entry, &place);
         visit(entry);
@@ -68,7 +78,7 @@ impl Replication {
         self.runs.note(update.cell.run, update.cell.report);
 
         let timing = membership.closed_for(member).map_or(Timing::Open, Timing::PeerClosed);
-        Some((member, Received { update, complete, timing, debtors: from.peers.debtors() }))
+        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), continues: false }))
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.

@@ -170,7 +170,13 @@ impl Replication {
             let is_new_run = complete == 0;
             let of = if is_new_run { entry.stay_since(began, Numbered { rule: &of, ..stay }) } else { Arc::clone(&of) };
             if !has_missed_reset || entry.cancelled_until(&of, count.cell.part, now) <= began {
-                let received = Received { update: count, complete, timing: Timing::Open, debtors: peers.debtors() };
+                let received = Received {
+                    update: count,
+                    complete,
+                    timing: Timing::Open,
+                    debtors: peers.debtors(),
+                    continues: false,
+                };
                 entry.merge(&received, &of, now);
             }
         }

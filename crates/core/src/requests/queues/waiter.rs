@@ -275,7 +275,7 @@ impl Waiter {
         let heard = summary.members.saturating_sub(summary.silent);
         let is_in_reach = all <= rule.whole().scaled(heard.into(), summary.members.max(1).into());
         let together = if is_in_reach { entry.wait_for_level(all, now) } else { Nanos::MAX };
-        let soonest = refilled_in.min(together).max(entry.used_up_for(Amount::tokens(check.cost), now));
+        let soonest = refilled_in.min(together).max(entry.used_up_for(Amount::tokens(check.cost), now, summary));
         if soonest > self.deadline().since(now.at) {
             return None;
         }

@@ -5,6 +5,7 @@
 //! slightly too low, see `Use::apply`.
 
 use super::{AtStore, Entry, Flag, Levels};
+use crate::cluster::summary::ClusterSummary;
 use crate::crdt::{CellUpdate, Counted};
 use crate::escrow::Step;
 use crate::escrow::policy::overshoot_max;
@@ -118,21 +119,23 @@ impl Entry {
     /// Whether the whole limit has too few tokens left for `need`, even allowing for the level's error. The request can
     /// then be denied, whatever the slices hold.
     #[inline]
-    pub fn is_used_up(&self, levels: Levels, need: Amount, now: Now) -> bool {
-        !levels.total.covers(need) && !(levels.total + self.doubt(now)).covers(need)
+    pub fn is_used_up(&self, levels: Levels, need: Amount, now: Now, summary: ClusterSummary) -> bool {
+        !levels.total.covers(need) && !(levels.total + self.doubt(now, summary)).covers(need)
     }
 
     /// The time until [`Self::is_used_up`] is false.
-    pub fn used_up_for(&self, need: Amount, now: Now) -> Nanos {
-        self.wait_for_level(need - self.doubt(now), now)
+    pub fn used_up_for(&self, need: Amount, now: Now, summary: ClusterSummary) -> Nanos {
+        self.wait_for_level(need - self.doubt(now, summary), now)
     }
 
     /// The tolerance by which the slice may grant beyond the level, because the level may be too low.
     ///
     /// The tolerance is zero while the key recovers from a real debt. One slice is then in debt while the others still
-    /// hold tokens, and only the level keeps those from being granted.
-    fn doubt(&self, now: Now) -> Amount {
-        if self.cold().is_some_and(|cold| now.at < cold.owes_until) { Amount::ZERO } else { error_max(&self.rule) }
+    /// hold tokens, and only the level keeps those from being granted. The same holds while the nodes continue without
+    /// a dead member, because a peer may have granted this slice's tokens.
+    fn doubt(&self, now: Now, summary: ClusterSummary) -> Amount {
+        let owes = self.cold().is_some_and(|cold| now.at < cold.owes_until);
+        if owes || summary.continues(&self.rule) { Amount::ZERO } else { error_max(&self.rule) }
     }
 
     /// Checks whether a bucket's level is in a real debt, which overdrafts and late updates can't explain. If so, the

@@ -9,11 +9,15 @@ use super::{Entry, Timing};
 use crate::crdt::{Cell, CellUpdate};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
-use crate::model::time::Now;
+use crate::model::time::{Nanos, Now};
 
 /// An update is ignored if its part of the window is more than this many parts in the future, because the sender's
 /// clock must be wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
+
+/// While nodes continue, a bucket keeps a further debt of this time's refill. Without a bound, all grants of a
+/// partition's other side would become a debt when the partition ends.
+const OVERLAP_MAX: Nanos = Nanos::from_secs(2);
 
 /// A peer's update, with what this node knows of its sender.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +28,8 @@ pub struct Received {
     pub timing: Timing,
     /// How many nodes may have granted beyond their slices.
     pub debtors: u16,
+    /// Whether the nodes also grant a dead member's tokens, which no slice pays for.
+    pub continues: bool,
 }
 
 impl Entry {
@@ -32,7 +38,7 @@ impl Entry {
     /// An update for a part of the window that has expired is ignored.
     /// One for a future part changes the level only when that part begins.
     pub fn merge(&mut self, received: &Received, peers_rule: &Arc<Rule>, now: Now) {
-        let Received { ref update, complete, timing, debtors } = *received;
+        let Received { ref update, complete, timing, .. } = *received;
         if let Some(cold) = self.cold_if_any() {
             cold.reset.note_carrier(update);
         }
@@ -78,11 +84,7 @@ impl Entry {
 
         if part <= present {
             if is_bucket {
-                let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, peers_rule, debtors);
-                // the floor follows from the peer's level, which comes without the tokens that will lapse
-                let floor = used.floor.map(|floor| floor - self.lapsing());
-                self.apply(Use { floor, ..used }, timing, now);
-                self.follow_lapse_of_peer(update, peers_rule, used.amount, now);
+                self.merge_into_bucket(amount, received, peers_rule, now);
             } else {
                 self.apply(Use { part, amount, floor: None }, timing, now);
             }
@@ -90,5 +92,20 @@ impl Entry {
                 self.metered().pay_for_base(amount, now);
             }
         }
+    }
+
+    /// Subtracts the `amount` that an update adds from a bucket's level.
+    #[inline]
+    fn merge_into_bucket(&mut self, amount: Amount, received: &Received, peers_rule: &Rule, now: Now) {
+        let Received { ref update, timing, debtors, continues, .. } = *received;
+        let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, peers_rule, debtors);
+
+        // Nodes that continue grant the same tokens until they hear of each other. If the floor forgave that debt, each
+        // of them would grant the whole rate.
+        let overlap = if continues { self.rule.fill().refilled(self.rule.whole(), OVERLAP_MAX) } else { Amount::ZERO };
+        // the floor follows from the peer's level, which comes without the tokens that will lapse
+        let floor = used.floor.map(|floor| floor - self.lapsing() - overlap);
+        self.apply(Use { floor, ..used }, timing, now);
+        self.follow_lapse_of_peer(update, peers_rule, used.amount, now);
     }
 }

@@ -290,7 +290,13 @@ mod tests {
     }
 
     fn received(cell: Cell) -> Received {
-        Received { update: CellUpdate { cell, ..CellUpdate::default() }, complete: 0, timing: Timing::Open, debtors: 2 }
+        Received {
+            update: CellUpdate { cell, ..CellUpdate::default() },
+            complete: 0,
+            timing: Timing::Open,
+            debtors: 2,
+            continues: false,
+        }
     }
 
     /// The members drop the cells of a run that has left. If such a cell grew later, they would take it for a new one
