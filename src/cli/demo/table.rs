@@ -22,7 +22,7 @@ pub(super) fn introduction(plan: &Plan) -> String {
     let first = node_name(0);
     let setting = if plan.crash { format!(", on_partition = {:?}", plan.on_partition.as_str()) } else { String::new() };
     let mut text = format!(
-        "{nodes} nodes share {rate} (burst {burst}, accuracy {accuracy}{setting}).\n{offered} is offered over HTTP, {share:.0} % of it to {first}."
+        "{nodes} nodes share {rate} (burst {burst}, accuracy {accuracy}{setting}).\n{offered} is offered over HTTP, {share:.0} % of it to node {first}."
     );
 
     let peers = *nodes as u64 - 1;
@@ -94,14 +94,21 @@ pub(super) fn row(plan: &Plan, second: u64, before: &Mark, after: &Mark) -> Stri
     let limit = before.left + plan.rate.per_second() * after.at.saturating_sub(before.at).as_secs_f64();
     // a rate below one token per second would otherwise be shown as 0
     let digits = usize::from(plan.rate.per_second() < 10.0);
-    text + &format!("{total:>8} {limit:>8.digits$}")
+    text += &format!("{total:>8} {limit:>8.digits$}");
+
+    let beyond = total as f64 - limit;
+    if beyond >= 0.5 {
+        text += &format!("   {beyond:.digits$} beyond the limit");
+    }
+    text
 }
 
 /// The last line, with both errors of the cluster.
 pub(super) fn conclusion(plan: &Plan, verdict: Verdict) -> String {
     let Verdict { offered, admitted, overshoot, unused, utilisation } = verdict;
+    let digits = usize::from(overshoot < 10.0);
     format!(
-        "allowed {admitted} of {offered}; beyond the limit: {overshoot:.0} ({:.2} % of the burst); left unused: {unused} ({:.1} %)",
+        "allowed {admitted} of {offered}; beyond the limit at worst: {overshoot:.digits$} ({:.2} % of the burst); left unused: {unused} ({:.1} %)",
         100.0 * overshoot / plan.burst as f64,
         100.0 * (1.0 - utilisation).max(0.0)
     )
@@ -148,6 +155,18 @@ mod tests {
 
         let row = row(&plan, 2, &Mark::of(&measure, at), &Mark::of(&measure, 2 * at));
         assert_eq!(Vec::from_iter(row.split_whitespace()), ["2", "0", "0", "130"]);
+    }
+
+    #[test]
+    fn a_row_names_its_overshoot() {
+        let plan = plan("100/s", 1, 3.0);
+        let mut measure = Measure::new(plan.rate, plan.burst, 1);
+        let before = Mark::of(&measure, Duration::ZERO);
+        let at = Duration::from_secs(1);
+        (0..207).for_each(|_| measure.take(Sample { node: 0, sent: at, answered: at, allowed: true }));
+
+        let row = row(&plan, 1, &before, &Mark::of(&measure, at));
+        assert!(row.ends_with("207      200   7 beyond the limit"), "{row}");
     }
 
     #[test]

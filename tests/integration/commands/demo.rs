@@ -21,7 +21,7 @@ impl Verdict {
         let line = outcome.out.lines().last().unwrap();
         let read = || {
             let (admitted, rest) = line.strip_prefix("allowed ")?.split_once(" of ")?;
-            let (offered, rest) = rest.split_once("; beyond the limit: ")?;
+            let (offered, rest) = rest.split_once("; beyond the limit at worst: ")?;
             let (tokens, rest) = rest.split_once(" (")?;
             let (overshoot, rest) = rest.split_once(" % of the burst); left unused: ")?;
             tokens.parse::<f64>().ok()?;
