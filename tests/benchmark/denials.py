@@ -1,4 +1,4 @@
-"""What the journal of denials costs: CPU time beside another build, and memory in a flood.
+"""The CPU time of allowed and denied checks beside another build, and the journal's memory in a flood.
 
 SPILLGATE_BENCH_BASELINE names that build's daemon.
 """
