@@ -57,12 +57,13 @@ its scenario and breaks no invariant, with 1 if not, and with 2 if a scenario is
 #[command(after_help = EXAMPLES)]
 pub struct SimulateArgs {
     /// Scenario files, or directories whose *.toml files are all run.
-    #[arg(required_unless_present_any = ["limit", "config"], value_name = "FILE")]
+    #[arg(required_unless_present_any = ["limit", "config", "crash", "partition"], value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Without a file: a limit like 100/s, or as for `spillgate serve`.
     #[arg(long, value_name = "[NAME=]RATE[:BURST][,KEY=VALUE]", value_parser = parse_unnamed_limits, conflicts_with = "files")]
     pub limit: Vec<LimitFlag>,
-    /// Without a file: simulate each limit of this configuration at its own rate, without plans and bans.
+    /// Without a file: simulate each limit of this configuration at its own rate, without plans and bans. The variables
+    /// of `spillgate serve` apply.
     #[arg(long, short, value_name = "FILE", conflicts_with = "files")]
     pub config: Option<PathBuf>,
     /// Without a file: kill a node, and say what users lose.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use spillgate_core::limit::{Accuracy, OnPartition, Rule};
+use spillgate_core::limit::{Accuracy, Limit, OnPartition, Rule};
 use spillgate_sim::report::words::{part_of, short, wrapped};
 use spillgate_sim::run::{Options, run_watched};
 use spillgate_sim::scenario::{Fault, Scenario, ScenarioLimit, Setup};
@@ -11,6 +11,7 @@ use spillgate_sim::strategy;
 
 use super::SimulateArgs;
 use crate::cli::output::note;
+use crate::cli::serve::ServeArgs;
 use crate::config::{Config, Overrides};
 
 /// The strategies that are shown unless a flag asks for others.
@@ -44,7 +45,15 @@ pub(super) fn trials(args: &SimulateArgs) -> anyhow::Result<Vec<Trial>> {
         return Ok(Vec::new());
     }
 
-    let config = Config::load(args.config.as_deref(), &Overrides::default())?;
+    let overrides = match args.config {
+        Some(_) => ServeArgs::from_variables()
+            .context("a variable is invalid; `spillgate serve --check` names it")?
+            .overrides(),
+        None => Overrides::default(),
+    };
+    let config = Config::load(args.config.as_deref(), &overrides)?;
+    let default = overrides.on_partition.unwrap_or(config.on_partition());
+
     let mut setup = Setup::uniform(args.nodes.map(usize::from), args.latency)?;
     adopt_times(&mut setup, &config);
 
@@ -58,7 +67,7 @@ pub(super) fn trials(args: &SimulateArgs) -> anyhow::Result<Vec<Trial>> {
 
     let mut trials = Vec::new();
     for rule in rules(args, &config)? {
-        let on_partition = rule.on_partition(config.on_partition());
+        let on_partition = rule.on_partition(default);
         trials.extend(faults.iter().map(|&fault| Trial {
             setup: setup.clone(),
             rule: Arc::clone(&rule),
@@ -81,14 +90,16 @@ pub(in crate::cli) fn adopt_times(setup: &mut Setup, config: &Config) {
 /// The rules of `--limit`, and those of the file's other limits.
 fn rules(args: &SimulateArgs, config: &Config) -> anyhow::Result<Vec<Arc<Rule>>> {
     let has_rate = |rule: &Rule| !rule.rate().is_fixed() && !rule.is_concurrency();
-    args.limit.iter().flat_map(|flag| &flag.warnings).for_each(|warning| note(warning));
+    args.limit.iter().flat_map(|flag| &flag.warnings).chain(&config.limit_warnings).for_each(|warning| note(warning));
     if config.redis.is_some() || config.memcached.is_some() {
-        note("the nodes are simulated without their central store");
+        note("the nodes are simulated as a cluster, without their central store");
     }
 
-    let mut rules = Vec::new();
+    let mut rules: Vec<Arc<Rule>> = Vec::new();
     for rule in args.limit.iter().flat_map(|flag| &flag.limits).map(|limit| limit.rule()) {
         ensure!(has_rate(rule), "limit {}: a simulation without a file needs a rate like 100/s", rule.limit());
+        let is_new = rules.iter().all(|other| other.limit() != rule.limit());
+        ensure!(is_new, "two limits are called {}: give each its own name, like --limit web=100/s", rule.limit());
         rules.push(Arc::clone(rule));
     }
 
@@ -97,14 +108,30 @@ fn rules(args: &SimulateArgs, config: &Config) -> anyhow::Result<Vec<Arc<Rule>>>
             continue;
         }
         if has_rate(limit.rule()) {
+            note_unsimulated(limit);
             rules.push(Arc::clone(limit.rule()));
         } else {
             note(&format!("limit {name} is left out, because it has no rate like 100/s"));
         }
     }
 
-    ensure!(!rules.is_empty(), "the configuration has no limit to simulate: give one like --limit api=100/s");
+    ensure!(!rules.is_empty(), "there is no limit to simulate: give one like --limit api=100/s");
     Ok(rules)
+}
+
+fn note_unsimulated(limit: &Limit) {
+    let rule = limit.rule();
+    let settings = [
+        ("plans", limit.plans().next().is_some()),
+        ("overrides", !limit.overrides().is_empty()),
+        ("ban", rule.spec().ban.is_some()),
+        ("dry run", !rule.spec().enforce),
+    ];
+
+    let names = Vec::from_iter(settings.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name)).join(" and ");
+    if !names.is_empty() {
+        note(&format!("limit {} is simulated without its {names}; `spillgate replay` has all settings", rule.limit()));
+    }
 }
 
 impl Trial {
@@ -138,10 +165,12 @@ impl Trial {
         let lines = [
             format!("With your {}", self.outcome(accuracy, self.on_partition, seed)?),
             format!("With {}", self.outcome(other.0, other.1, seed)?),
+            "Under \"continue\", each side of a partition grants the whole limit. That does not suit logins or paid quotas."
+                .to_owned(),
             format!("After forget_after = \"{forget_after}\", {later} in any case."),
         ];
         Ok(format!(
-            "What a {fault} costs under {}\n{}\n",
+            "What a {fault} costs under {}, with seed {seed}\n{}\n",
             self.rule.limit(),
             lines.map(|line| wrapped("  ", &line)).concat()
         ))

@@ -186,3 +186,26 @@ fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
     assert!(out.contains(r#"With your accuracy = "bounded" and on_partition = "continue""#), "{out}");
     assert!(overshoot.len() == 2 && overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");
 }
+
+#[test]
+fn the_users_in_a_fault_keep_a_small_burst_and_a_sliding_window() {
+    for limit in ["2/s", "10/s:1", "10/s,algorithm=sliding-window"] {
+        let out = without_file(&format!("--limit {limit} --crash --strategy central"));
+        let asked = 20.0 * numbers_after(&out, "each ask for ")[0];
+
+        let (_, advice) = out.split_once("their limit are denied ").unwrap();
+        let (counts, _) = advice.split_once(" requests").unwrap();
+        assert!(numbers_after(counts, " of ")[0] > 0.99 * asked, "{out}");
+    }
+}
+
+#[test]
+fn a_fault_needs_a_limit_and_each_limit_its_own_name() {
+    for (flags, cause) in
+        [("--crash", "no limit to simulate"), ("--limit 5/s --limit 9/s", "two limits are called api")]
+    {
+        let args = Line::try_parse_from(["simulate"].into_iter().chain(flags.split(' '))).unwrap().args;
+        let error = run(&args, &mut Vec::new()).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}

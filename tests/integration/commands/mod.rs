@@ -9,6 +9,7 @@ mod key_files;
 mod messages;
 mod replay;
 mod run;
+mod simulate;
 mod start;
 mod top;
 mod unstartable;

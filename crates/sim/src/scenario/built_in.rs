@@ -6,8 +6,8 @@ use spillgate_core::time::Nanos;
 use super::events::pairs;
 use super::requests::zipf;
 use super::{
-    Burst, Cost, EventKind, KeyChoice, Keys, LinkChange, LinkState, Scenario, ScenarioLimit, Setup, Shape, TimedEvent,
-    Workload,
+    Arrivals, Burst, Cost, EventKind, KeyChoice, Keys, LinkChange, LinkState, NodeChoice, Scenario, ScenarioLimit,
+    Setup, Shape, TimedEvent, Workload,
 };
 
 const OVERLOAD_DURATION: Nanos = Nanos::from_secs(10);
@@ -55,19 +55,18 @@ impl Setup {
         let flood = self.flood(rule, &mut keys, FAULT_DURATION);
 
         let allowed = (rule.rate().per_second() * FAULT_DURATION.as_secs_f64()).max(rule.capacity() as f64);
-        let users = KeyChoice { first: keys.range("user", USERS), count: USERS, skew: 0.0 };
-        let users =
-            Workload { name: "users".to_owned(), ..self.steady(rule, users, USERS_LOAD * allowed, FAULT_DURATION) };
+        let tokens = USERS_LOAD * allowed;
+        let mut workloads = vec![flood];
+        workloads.extend(self.users(rule, &mut keys, tokens));
 
         let (name, words, what) = match fault {
             Fault::Crash => ("crash", "a node dies", EventKind::Crash(self.nodes.all.len() - 1, None)),
             Fault::Partition => ("partition", "the network splits in two", EventKind::Links(self.split(), None)),
         };
         let question = format!(
-            "What happens on {} in {FAULT_DURATION}, if {words} after {FAULT_AT}? {USERS} users ask for {} % of {}, and one \
-             key for twice the limit.",
+            "What happens on {} in {FAULT_DURATION}, if {words} after {FAULT_AT}? {USERS} users each ask for {tokens:.0} \
+             tokens, mostly at one node, and so keep the limit of {}. One key asks for twice the limit.",
             self.description,
-            100.0 * USERS_LOAD,
             rule.rate()
         );
 
@@ -75,8 +74,31 @@ impl Setup {
             name: format!("{}-{name}", limit.name()),
             question,
             events: vec![TimedEvent { at: FAULT_AT, what }],
-            ..self.clone().scenario(FAULT_DURATION, vec![limit], keys, vec![flood, users])
+            ..self.clone().scenario(FAULT_DURATION, vec![limit], keys, workloads)
         }
+    }
+
+    /// Users who each ask for so many `tokens` during a fault, and prefer different nodes. Their requests are evenly spaced,
+    /// so that they keep even a limit with a small burst.
+    fn users(&self, rule: &Rule, keys: &mut Keys, tokens: f64) -> Vec<Workload> {
+        let first = keys.range("user", USERS);
+        let all = self.steady(rule, KeyChoice { first, count: USERS, skew: 0.0 }, tokens, FAULT_DURATION);
+        let nodes = self.nodes.all.len();
+
+        let user = |number: u32| {
+            let mut weights = vec![1.0; nodes];
+            // the first user prefers the node that dies
+            weights[nodes - 1 - number as usize % nodes] = nodes as f64;
+            Workload {
+                name: format!("user {}", number + 1),
+                rate: all.rate / f64::from(USERS),
+                arrivals: Arrivals::Constant,
+                nodes: NodeChoice::Weighted(weights),
+                keys: KeyChoice { first: first + number, count: 1, skew: 0.0 },
+                ..all.clone()
+            }
+        };
+        (0..USERS).map(user).collect()
     }
 
     fn split(&self) -> LinkChange {

@@ -275,8 +275,8 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadTrace<'_>) -> Option<S
         return swarm::read_swarm(name, root);
     }
     if root.has("limit") && !root.has("duration") && !root.has("workload") {
-        let text = "duration and [[workload]] are missing; to try the configuration of a node with a log, run \
-                    `spillgate replay LOG --config FILE`";
+        let text = "duration and [[workload]] are missing; to try the configuration of a node, run \
+                    `spillgate simulate --config FILE` or `spillgate replay LOG --config FILE`";
         root.report("duration", text);
         return None;
     }
