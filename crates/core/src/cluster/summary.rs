@@ -118,6 +118,13 @@ impl ClusterSummary {
         Nanos::from_millis(self.trip_ms.max(1).into())
     }
 
+    /// The usual time until all members that are not silent know of a grant whose report is urgent.
+    pub(crate) fn report_delay(self) -> Nanos {
+        // a tick at the default interval, and as much again for a busy node
+        const UNTIL_SENT: Nanos = Nanos::from_millis(20);
+        UNTIL_SENT.plus(Nanos(self.trip().0 / 2))
+    }
+
     /// Whether some member is too far away to respond within the default wait.
     pub(crate) fn has_far_member(self) -> bool {
         self.trip() > CONFIRM_WAIT_DEFAULT

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::cluster::summary::ClusterSummary;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, validate};
 use crate::model::key::{KeyHash, KeyId};
@@ -116,7 +117,7 @@ impl DenialCounter {
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
         let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
         if let Some(index) = shard.index_of(self.id) {
-            shard.grant(index, 1, Amount::TOKEN, levels, 1, now);
+            shard.grant(index, 1, Amount::TOKEN, levels, ClusterSummary::default(), now);
         }
         shard.note_urgent(self.id);
         levels.remaining() <= 1

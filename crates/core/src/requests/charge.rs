@@ -61,7 +61,7 @@ impl Limiter {
             // still be billed, so the charge is counted under a dry run of that rule.
             let index = shard.locate_under(id, &counting, key, now)?;
             let levels = shard.at(index, now).levels(now);
-            shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
+            shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get(), now);
         }
 
         let is_taken_by_dry_run = denied.is_some_and(|denied| denied.allowed && rule.counts_all());
@@ -72,7 +72,7 @@ impl Limiter {
 
         let index = self.locate(&mut shard, id, limit, key, now)?;
         let levels = shard.at(index, now).levels(now);
-        shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
+        shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get(), now);
         let entry = shard.at(index, now);
         if is_charge {
             entry.slice.demand.add(now.at, cost);

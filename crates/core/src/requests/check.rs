@@ -256,7 +256,7 @@ impl Limiter {
         if cost > 0
             && let Some(paid) = paid
         {
-            shard.grant(index, cost, paid, levels, summary.members, now);
+            shard.grant(index, cost, paid, levels, summary, now);
             levels.own -= paid;
             levels.total -= Amount::tokens(cost);
         }

@@ -110,7 +110,7 @@ fn decide_beyond_slice(
         return Ok(levels.own.min(need));
     }
 
-    if summary.continues(rule) && levels.total >= amount {
+    if summary.continues(rule) && levels.total + entry.doubt(now, summary) >= amount {
         // With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers. The slice pays
         // only what it has.
         return Ok(levels.own.clamp(Amount::ZERO, need));

@@ -44,7 +44,7 @@ use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{AtStore, Entry, Flag, Levels, Received, Timing};
+pub use self::entry::{AtStore, Entry, Flag, Levels, Overlap, Received, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::metering::MeteringState;
@@ -54,6 +54,7 @@ pub use self::queued::QueuedTokens;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
+use crate::cluster::summary::ClusterSummary;
 use crate::escrow::portion::Portion;
 use crate::escrow::share::{Share, WHOLE};
 use crate::escrow::{Step, StepKind, Steps};
@@ -342,10 +343,18 @@ impl Shard {
 
     /// Applies a grant of `cost` tokens to the entry at `index`, and lists the key to be reported to peers.
     ///
-    /// The slice pays `paid` of the cost. `levels` are the entry's levels before the grant. `members` is the number of
-    /// nodes that may have granted beyond their slices, which bounds the debt that such grants explain.
+    /// The slice pays `paid` of the cost. `levels` are the entry's levels before the grant. The `summary` says how
+    /// many nodes may have granted beyond their slices, which bounds the debt that such grants explain.
     #[inline(always)]
-    pub fn grant(&mut self, index: EntryIndex, cost: u64, paid: Amount, levels: Levels, members: u16, now: Now) {
+    pub fn grant(
+        &mut self,
+        index: EntryIndex,
+        cost: u64,
+        paid: Amount,
+        levels: Levels,
+        summary: ClusterSummary,
+        now: Now,
+    ) {
         let timing = self.timing(index);
         self.note_unsaved(index);
         let entry = &mut self.entries[index];
@@ -354,7 +363,7 @@ impl Shard {
             // report the new window at once, so that the peers don't begin windows of their own
             self.dirty.add(entry.key, Urgency::Urgent);
         }
-        let before = entry.grant(cost, paid, levels, timing, members, now);
+        let before = entry.grant(cost, paid, levels, timing, summary, now);
         if self.clustered {
             self.dirty.note_grant(entry.key, &entry.rule, before, cost);
         }

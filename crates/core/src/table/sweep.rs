@@ -225,6 +225,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::cluster::summary::ClusterSummary;
     use crate::cluster::wire::Name;
     use crate::model::decision::LimitRef;
     use crate::model::key::KeyId;
@@ -268,7 +269,7 @@ mod tests {
         for cost in 1..=5 {
             let entry_index = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");
             let levels = shard.at(entry_index, now).levels(now);
-            shard.grant(entry_index, cost, Amount::tokens(cost), levels, 1, now);
+            shard.grant(entry_index, cost, Amount::tokens(cost), levels, ClusterSummary::default(), now);
         }
         assert_eq!(visits(&mut shard, 1), 5);
         assert_eq!((2..50).map(|second| visits(&mut shard, second)).sum::<usize>(), 0);

@@ -36,6 +36,8 @@ pub struct Link {
     pub(super) correction: i64,
     /// Whether the failure detector considers the peer dead.
     pub(super) is_dead: bool,
+    /// When the peer last came back after it was considered dead.
+    pub(super) returned: Option<Instant>,
     pub(super) channel: Channel,
     pub(super) names: Names,
     pub(super) feed: Feed,
@@ -63,6 +65,7 @@ impl Link {
             hearing: Arc::default(),
             correction: 0,
             is_dead: false,
+            returned: None,
             channel,
             names: Names::default(),
             feed: Feed::default(),
@@ -90,6 +93,12 @@ impl Link {
     /// The peer's list of members.
     pub const fn list(&self) -> &Arc<List> {
         &self.list
+    }
+
+    /// Whether the peer's reports may have piled up during a partition.
+    pub fn may_send_backlog(&self, now: Instant) -> bool {
+        const BACKLOG_ARRIVES_WITHIN: Nanos = Nanos::SECOND;
+        self.is_dead || self.returned.is_some_and(|returned| now.since(returned) < BACKLOG_ARRIVES_WITHIN)
     }
 
     /// The shortest recent round trip.

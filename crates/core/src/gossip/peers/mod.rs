@@ -187,7 +187,11 @@ impl Peers {
     /// Notes that a process has a new connection. Messages on the old one may be lost, so they are sent again.
     pub fn note_up(&mut self, replica: &ReplicaId, now: Instant) {
         let peer = self.meet(replica, now);
-        self[peer].is_dead = false;
+        if self[peer].is_dead {
+            self[peer].is_dead = false;
+            self[peer].returned = Some(now);
+        }
+
         self[peer].channel.resend();
         self[peer].flush_soon();
     }

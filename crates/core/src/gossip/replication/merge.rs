@@ -7,15 +7,28 @@ use crate::cluster::membership::{Membership, Peer};
 use crate::cluster::summary::ClusterSummary;
 use crate::crdt::{CellUpdate, RunIndex};
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
-use crate::model::limit::RuledKey;
+use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Now};
-use crate::table::{Entry, Received, Shard, Timing};
+use crate::table::{Entry, Overlap, Received, Shard, Timing};
 
 /// The peer that has sent an update, and the state of the cluster in which it grants.
 #[derive(Clone, Copy)]
 pub struct Sender<'p> {
     pub peer: PeerRef<'p>,
     pub cluster: ClusterSummary,
+}
+
+impl Sender<'_> {
+    #[inline]
+    fn overlap(self, rule: &Rule, update: &CellUpdate, now: Instant) -> Overlap {
+        if !self.cluster.continues(rule) {
+            Overlap::None
+        } else if update.increase.is_none() || self.peer.link().may_send_backlog(now) {
+            Overlap::Old
+        } else {
+            Overlap::Recent
+        }
+    }
 }
 
 impl Replication {
@@ -45,8 +58,8 @@ impl Replication {
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
         if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
-            let continues = sender.cluster.continues(&entry.rule);
-            entry.merge(&Received { continues, ..received }, &rule, now);
+            let overlap = sender.overlap(&entry.rule, &update, now.at);
+            entry.merge(&Received { overlap, ..received }, &rule, now);
         }
         metering::after_merge(entry, &place);
         visit(entry);
@@ -78,7 +91,7 @@ impl Replication {
         self.runs.note(update.cell.run, update.cell.report);
 
         let timing = membership.closed_for(member).map_or(Timing::Open, Timing::PeerClosed);
-        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), continues: false }))
+        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), overlap: Overlap::None }))
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::cluster::summary::ClusterSummary;
 use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::saved::decode_all;
 use crate::gossip::peers::tests::{PACE, alone, at};
@@ -22,7 +23,7 @@ fn grant(table: &Table, key: KeyId, rate: &str) {
     let mut shard = table.lock(key);
     let levels = shard.entry_for(key, &rule, at(0)).levels(at(0));
     let index = shard.index_of(key).expect("an entry");
-    shard.grant(index, 1, Amount::TOKEN, levels, 1, at(0));
+    shard.grant(index, 1, Amount::TOKEN, levels, ClusterSummary::default(), at(0));
 }
 
 #[test]

@@ -432,7 +432,7 @@ fn charge_lease(
         return hash_of(Numbered { rule, part });
     }
     let levels = entry.levels(now);
-    shard.grant(index, tokens, Amount::tokens(tokens), levels, cx.peers.debtors(), now);
+    shard.grant(index, tokens, Amount::tokens(tokens), levels, cx.limiter.summary().get(), now);
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
     // This charge may undo a double refund. The part of that refund that did not fit into the bucket was kept as a

@@ -248,7 +248,7 @@ impl Limiter {
         if let Some(index) = entry_for(&mut shard, request, taken > 0, now) {
             if self.clustered && taken > 0 {
                 let levels = shard.at(index, now).levels(now);
-                shard.grant(index, taken, Amount::tokens(taken), levels, self.summary.get().members, now);
+                shard.grant(index, taken, Amount::tokens(taken), levels, self.summary.get(), now);
             }
             let entry = shard.at(index, now);
             let is_demand = attempt == Attempt::First && decision.reason != Some(Reason::TooLarge);

@@ -369,7 +369,7 @@ impl Limiter {
 
         if granted > 0 && query.op != StoreOp::ChargeLease {
             let levels = entry.levels(now);
-            shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get().members, now);
+            shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get(), now);
         }
 
         if is_alone {

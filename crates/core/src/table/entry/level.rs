@@ -131,11 +131,16 @@ impl Entry {
     /// The tolerance by which the slice may grant beyond the level, because the level may be too low.
     ///
     /// The tolerance is zero while the key recovers from a real debt. One slice is then in debt while the others still
-    /// hold tokens, and only the level keeps those from being granted. The same holds while the nodes continue without
-    /// a dead member, because a peer may have granted this slice's tokens.
-    fn doubt(&self, now: Now, summary: ClusterSummary) -> Amount {
-        let owes = self.cold().is_some_and(|cold| now.at < cold.owes_until);
-        if owes || summary.continues(&self.rule) { Amount::ZERO } else { error_max(&self.rule) }
+    /// hold tokens, and only the level keeps those from being granted.
+    ///
+    /// While the nodes continue without a dead member, a peer may have granted this slice's tokens. Then only the level
+    /// keeps the limit, so the tolerance is just the refill while an urgent report travels.
+    pub fn doubt(&self, now: Now, summary: ClusterSummary) -> Amount {
+        if summary.continues(&self.rule) && self.rule.is_sliced() && !self.rule.algorithm().windowed() {
+            return self.rule.fill().refilled(self.rule.whole(), summary.report_delay());
+        }
+
+        if self.cold().is_some_and(|cold| now.at < cold.owes_until) { Amount::ZERO } else { error_max(&self.rule) }
     }
 
     /// Checks whether a bucket's level is in a real debt, which overdrafts and late updates can't explain. If so, the
@@ -161,7 +166,15 @@ impl Entry {
     ///
     /// Returns the tokens that were already waiting to be reported before this grant.
     #[inline(always)]
-    pub fn grant(&mut self, cost: u64, paid: Amount, levels: Levels, timing: Timing, members: u16, now: Now) -> u64 {
+    pub fn grant(
+        &mut self,
+        cost: u64,
+        paid: Amount,
+        levels: Levels,
+        timing: Timing,
+        summary: ClusterSummary,
+        now: Now,
+    ) -> u64 {
         let amount = Amount::tokens(cost);
         let is_sliced = self.rule.is_sliced();
         if is_sliced {
@@ -171,7 +184,8 @@ impl Entry {
         if changes_only_level && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
-            let floor = (is_sliced && levels.own.covers(amount)).then(|| -overshoot_max(&self.rule, members));
+            let is_covered = is_sliced && levels.own.covers(amount) && !summary.continues(&self.rule);
+            let floor = is_covered.then(|| -overshoot_max(&self.rule, summary.members));
             self.apply_own(Use { part: self.part(), amount, floor }, timing, now);
         }
         self.granted = self.granted.saturating_add(cost);

@@ -15,9 +15,19 @@ use crate::model::time::{Nanos, Now};
 /// clock must be wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
 
-/// While nodes continue, a bucket keeps a further debt of this time's refill. Without a bound, all grants of a
-/// partition's other side would become a debt when the partition ends.
+/// Overlapping grants leave a bucket a further debt of at most this time's refill.
 const OVERLAP_MAX: Nanos = Nanos::from_secs(2);
+
+/// Whether other nodes may have granted the same tokens as a peer, because all continue without a dead member.
+#[derive(Clone, Copy, Debug)]
+pub enum Overlap {
+    /// The peer's slice has paid for the grants.
+    None,
+    /// The grants are new. A bucket must keep their debt, or each node would grant the whole rate.
+    Recent,
+    /// The grants may have piled up during a partition. Most were refilled long ago, so the peer's level says more.
+    Old,
+}
 
 /// A peer's update, with what this node knows of its sender.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +38,7 @@ pub struct Received {
     pub timing: Timing,
     /// How many nodes may have granted beyond their slices.
     pub debtors: u16,
-    /// Whether the nodes also grant a dead member's tokens, which no slice pays for.
-    pub continues: bool,
+    pub overlap: Overlap,
 }
 
 impl Entry {
@@ -97,14 +106,16 @@ impl Entry {
     /// Subtracts the `amount` that an update adds from a bucket's level.
     #[inline]
     fn merge_into_bucket(&mut self, amount: Amount, received: &Received, peers_rule: &Rule, now: Now) {
-        let Received { ref update, timing, debtors, continues, .. } = *received;
+        let Received { ref update, timing, debtors, overlap, .. } = *received;
         let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, peers_rule, debtors);
 
-        // Nodes that continue grant the same tokens until they hear of each other. If the floor forgave that debt, each
-        // of them would grant the whole rate.
-        let overlap = if continues { self.rule.fill().refilled(self.rule.whole(), OVERLAP_MAX) } else { Amount::ZERO };
+        let floor = used.floor.map(|usual| match overlap {
+            Overlap::None => usual,
+            Overlap::Recent => usual - self.rule.fill().refilled(self.rule.whole(), OVERLAP_MAX),
+            Overlap::Old => peers_rule.whole() - update.missing,
+        });
         // the floor follows from the peer's level, which comes without the tokens that will lapse
-        let floor = used.floor.map(|floor| floor - self.lapsing() - overlap);
+        let floor = floor.map(|floor| floor - self.lapsing());
         self.apply(Use { floor, ..used }, timing, now);
         self.follow_lapse_of_peer(update, peers_rule, used.amount, now);
     }

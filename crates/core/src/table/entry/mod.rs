@@ -29,7 +29,7 @@ pub use self::flags::Flag;
 use self::flags::Flags;
 pub use self::lapse::Lapse;
 pub use self::level::Timing;
-pub use self::merge::Received;
+pub use self::merge::{Overlap, Received};
 use self::metering::History;
 pub use self::store::AtStore;
 use super::Denials;
