@@ -25,7 +25,7 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 7] = [
+const SAMPLES: [Sample; 8] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
@@ -33,6 +33,7 @@ const SAMPLES: [Sample; 7] = [
     Sample { folder: "0.4.0", time: "2026-12-31T04:45:00Z", holds: in_0_4_0 },
     Sample { folder: "0.5.0", time: "2026-12-31T21:27:00Z", holds: in_0_5_0 },
     Sample { folder: "0.6.0", time: "2027-01-02T05:33:00Z", holds: in_0_6_0 },
+    Sample { folder: "0.7.0", time: "2027-01-03T12:59:00Z", holds: in_0_7_0 },
 ];
 
 /// Only a snapshot.
@@ -75,9 +76,18 @@ fn in_0_5_0(bob: i64) -> Vec<Fact> {
 
 /// `spillgate.keys` has a limit that is off, and the ban of a network.
 fn in_0_6_0(bob: i64) -> Vec<Fact> {
-    let network = json!({"limit": "bucket", "key": "203.0.113.0/24", "until": "2036-12-30T05:28..."});
+    with_switch("2027-01-02T05:28:00Z", "2036-12-30T05:26", "2036-12-30T05:28", bob)
+}
 
-    let mut facts = with_reset("2027-01-02T05:28:00Z", &[ban("2036-12-30T05:26"), network], bob);
+/// The files have the formats of 0.6.0.
+fn in_0_7_0(bob: i64) -> Vec<Fact> {
+    with_switch("2027-01-03T12:54:00Z", "2036-12-31T12:52", "2036-12-31T12:54", bob)
+}
+
+fn with_switch(turn: &str, key_banned_until: &str, network_banned_until: &str, bob: i64) -> Vec<Fact> {
+    let network = json!({"limit": "bucket", "key": "203.0.113.0/24", "until": format!("{network_banned_until}...")});
+
+    let mut facts = with_reset(turn, &[ban(key_banned_until), network], bob);
     facts.push(Fact::get("/v1/limits", json!({"off": [{"limit": "counter"}]})));
     facts
 }
