@@ -59,7 +59,7 @@ pub struct ClusterSummary {
     pub silent: u16,
     /// Whether the only silent members are new to this node, which is still connecting to them.
     pub is_connecting: bool,
-    /// Whether the failure detector considers a member dead.
+    /// Whether a member is dead: neither this node nor a peer hears it. A broken link is no death.
     pub has_dead: bool,
     /// Whether this node has a share, and may grant from it. False while the node is suspended, or is leaving a
     /// cluster.

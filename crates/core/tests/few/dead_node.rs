@@ -75,6 +75,17 @@ fn a_slice_grants_no_tokens_that_a_continuing_peer_has_granted() {
 }
 
 #[test]
+fn the_replacement_of_a_dead_node_continues_too() {
+    let mut spec = RuleSpec::new(Algorithm::TokenBucket, "60/d".parse().unwrap());
+    spec.choose_on_partition(OnPartition::Continue);
+    let mut cluster = continuing_with(2, spec.clone());
+
+    cluster.join(&Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+    cluster.pass(Nanos::from_secs(2));
+    assert_eq!(cluster.drain(&[3], 100), 60);
+}
+
+#[test]
 fn a_leaky_bucket_keeps_its_pace_and_its_max_delay_beside_a_dead_node() {
     let leaky = RuleSpec { burst: Some(60), ..RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap()) };
     for (max_delay, queue) in [(None, 60), (Some(Nanos::SECOND), 11)] {

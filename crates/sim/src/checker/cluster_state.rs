@@ -325,6 +325,11 @@ impl<'s> ClusterState<'s> {
         self.has_settled(at) && self.nobody_missing(at)
     }
 
+    /// Whether the last fault is over, and all nodes must know which members are dead.
+    pub fn has_noticed_deaths(&self, at: Nanos) -> bool {
+        self.has_settled(at) && at.since(self.troubled) >= self.scenario.membership.death.1
+    }
+
     /// Whether nothing has happened to nodes or links since the warm-up.
     pub fn is_untroubled(&self) -> bool {
         self.whole() && self.troubled == Nanos::ZERO && self.with_share() == self.running.len()

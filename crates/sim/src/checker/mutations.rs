@@ -95,6 +95,27 @@ node = ['n3', 'n4']
 for = '100ms'
 ";
 
+/// One of three nodes dies, and a new machine replaces it. The key needs more than the shares of the others.
+const REPLACEMENT: &str = "
+duration = '10s'
+[nodes]
+count = 3
+[[limit]]
+algorithm = 'fixed-window'
+rate = '1000/s'
+on_partition = 'continue'
+[[workload]]
+load = 0.75
+[[event]]
+at = '500ms'
+kind = 'crash'
+node = 'n3'
+[[event]]
+at = '3s'
+kind = 'join'
+node = 'n4'
+";
+
 /// Customers use a metered limit whose periods end during the run. A node joins after some have ended.
 const BILLS: &str = "
 duration = '8s'
@@ -156,6 +177,7 @@ fn cases() -> Vec<Case> {
         case(DropsReturns, &borrowing, "agreement", "has not got back"),
         case(Stingy, SMALL, "not-for-good", "denies a request"),
         case(Stingy, &SMALL.replace("load = 1", "load = 5\nkeys = 50\nburst = 3"), "within-limit", "asked for only"),
+        case(SeesNoDeath, REPLACEMENT, "within-limit", "(partition)"),
         case(Hoards, &crowded, "memory", "16 are allowed"),
         case(Twice, LEASES, "holders", "9 may be"),
         case(TrustsGuests, &restless, "available", "without a share in its reach"),

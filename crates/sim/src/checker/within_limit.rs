@@ -1,8 +1,8 @@
-//! `within-limit`: while all members respond, a key that keeps its limit is not denied.
+//! `within-limit`: while all members respond or the nodes continue without the dead ones, a key that keeps its limit is not denied.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use spillgate_core::limit::{CONFIRM_WAIT_MAX, Rule};
+use spillgate_core::limit::{CONFIRM_WAIT_MAX, OnPartition, Rule};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
@@ -31,7 +31,7 @@ struct Recent {
 ///
 /// These denials are excused:
 /// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it
-///   is too short to count as silence.
+///   is too short to count as silence. Under `on_partition = "continue"`, a crash is over once the nodes have noticed it.
 /// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
 /// - The limit sets `confirm_wait` or `max_delay`, which both ask for a denial in place of a wait.
 /// - The key exceeds its limit within the longest wait after the denial, as at the end of a flooded quota.
@@ -102,7 +102,10 @@ impl<'s> WithinLimit<'s> {
 
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
         let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
-        let is_calm = self.state.is_untroubled() || has_recovered;
+        let continues = rule.spec().on_partition == OnPartition::Continue
+            && verdict.reason != Reason::Unavailable
+            && self.state.has_noticed_deaths(used_since);
+        let is_calm = self.state.is_untroubled() || has_recovered || continues;
         let may_wait = rule.spec().confirm_wait.is_none() && rule.spec().max_delay.is_none();
         let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
 

@@ -348,7 +348,7 @@ impl Peers {
             members: self.debtors(),
             silent: u16::try_from((membership.members() - 1).saturating_sub(live.len())).unwrap_or(u16::MAX),
             is_connecting: live.len() + 1 < membership.members() && self.are_silent_members_new(now),
-            has_dead: self.links.iter().any(|link| link.is_dead && link.peer(membership).is_some()),
+            has_dead: self.has_dead_member(now),
             has_share: is_serving && membership.has_share(),
             is_guest,
             knowledge,

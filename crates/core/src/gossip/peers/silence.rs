@@ -56,6 +56,22 @@ impl Peers {
         &self.hearing.unheard
     }
 
+    /// Whether a member is dead. If a peer still hears it, only a link is broken.
+    ///
+    /// The failure detector knows only the processes that this node has met. So a member that has died before this node
+    /// began counts as dead once it is unheard.
+    pub(super) fn has_dead_member(&self, now: Instant) -> bool {
+        let membership = &self.membership;
+        let is_unmet = |run: &&RunId| self.find_run(run).is_none_or(|peer| self[peer].channel.heard().is_none());
+
+        let detected = self.links.iter().filter(|link| link.is_dead).map(|link| (link.node(), link.run));
+        let unmet = self.unheard().iter().filter(is_unmet).map(|run| (&*run.node, run.number));
+
+        // the peers say that they miss a member only after as long a silence as this node does
+        let is_cut_off = |node, run| self.hearing.misses(node, run) && membership.is_heard_elsewhere(node, run, now);
+        detected.chain(unmet).any(|(node, run)| membership.list().has(node, run) && !is_cut_off(node, run))
+    }
+
     /// Ends the members that have been silent for too long. Returns whether this node has to step out of the cluster,
     /// because only its link to such a member is broken.
     pub fn act_on_silence(&mut self, now: Instant) -> bool {

@@ -51,6 +51,8 @@ pub(super) enum Mutation {
     Stingy,
     /// A node believes that a peer which only borrows has a share.
     TrustsGuests,
+    /// A node believes that its peers hear all members, so it takes a dead member for a broken link.
+    SeesNoDeath,
     /// A node waits a hundred times as long as `forget_after` says.
     NeverForgets,
     /// A node's table has room for twice as many keys as `max_keys` says.
@@ -131,6 +133,7 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
             count.increase = count.increase.map(|counted| Counted { refunded: 0, ..counted });
         }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
+        (SeesNoDeath, Item::Hearing(hearing)) => hearing.unheard.clear(),
         _ => {}
     }
     vec![item]
