@@ -21,7 +21,8 @@ enum Planned {
     Decided(Decision, u16, bool),
     /// The check has an entry. `enforced` says whether a denial of this check denies the batch. `has_other_rule` says
     /// whether the check was planned on a copy of the entry, because the entry has another rule than the check.
-    Entry { plan: Plan, enforced: bool, has_other_rule: bool },
+    /// `awaits_peers` says whether the check is denied only until tokens come from peers.
+    Entry { plan: Plan, enforced: bool, has_other_rule: bool, awaits_peers: bool },
 }
 
 impl Planned {
@@ -34,11 +35,7 @@ impl Planned {
 
     /// Whether the check is denied, and no tokens from peers can change that.
     const fn is_ruled_out(&self) -> bool {
-        let awaits_peers = match self {
-            Self::Entry { plan: Plan { result: Err(reason), .. }, .. } => reason.awaits_peers(),
-            _ => false,
-        };
-        !self.is_allowed() && !awaits_peers
+        !self.is_allowed() && !matches!(self, Self::Entry { awaits_peers: true, .. })
     }
 }
 
@@ -164,7 +161,9 @@ impl Limiter {
         if plan.result.is_ok() || plan.counts_denial {
             *earlier += check.cost;
         }
-        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some() })
+
+        let awaits_peers = plan.result.is_err_and(Reason::awaits_peers) && !self.skips_wait(entry, request, plan);
+        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some(), awaits_peers })
     }
 
     /// Finds the entry for a check whose batch may yet be denied.
@@ -201,7 +200,12 @@ impl Limiter {
         let Request { check, id, now, attempt, summary, .. } = *request;
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
-            Planned::Entry { plan, enforced, has_other_rule } => {
+            Planned::Entry { mut plan, enforced, has_other_rule, awaits_peers } => {
+                // If another check denies the batch, nobody waits for the peers. So they have not failed to respond.
+                if is_ruled_out && awaits_peers && plan.result == Err(Reason::Unconfirmed) {
+                    plan.result = Ok(Amount::ZERO);
+                }
+
                 let takes_nothing = plan.result.is_err() && !plan.counts_denial;
                 let must_keep_rule = has_other_rule && is_ruled_out;
                 let carries_out_denial = takes_nothing && !must_keep_rule;

@@ -25,13 +25,8 @@ impl Limiter {
         let before = plan.ahead.saturating_add(plan.claimed);
         let all = before.saturating_add(cost + plan.reserved);
         let is_shared = self.clustered && entry.rule.is_sliced();
-        let has_tokens = is_shared && plan.levels.total.covers(needed_level(&entry.rule, all));
-
-        // Near peers soon show whether the level is too low. But a flood that waited for far ones would run into its
-        // callers' timeouts, and pass.
-        let is_new = request.attempt == Attempt::First;
-        let skips_wait = is_new && !has_tokens && summary.has_far_member();
-        if reason == Reason::Unconfirmed && skips_wait {
+        let has_tokens = self.has_tokens(entry, request, plan);
+        if self.skips_wait(entry, request, plan) {
             reason = Reason::OverLimit;
         }
 
@@ -59,6 +54,22 @@ impl Limiter {
             }
         }
         decision
+    }
+
+    /// Whether the cluster has the tokens for a request, and for those that wait before it.
+    fn has_tokens(&self, entry: &Entry, request: &Request<'_>, plan: Plan) -> bool {
+        let before = plan.ahead.saturating_add(plan.claimed);
+        let all = before.saturating_add(request.check.cost + plan.earlier + plan.reserved);
+        self.clustered && entry.rule.is_sliced() && plan.levels.total.covers(needed_level(&entry.rule, all))
+    }
+
+    /// Whether a request that lacks tokens is denied as over the limit, and does not wait for the peers.
+    ///
+    /// Near peers soon show whether the level is too low. But a flood that waited for far ones would run into its
+    /// callers' timeouts, and pass.
+    pub(super) fn skips_wait(&self, entry: &Entry, request: &Request<'_>, plan: Plan) -> bool {
+        let would_wait = plan.result == Err(Reason::Unconfirmed) && request.attempt == Attempt::First;
+        would_wait && request.summary.has_far_member() && !self.has_tokens(entry, request, plan)
     }
 
     /// Notes a final denial under the key `id`, and returns whether one central limiter would surely have denied the

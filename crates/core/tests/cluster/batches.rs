@@ -73,3 +73,26 @@ fn a_batch_of_single_checks_is_decided_one_by_one() {
     assert_eq!(together.node(0).check_each(&checks, now).expect("valid"), one_by_one);
     assert!(one_by_one.iter().any(|d| d.allowed) && one_by_one.iter().any(|d| !d.allowed));
 }
+
+#[test]
+fn a_batch_that_a_quota_denies_neither_asks_nor_blames_the_peers() {
+    for delay in [MS / 10, 40 * MS] {
+        let mut cluster = Cluster::formed(3, two_limits(Algorithm::TokenBucket, Accuracy::Strict));
+        cluster.delay = (delay, 0);
+        assert!(cluster.request(0, "k", 1, 0).allowed);
+        cluster.call(0, |node, now, _| node.charge(LimitRef::Named("small"), "k", 5, now)).expect("a limit");
+        cluster.run(5 * SECOND);
+
+        let batch = [check("api", "k", 80), check("small", "k", 1)];
+        let denied = cluster.call(1, |node, now, _| node.check_all(&batch, now, &[])).expect("decisions");
+        assert_eq!(
+            Vec::from_iter(denied.iter().map(|d| (d.allowed, d.reason))),
+            [(false, None), (false, Some(Reason::OverLimit))]
+        );
+
+        cluster.run(200 * MS);
+        let tallies = cluster.node(1).tallies();
+        assert_eq!(tallies.iter().find(|(name, ..)| name == "api").expect("configured").1.denied, [0; 5]);
+        assert!(cluster.explain(1, "k").expect("known").weight < 0.34);
+    }
+}
