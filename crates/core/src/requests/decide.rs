@@ -11,6 +11,7 @@ use crate::escrow::portion::is_small;
 use crate::model::amount::Amount;
 use crate::model::decision::Reason;
 use crate::model::limit::{Algorithm, OnPartition, Rule};
+use crate::model::pace::REPORT_ALL_EVERY;
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Levels};
 
@@ -49,7 +50,7 @@ pub(super) fn decide(
     // The reserve is also checked against the whole limit. The slice holds back only its own part of the reserve, and
     // requests of other priorities may have taken the rest at other nodes.
     let takes_reserve = reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved));
-    if takes_reserve {
+    if takes_reserve || rule.spec().max_delay.is_some() && is_queue_full(entry, levels, now, summary) {
         return Err(Reason::OverLimit);
     }
     if !summary.may_grant() {
@@ -63,6 +64,15 @@ pub(super) fn decide(
     } else {
         decide_beyond_slice(entry, Levels { own, ..levels }, need, amount, now, summary)
     }
+}
+
+/// Whether the queue of the whole leaky bucket is longer than `max_delay`. Each slice can take one request beyond its part
+/// of the queue, and another whenever shares have moved. The level may lack the refill while a report has travelled.
+#[inline(never)]
+fn is_queue_full(entry: &Entry, levels: Levels, now: Now, summary: ClusterSummary) -> bool {
+    let rule = &entry.rule;
+    let lag = rule.fill().refilled(rule.whole(), REPORT_ALL_EVERY.plus(summary.trip()));
+    !(levels.total + entry.doubt(now, summary).min(lag)).covers(needed_level(rule, 0))
 }
 
 /// Decides a peek, which is a request that costs nothing.

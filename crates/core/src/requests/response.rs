@@ -1,7 +1,7 @@
 //! What a decision tells the caller: the remaining tokens, when to retry, and when the limit is full again.
 
 use super::Limiter;
-use super::decide::needed;
+use super::decide::{needed, needed_level};
 use crate::cluster::summary::ClusterSummary;
 use crate::model::amount::Amount;
 use crate::model::decision::{Decision, Reason};
@@ -179,13 +179,13 @@ impl Limiter {
     fn wait_for(&self, entry: &Entry, cost: u64, reserved: u64, now: Now, summary: ClusterSummary) -> Nanos {
         let rule = &entry.rule;
         let need = Amount::tokens(cost);
-        let all = Amount::tokens(cost + reserved);
+        let all = needed_level(rule, cost + reserved);
         let own = entry.wait_for(needed(entry, need, reserved), now);
         // a peer that has been silent for some time is expected to stay silent for as long again
         let silent = if summary.silent > 0 { now.at.since(self.summary.heard_all()) } else { Nanos::ZERO };
         if entry.capacity() == rule.whole() && own > Nanos::ZERO {
             // this node has the whole share, so the peers have no tokens to give
-            return own.max(entry.used_up_for(need, now, summary));
+            return own.max(allowed_by_level_in(entry, need, now, summary));
         }
 
         let together = entry.wait_for_level(all, now);
@@ -201,9 +201,16 @@ impl Limiter {
         let trip = summary.trip();
         // If this slice already holds enough, its refill is not what the request waits for. Only the estimate for the
         // whole limit applies then.
-        let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now, summary)) };
+        let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(allowed_by_level_in(entry, need, now, summary)) };
         own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
     }
+}
+
+/// The time until the key's level no longer denies a request for `need` tokens.
+fn allowed_by_level_in(entry: &Entry, need: Amount, now: Now, summary: ClusterSummary) -> Nanos {
+    let has_tokens_in = entry.used_up_for(need, now, summary);
+    let has_room_in = entry.rule.spec().max_delay.map(|_| entry.wait_for_level(needed_level(&entry.rule, 0), now));
+    has_tokens_in.max(has_room_in.unwrap_or_default())
 }
 
 /// The time in which a key regains `tokens`. For a window, that is the time until this node's slice is full.
