@@ -6,7 +6,8 @@
 --   add                take tokens
 --   know, owe          raise the count to the node's total; add tokens that the node has counted in its own window
 --   refund, clear      give up to `a.cost` back; give all back. These two have defaults in recovery/refunds.lua
---   read_lapse         find out when a debt ends. Only the buckets have this function, and tell that time as their window
+--   read_expiry,       apply an earlier rate or window. Only the buckets have these. They tell the time until a lapse as
+--     resume           their window, and its tokens after those that are used
 --   exchange           replace one restored total by another. Only the sliding window has this function
 
 local clock = redis.call('TIME')

@@ -15,10 +15,11 @@ end
 
 function parts.read(text, a)
   local s = parts.none(a)
-  -- the format of earlier versions: all tokens in it count as used just now
+  -- a fixed window, or the format of earlier versions: all tokens in it count as used just now
   local used, before = string.match(text, '^window %S+ %S+ (%S+) (%S+)$')
   if used then
     parts.add(s, (tonumber(used) or 0) + (tonumber(before) or 0))
+    s.moved = a.is_inline
     return s
   end
   local period, number, rest = string.match(text, '^parts (%S+) (%S+) (.+)$')

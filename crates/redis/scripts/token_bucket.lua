@@ -1,17 +1,31 @@
 -- Token bucket: allows bursts up to the capacity, and refills at the rate. Its state is the number of missing tokens,
--- and when they were counted. Stored as "bucket MISSING MICROSECONDS".
+-- and when they were counted. Stored as "bucket MISSING MICROSECONDS.TAG".
+--
+-- The tag is "0" and the nanoseconds for each token. During a lapse, it is "00" and the time of the lapse. Versions up to
+-- 0.7.0 write no tag, and read one as a tiny fraction.
 local bucket = {}
+
+local function rate_tag(a)
+  return '0' .. exact(math.min(9e15, math.ceil(a.period * 1000 / a.tokens)))
+end
 
 function bucket.none()
   return { used = 0 }
 end
 
 function bucket.read(text, a)
-  local used, at = string.match(text, '^bucket (%S+) (%S+)$')
+  local used, at, tag = string.match(text, '^bucket (%S+) (%d+)%.?(%d*)$')
   used, at = tonumber(used), tonumber(at)
   if not used or not at then return nil end
-  if now > at then used = used - (now - at) * a.tokens / a.period end
-  return { used = used > 0 and used or 0 }
+
+  local passed = now > at and now - at or 0
+  local missing = used - passed * a.tokens / a.period
+  if missing <= 0 then return { used = 0 } end
+  return { used = missing, written = tag ~= rate_tag(a) and { used = used, ago = passed, tag = tag } or nil }
+end
+
+function bucket.clear(s)
+  s.used, s.lapse = 0, nil
 end
 
 function bucket.know(s, a)
@@ -30,31 +44,58 @@ function bucket.free(s, a)
   return a.capacity - s.used
 end
 
--- A key expires a second after its bucket is full. If a debt would last longer, the key was written under a higher rate.
--- Its usage then lapses with the key, so that the lower rate locks nobody out.
-function bucket.read_lapse(s, a, key)
+-- Corrects a state that was `written` under another rate, or with a lapse. A key expires a second after its bucket is full.
+--
+-- Nobody knows when the rate has changed, so the key gets the better of the two refills. If it is still in debt, its usage
+-- lapses when the old bucket would have been full.
+function bucket.read_expiry(s, a, key)
   local expires_in = redis.pcall('PTTL', key)
-  if type(expires_in) ~= 'number' or expires_in < 0 or expires_in * 1000 >= s.used * a.period / a.tokens then return end
+  if type(expires_in) ~= 'number' or expires_in < 0 then return end
 
-  if expires_in <= 1000 then
-    s.used = 0
-  else
-    s.lapse = { after = (expires_in - 1000) * 1000, used = s.used, time_per_token = a.period / a.tokens }
+  local full_in = math.max(0, expires_in - 1000) * 1000
+  local time_per_token = a.period / a.tokens
+  local lasting = full_in / time_per_token
+
+  local lapses_at = tonumber(string.match(s.written.tag, '^00(%d+)$'))
+  if not lapses_at then
+    -- the expiry is rounded to milliseconds, which must add no tokens
+    local latest = full_in > 0 and full_in + 2000 or 0
+    s.used = math.min(s.used, s.written.used * latest / math.max(1, latest + s.written.ago))
+    s.has_new_lapse = s.used > a.capacity and s.used > lasting + 2000 / time_per_token
+    lapses_at = s.has_new_lapse and now + full_in
+  end
+
+  if lapses_at and lapses_at > now then
+    s.lapse = { at = lapses_at, tokens = s.used - lasting, time_per_token = time_per_token }
+  elseif lapses_at then
+    s.used = math.min(s.used, lasting)
   end
 end
 
--- The time until a bucket with a lapse is full. Later charges take their usual time.
-local function lapses_in(s)
+-- Corrects a state that has not been the key's own. A debt from another window's grants lapses when an empty bucket is full.
+function bucket.resume(s, a)
+  local time_per_token = a.period / a.tokens
+  local at = math.ceil(now + a.capacity * time_per_token)
+  s.written = nil
+  s.lapse = s.used > a.capacity and { at = at, tokens = s.used - a.capacity, time_per_token = time_per_token } or nil
+end
+
+-- The tokens that will lapse. Those that were refunded don't come back a second time.
+local function lapsing(s)
   local lapse = s.lapse
-  return math.min(s.used * lapse.time_per_token, lapse.after + math.max(0, s.used - lapse.used) * lapse.time_per_token)
+  return lapse and math.min(lapse.tokens, s.used - (lapse.at - now) / lapse.time_per_token) or 0
 end
 
 function bucket.write(s, a)
-  return 'bucket ' .. exact(s.used) .. ' ' .. now_text, s.lapse and lapses_in(s) or s.used * a.period / a.tokens
+  local tokens = math.max(0, lapsing(s))
+  local tag = tokens > 0 and '00' .. exact(math.min(9e15, s.lapse.at)) or rate_tag(a)
+  return 'bucket ' .. exact(s.used) .. ' ' .. now_text .. '.' .. tag, (s.used - tokens) * a.period / a.tokens
 end
 
 function bucket.tell(s)
-  return (s.lapse and exact(lapses_in(s)) or '0') .. ' ' .. exact(s.used)
+  local tokens = lapsing(s)
+  if tokens <= 0 then return '0 ' .. exact(s.used) end
+  return exact(s.lapse.at - now) .. ' ' .. exact(s.used) .. ' ' .. exact(tokens)
 end
 
 algorithms['token-bucket'] = bucket

@@ -28,7 +28,8 @@ local function read_notes(a, text, s, has_count, is_compared)
     mark, resumed = exact(a.node and a.mark or 0), a.outage and now_text or '0'
     head, kept, changed, fresh, begun, rest = '0 0 ' .. mark .. ' 0 0 0 ', '0', '0', '0', now_text, ' 0'
   end
-  if not head then return nil end
+  local has_windows = head and a.is_inline and string.find(rest, '^ %S+ 1')
+  if not head or has_windows then return nil end
 
   local has_lost_key = (a.node and a.answered and a.answered < now and a.answered or now) < begun + 0
   local may_undo_refund = is_compared and not string.find(head, '^0')
@@ -56,7 +57,7 @@ local function run_usual(i, is_denied)
   local algorithm, text = algorithms[a.algorithm], redis.pcall('GET', KEYS[i])
   local s = type(text) == 'string' and algorithm.read(text, a) or not text and not a.main and algorithm.none(a)
   if not s or s.moved then return nil end
-  if s.used > a.capacity and algorithm.read_lapse then algorithm.read_lapse(s, a, KEYS[i]) end
+  if s.written then algorithm.read_expiry(s, a, KEYS[i]) end
 
   local stored, is_compared = s.used, a.compare == 'raise' or not a.compare and not text
   if is_compared then algorithm.know(s, a) end
@@ -80,7 +81,7 @@ local function run_usual(i, is_denied)
 
   if is_denied then taken = 0 end
   sum = receipt and exact(sum + taken) or '0'
-  if taken > 0 or s.used ~= stored then
+  if taken > 0 or s.used ~= stored or s.has_new_lapse and a.cost > 0 then
     algorithm.add(s, taken)
     local count, life = algorithm.write(s, a)
     store(KEYS[i], count, life)

@@ -193,6 +193,7 @@ fn add_rule(fields: &mut Fields, query: &StoreQuery) {
     fields.integer("tokens", rule.rate().tokens());
     fields.number("period", micros(if rule.rate().is_fixed() { rule.window() } else { rule.rate().period() }));
     fields.integer("capacity", rule.capacity());
+    fields.flag("is_inline", rule.origin() == Origin::Inline);
     fields.flag("is_dry_run", !rule.spec().enforce);
     fields.flag("counts_all", rule.counts_all());
     if let Some(most) = rule.spec().max_delay {

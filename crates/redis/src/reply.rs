@@ -1,6 +1,7 @@
 //! Reads the replies of the scripts. That of a heartbeat is a list of words, and any other has a text for each batch.
 
-use spillgate_core::internals::store::{Decider, PARTS, Presences, StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::internals::amount::Amount;
+use spillgate_core::internals::store::{Decider, PARTS, Presences, StoreLapse, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::Nanos;
 
 use crate::call::BY_REDIS;
@@ -21,17 +22,21 @@ pub fn replies(queries: &[StoreQuery], words: &[String]) -> Option<Vec<StoreRepl
 fn reply(query: &StoreQuery, text: &str, wall: u64) -> Option<StoreReply> {
     let mut words = text.splitn(7, ' ');
     let [granted, taken, mark, receipt, life, window, used] = [(); 7].map(|()| words.next().unwrap_or_default());
+    let mut lapse = None;
     let used = match query.known {
-        StoreUsage::Bucket(_) => StoreUsage::Bucket(number(used)?),
+        StoreUsage::Bucket(_) if window == "0" => StoreUsage::Bucket(number(used)?),
+        StoreUsage::Bucket(_) => {
+            let (used, lapsing) = used.split_once(' ')?;
+            let after = Nanos(whole(window)?).times(1000);
+            lapse = Some(StoreLapse { after, tokens: Amount::from_f64(number(lapsing)?) });
+            StoreUsage::Bucket(number(used)?)
+        }
         StoreUsage::Window { .. } => StoreUsage::Window { number: whole(window)?, current: whole(used)? },
         StoreUsage::Sliding { .. } => {
             let parts: [u64; PARTS] = used.split(' ').map(whole).collect::<Option<Vec<_>>>()?.try_into().ok()?;
             StoreUsage::Sliding { number: whole(window)?, parts }
         }
     };
-
-    let is_lapsing = matches!(used, StoreUsage::Bucket(_)) && window != "0";
-    let lapses_in = if is_lapsing { Some(Nanos(whole(window)?).times(1000)) } else { None };
 
     let taken = number(taken)? as i64;
     let receipt = number(receipt)? as i64;
@@ -41,7 +46,7 @@ fn reply(query: &StoreQuery, text: &str, wall: u64) -> Option<StoreReply> {
         granted: granted == "1",
         taken,
         used,
-        lapses_in,
+        lapse,
         mark,
         receipt,
         receipt_life,

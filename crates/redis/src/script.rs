@@ -3,7 +3,7 @@
 use spillgate_core::internals::store::StoreQuery;
 use spillgate_core::limit::Algorithm;
 
-/// A script that runs in Redis. Requests under one algorithm have a script with only that algorithm, which is faster.
+/// A script that runs in Redis. Requests under one algorithm have a script that begins with only that one, which is faster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
     /// Carries out requests under a token bucket.
@@ -31,12 +31,13 @@ macro_rules! files {
     };
 }
 
-/// Redis makes a script's functions again for each call. A usual call returns before those of the recovery are made.
+/// Redis makes a script's functions again for each call. A usual call returns before those of the recovery are made. The
+/// recovery also has the `other` algorithms, because requests can define several for one key.
 macro_rules! deciding {
-    ($($algorithm:literal),+) => {
+    ($($algorithm:literal),+; $($other:literal),*) => {
         concat!(
-            files!("shared", $($algorithm),+, "usual"),
-            files!("recovery/notes", "recovery/refunds", "recovery/totals", "recovery/plans"),
+            files!("shared", $($algorithm,)+ "usual" $(, $other)*),
+            files!("recovery/notes", "recovery/refunds", "recovery/totals", "recovery/plans", "recovery/windows"),
             files!("recovery/losses", "recovery/decide")
         )
     };
@@ -59,20 +60,27 @@ impl Script {
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
-            Self::TokenBucket => deciding!("token_bucket"),
-            Self::LeakyBucket => deciding!("token_bucket", "leaky_bucket"),
-            Self::FixedWindow => deciding!("fixed_window"),
-            Self::SlidingWindow => deciding!("sliding_window"),
-            Self::ExpiringCounter => deciding!("expiring_counter"),
-            Self::CalendarWindow => deciding!("fixed_window", "calendar_window"),
-            Self::Several => deciding!(
-                "token_bucket",
-                "leaky_bucket",
-                "fixed_window",
-                "sliding_window",
-                "expiring_counter",
-                "calendar_window"
-            ),
+            Self::TokenBucket => {
+                deciding!("token_bucket"; "fixed_window", "sliding_window", "expiring_counter", "calendar_window")
+            }
+            Self::LeakyBucket => {
+                deciding!("token_bucket", "leaky_bucket"; "fixed_window", "sliding_window", "expiring_counter", "calendar_window")
+            }
+            Self::FixedWindow => {
+                deciding!("fixed_window"; "token_bucket", "sliding_window", "expiring_counter", "calendar_window")
+            }
+            Self::SlidingWindow => {
+                deciding!("sliding_window"; "token_bucket", "fixed_window", "expiring_counter", "calendar_window")
+            }
+            Self::ExpiringCounter => {
+                deciding!("expiring_counter"; "token_bucket", "fixed_window", "sliding_window", "calendar_window")
+            }
+            Self::CalendarWindow => {
+                deciding!("fixed_window", "calendar_window"; "token_bucket", "sliding_window", "expiring_counter")
+            }
+            Self::Several => {
+                deciding!("token_bucket", "leaky_bucket", "fixed_window", "sliding_window", "expiring_counter", "calendar_window"; )
+            }
             Self::Presence => include_str!("../scripts/presence.lua"),
         }
     }

@@ -147,6 +147,12 @@ impl Slice {
         self.share = share;
     }
 
+    /// Takes over the used tokens of `other`, which is a slice under `rule`. The share stays the same.
+    pub fn take_usage(&mut self, mut other: Self, rule: &Rule, now: Now) {
+        other.resize(rule, now, self.share, self.capacity(rule) - other.capacity(rule));
+        self.meter = other.meter;
+    }
+
     /// Applies another rule. The share and the number of used tokens stay the same.
     pub fn convert(&mut self, from: &Rule, to: &Rule, now: Now) {
         let capacities = (self.capacity(from), self.capacity(to));

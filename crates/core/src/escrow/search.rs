@@ -7,6 +7,8 @@
 //! Tokens are *in transit* while a piece is on its way between two nodes. No response includes them, so a search can
 //! miss them.
 
+use std::sync::Arc;
+
 use super::denial_class::CentralLevel;
 use super::throttle::Throttle;
 use crate::model::amount::Amount;
@@ -36,8 +38,10 @@ const STRAIN_MAX: Nanos = Nanos::from_millis(1500);
 
 /// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
 /// peers were asked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Search {
+    /// The key's rule when the running search was requested, or else the last one.
+    rule: Option<Arc<Rule>>,
     /// When the search was requested, or else when all peers had last responded. A request's wait begins no earlier than
     /// the search that it requests, so it lasts until `bounded` may overdraw.
     began: Instant,
@@ -66,6 +70,8 @@ pub struct Search {
     found: bool,
     /// The tokens that the largest waiting request needs.
     need: Amount,
+    /// The tokens that the other waiting requests need, as of the last request.
+    backlog: Amount,
     /// How often the search has asked all peers again, because tokens were in transit or a peer came back.
     repeats: u8,
     /// Each repetition moves this instant further into the future, see [`STRAIN_OF_REPEAT`].
@@ -197,15 +203,39 @@ impl Search {
         (self.open > 0).then(|| now.since(self.asked_at))
     }
 
-    /// Adds a request that needs `need` tokens. Returns whether a new search has to begin.
-    pub fn request(&mut self, need: Amount, now: Instant) -> bool {
+    /// The key's rule when the search was requested. `None` if no search is running or requested.
+    #[must_use]
+    pub fn running_rule(&self) -> Option<&Arc<Rule>> {
+        self.rule.as_ref().filter(|_| !self.is_idle())
+    }
+
+    /// Whether peers that had no tokens for the last search have none under `rule` either.
+    #[must_use]
+    pub fn holds_for(&self, rule: &Rule) -> bool {
+        self.rule.as_ref().is_none_or(|own| own.has_same_parts(rule) && rule.capacity() <= own.capacity())
+    }
+
+    /// Adds a request that needs `need` tokens under `rule`. Returns whether a new search has to begin.
+    pub fn request(&mut self, need: Amount, rule: Arc<Rule>, now: Instant) -> bool {
         let must_begin = self.is_idle();
         if must_begin {
+            self.rule = Some(rule);
             self.began = now;
             self.is_due = true;
         }
         self.need = self.need.max(need);
         must_begin
+    }
+
+    /// The tokens that all waiting requests need together. The search asks for these, but succeeds with [`Self::need`].
+    #[must_use]
+    pub fn total_need(&self) -> Amount {
+        self.need + self.backlog
+    }
+
+    /// Notes how many `tokens` the requests wait for, apart from the one that was just added.
+    pub const fn set_backlog(&mut self, tokens: Amount) {
+        self.backlog = tokens;
     }
 
     /// Notes that a request for `need` tokens has been granted. If it was the largest waiting request, the search's
@@ -466,6 +496,7 @@ impl Search {
         self.asked = 0;
         self.open = 0;
         self.need = Amount::ZERO;
+        self.backlog = Amount::ZERO;
         self.found = false;
     }
 }

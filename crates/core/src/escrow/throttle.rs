@@ -91,6 +91,11 @@ impl Throttle {
         }
     }
 
+    /// The estimate under another bucket's capacity. Used tokens stay used.
+    pub fn converted(self, from: &Rule, to: &Rule) -> Self {
+        Self { held: self.held + to.whole() - from.whole(), ..self }
+    }
+
     /// Subtracts a peer's grant from the estimate. A negative `amount` is a refund, by a peer or by this node.
     pub fn note_count(&mut self, amount: Amount) {
         self.held -= amount;

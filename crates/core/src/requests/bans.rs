@@ -115,7 +115,7 @@ impl DenialCounter {
     ///
     /// `shard` must be the shard of the id that [`denials_of`] returns for the key.
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
-        let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
+        let levels = shard.entry_for_request(self.id, &self.rule, now).levels(now);
         if let Some(index) = shard.index_of(self.id) {
             shard.grant(index, 1, Amount::TOKEN, levels, ClusterSummary::default(), now);
         }

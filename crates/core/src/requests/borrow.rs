@@ -51,6 +51,7 @@ impl<'a> Searcher<'a> {
             let portion = Arc::clone(shard.portion());
             let catalog = Arc::clone(shard.catalog());
             let Some(entry) = shard.find(*key, now) else { return false };
+            entry.follow_search(now);
             if entry.search_mut().skip_responses() {
                 self.go_on(entry, now);
                 return entry.search().is_idle();
@@ -103,6 +104,7 @@ impl<'a> Searcher<'a> {
     ///
     /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers.
     pub fn handle_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+        entry.follow_search(now);
         let reaches_all = || self.peers.partners(now.at).len() + 1 == self.peers.membership().members();
         AtStore(entry).after_peer_response(reaches_all);
 
@@ -259,7 +261,7 @@ impl<'a> Searcher<'a> {
         // If the slice is in debt, the peers are also asked to cover the debt, apart from what the slice's own refill
         // pays soon.
         let held = if own < Amount::ZERO { (own + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { own };
-        let need = (entry.search().need() - held).max(Amount::ZERO);
+        let need = (entry.search().total_need() - held).max(Amount::ZERO);
         for peer in peers {
             metering::before_ask(&mut self.peers[*peer], entry);
             self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });

@@ -126,7 +126,7 @@ impl Limiter {
     }
 
     /// Like [`Shard::locate`]. If a change to a smaller rule leaves this node's slice in debt, asks the peers for
-    /// tokens.
+    /// tokens. If requests define the rule, the sweep does that later, because the next request may change it back.
     pub(super) fn locate(
         &self,
         shard: &mut Shard,
@@ -135,7 +135,10 @@ impl Limiter {
         key: &str,
         now: Now,
     ) -> Result<EntryIndex, CheckError> {
-        shard.locate_and(id, limit, key, now, |entry| self.cover_debt(entry, now))
+        shard.locate_and(id, limit, key, now, |entry| match limit.origin() {
+            Origin::Configured => self.cover_debt(entry, now),
+            Origin::Inline => self.note_debt(entry, now),
+        })
     }
 
     /// Decides a request for which no entry has to be created or changed.
@@ -264,6 +267,7 @@ impl Limiter {
             shard.note_peek_at(index);
         }
 
+        let backlog = if reason.is_some() { shard.queued().claimed(request.id) } else { 0 };
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
         let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule.asked_plan().is_some());
@@ -276,6 +280,7 @@ impl Limiter {
         let needs_search = reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0;
         if needs_search && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved), now.at);
+            entry.search_mut().set_backlog(Amount::tokens(backlog));
         } else if is_grant && summary.members > 1 && entry.rule.is_sliced() {
             if attempt != Attempt::First {
                 end_need(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved));

@@ -49,7 +49,7 @@ impl Lender<'_> {
         }
 
         // the peer needs the latest grants to tell its caller when to retry
-        if shard.entry_for(key, rule, now).unreported().granted > 0 {
+        if shard.entry_for_request(key, rule, now).unreported().granted > 0 {
             replication.report_key(peers, shard, key, now);
         }
 
@@ -58,18 +58,23 @@ impl Lender<'_> {
         let is_queued = has_turns && shard.queued().before(key, 0) > 0;
         let claimed = Amount::tokens(shard.queued().claimed(key));
         let entry = shard.entry_for(key, rule, now);
-        // the peer has seen the latest request, so its rule applies
-        if rule.is_inline_variant_of(&entry.rule) {
-            entry.set_rule(Arc::clone(rule), now.wall, now);
-        }
 
-        let response = if is_queued {
+        let response = if is_queued || must_keep_share(entry, peers, now) {
             KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
         } else {
             give(entry, &peers[peer], peers.me(), ask, claimed, now)
         };
         queue_piece(peers, peer, entry, response, now);
     }
+}
+
+/// Whether the slice of a bucket has a larger debt than an overdraft explains.
+///
+/// A piece can't carry a debt. So if the share left, it would refill elsewhere, and nothing would pay the debt.
+fn must_keep_share(entry: &Entry, peers: &Peers, now: Now) -> bool {
+    let rule = &entry.rule;
+    let is_sliced_bucket = rule.is_sliced() && !rule.algorithm().windowed();
+    is_sliced_bucket && !entry.slice.level(rule, now).covers(-policy::overdraft(rule, peers.debtors()))
 }
 
 /// Queues an `item` that may have a piece of `entry`.
@@ -115,7 +120,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     let own = entry.slice.level(&rule, now);
     let total = entry.levels(now).total;
     let kept = policy::to_keep(&rule, share, own, &entry.slice.demand, peers.membership().members(), now.at);
-    let can_spare = kept < share && entry.search().is_idle();
+    let can_spare = kept < share && entry.search().is_idle() && !must_keep_share(entry, peers, now);
     let receiver = if can_spare { next } else { None };
     let Some(peer) = receiver else {
         // Nothing can be returned now. If this limit keeps borrowed shares for long anyway, the next sweep of the table
@@ -149,10 +154,6 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
 
     let key = entry.key;
     let own = entry.levels(now).own;
-    if entry.refuses_debt(ask.need, now) {
-        return KeyItem::Nothing { left: own.max(-DEBT_MAX) };
-    }
-
     let trip = link.trip().unwrap_or_default();
     let is_short = entry.search().is_short(own, now.at);
 

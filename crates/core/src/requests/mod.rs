@@ -47,6 +47,7 @@ mod stores;
 pub(crate) mod tests;
 mod throttle;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
@@ -170,6 +171,7 @@ impl Limiter {
     /// a request without tokens. If that search ended during a recount, its pause ends with the recount.
     fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
         let key = entry.key;
+        let rule = Arc::clone(&entry.rule);
         let search = entry.search_mut();
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();
@@ -177,7 +179,7 @@ impl Limiter {
         if search.is_over(now) {
             return;
         }
-        let must_begin = search.request(need, now);
+        let must_begin = search.request(need, rule, now);
         if must_begin || search.take_overdue(now) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);

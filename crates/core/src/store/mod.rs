@@ -31,6 +31,7 @@ mod connection;
 mod load;
 mod usage;
 mod value;
+mod windows;
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
 pub use self::connection::{Changes, Decider, Heartbeat, Presences, Status, When};
 pub(crate) use self::connection::{Connection, Scan, Surroundings};
 pub use self::load::{Load, queries_in_time};
-pub use self::usage::{PARTS, StoreUsage};
+pub use self::usage::{PARTS, StoreLapse, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
 pub use crate::cluster::wire::debt::Debt;
 use crate::crdt::Counted;
@@ -324,8 +325,8 @@ pub struct StoreReply {
     pub taken: i64,
     /// The usage after the request.
     pub used: StoreUsage,
-    /// For a bucket that a lower rate has left in debt, the time until all its usage lapses.
-    pub lapses_in: Option<Nanos>,
+    /// For a bucket that a lower rate has left in debt, the part of the usage that will lapse.
+    pub lapse: Option<StoreLapse>,
     /// The mark of the key's last reset, or 0.
     pub mark: u64,
     /// See [`Receipt::sum`].
@@ -340,8 +341,11 @@ pub struct StoreReply {
 
 impl StoreReply {
     /// The usage without the tokens that will lapse. A node must not bring those back when the store has dropped them.
-    pub(crate) fn lasting(&self, rule: &Rule) -> StoreUsage {
-        self.lapses_in.map_or(self.used, |time| StoreUsage::Bucket(rule.fill().refilled(rule.whole(), time).as_f64()))
+    pub(crate) fn lasting(&self) -> StoreUsage {
+        match (self.used, self.lapse) {
+            (StoreUsage::Bucket(used), Some(lapse)) => StoreUsage::Bucket((used - lapse.tokens.as_f64()).max(0.0)),
+            (used, _) => used,
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::model::algorithm::{Meter, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::{Algorithm, Rule};
-use crate::model::time::Now;
+use crate::model::time::{Nanos, Now};
 
 /// The parts that a sliding window counts: the current tenth, and the ten before it.
 pub const PARTS: usize = 11;
@@ -28,6 +28,15 @@ pub enum StoreUsage {
         /// The tokens used in each tenth, the newest first.
         parts: [u64; PARTS],
     },
+}
+
+/// Tokens that a bucket gets back all at once, because a lower rate has left it in debt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreLapse {
+    /// The time until the lapse.
+    pub after: Nanos,
+    /// The tokens that lapse.
+    pub tokens: Amount,
 }
 
 impl StoreUsage {

@@ -5,6 +5,8 @@
 
 use bincode::{Decode, Encode};
 
+use super::StoreLapse;
+use super::windows::Windows;
 use crate::model::algorithm::{CLOCK_TOLERANCE, Meter, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
@@ -27,14 +29,23 @@ pub enum ValueError {
     Version(u8),
 }
 
-/// The tokens that a key has used. All times are nanoseconds since the Unix epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+/// A key's value.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct SharedCount {
+    /// The usage under the rule of the last change.
+    pub(crate) usage: SharedUsage,
+    pub(super) windows: Windows,
+}
+
+/// The tokens that a key has used under one rule. All times are nanoseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct SharedUsage {
     /// The time of the last change.
     wall: u64,
     /// The used tokens at that time, in millionths. For a sliding window, those of each part, the newest first.
     used: Vec<i64>,
-    /// For how many more milliseconds the window of an expiring counter ran then.
+    /// For how many more milliseconds the window of an expiring counter ran then. For a bucket, the
+    /// milliseconds until its lapse.
     window_left: u64,
     /// The tokens and the period of the rate at the last change.
     rate: (u64, u64),
@@ -42,15 +53,15 @@ pub struct SharedCount {
     full_at: u64,
     /// The time of the last reset.
     pub(crate) reset_at: u64,
-    /// See [`Self::kept_until`].
-    kept_until: u64,
+    /// See [`SharedCount::kept_until`].
+    pub(super) kept_until: u64,
 }
 
 impl SharedCount {
     /// The bytes to store.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        [MAGIC, &[VERSION], &crate::model::records::encode(self)].concat()
+        [MAGIC, &[VERSION], &crate::model::records::encode(&self.usage), &self.windows.to_bytes()].concat()
     }
 
     /// Reads a count, and returns the bytes that follow it.
@@ -63,11 +74,14 @@ impl SharedCount {
             return Err(ValueError::Version(*version));
         }
         let format = bincode::config::standard().with_limit::<BYTES_MAX>();
-        let (count, length): (Self, _) = bincode::decode_from_slice(rest, format).map_err(|_| ValueError::Foreign)?;
-        if count.used.iter().any(|used| *used < 0) {
+        let (usage, length): (SharedUsage, _) =
+            bincode::decode_from_slice(rest, format).map_err(|_| ValueError::Foreign)?;
+        if !usage.is_valid() {
             return Err(ValueError::Foreign);
         }
-        Ok((count, &rest[length..]))
+
+        let (windows, rest) = Windows::from_bytes(&rest[length..]).ok_or(ValueError::Foreign)?;
+        Ok((Self { usage, windows }, rest))
     }
 
     /// Until when the store must keep the value.
@@ -76,7 +90,13 @@ impl SharedCount {
     /// if the value were missing.
     #[must_use]
     pub const fn kept_until(&self) -> u64 {
-        self.kept_until
+        self.usage.kept_until
+    }
+}
+
+impl SharedUsage {
+    pub(super) fn is_valid(&self) -> bool {
+        self.used.iter().all(|used| *used >= 0)
     }
 
     /// The time at which to decide. It does not go back if the last writer's clock was slightly ahead, because that
@@ -128,25 +148,45 @@ impl SharedCount {
         if !self.has_rate_of(rule) {
             let left = (self.full_at - now.wall) as f64 / (self.full_at - then.wall) as f64;
             level = level.max(whole - Amount::from_millionths((used.millionths() as f64 * left) as i64));
+        } else if self.lapses_in(now) == Some(Nanos::ZERO) {
+            level = level.max(whole - rule.fill().refilled(whole, self.full_in(now)));
         }
         meter.set(rule, whole, now, level);
         meter
     }
 
     /// The time until all tokens are back.
-    pub(crate) const fn full_in(&self, now: Now) -> Nanos {
+    pub(super) const fn full_in(&self, now: Now) -> Nanos {
         Nanos(self.full_at.saturating_sub(now.wall))
     }
 
-    /// Takes the state of `meter`, which is full in that time.
-    pub(crate) fn set(&mut self, mut meter: Meter, rule: &Rule, full_in: Nanos, now: Now) {
+    /// The time until the lapse that a bucket had at its last change.
+    fn lapses_in(&self, now: Now) -> Option<Nanos> {
+        let at = Nanos(self.wall).plus(Nanos::from_millis(self.window_left));
+        (self.window_left > 0).then(|| at.since(Nanos(now.wall)))
+    }
+
+    /// The lapse of a bucket that has this `meter` now. It gets one if a lower rate has left it in debt.
+    pub(crate) fn lapse(&self, meter: &Meter, rule: &Rule, now: Now) -> StoreLapse {
+        let whole = rule.whole();
+        let missing = whole - meter.level(rule, whole, now);
+        let full_in = self.full_in(now);
+
+        let earlier = self.lapses_in(now).filter(|after| *after > Nanos::ZERO && self.has_rate_of(rule));
+        let has_lapse = earlier.is_some() || !whole.covers(missing);
+        let tokens = if has_lapse { missing - rule.fill().refilled(whole, full_in) } else { Amount::ZERO };
+        StoreLapse { after: earlier.unwrap_or(full_in), tokens }
+    }
+
+    /// Takes the state of `meter`, which is full in that time. A bucket may have a lapse before, after `lapses_in`.
+    pub(crate) fn set(&mut self, mut meter: Meter, rule: &Rule, full_in: Nanos, lapses_in: Nanos, now: Now) {
         let whole = rule.whole();
         meter.roll(rule, now);
         let total = [whole - meter.level(rule, whole, now)];
         let parts = if matches!(meter, Meter::Sliding(_)) { meter.uses().1 } else { &total };
         self.used = parts.iter().map(|used| used.millionths().max(0)).collect();
         self.wall = now.wall;
-        self.window_left = meter.span_left(now).as_millis_ceil();
+        self.window_left = meter.span_left(now).max(lapses_in).as_millis_ceil();
         self.rate = rate_of(rule);
         self.full_at = now.wall.saturating_add(full_in.0);
         self.kept_until = self.kept_until.max(self.full_at).max(now.wall.saturating_add(rule.window_at(now.wall).0));

@@ -224,6 +224,13 @@ impl Shard {
         &mut self.entries[index]
     }
 
+    /// Like [`Self::entry_for`], for a message about the peer's requests. If those define `of`, the entry follows them.
+    pub fn entry_for_request(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> &mut Entry {
+        let entry = self.entry_for(key, of, now);
+        entry.follow_definition(of, now);
+        entry
+    }
+
     /// Like [`Self::entry_for`], but returns the entry's index.
     pub fn index_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> EntryIndex {
         let index = self.index_of(key).unwrap_or_else(|| {
@@ -242,17 +249,7 @@ impl Shard {
 
         self.note_changed(index);
         let entry = self.at(index, now);
-        if of.origin() == Origin::Inline {
-            // An entry without the key's text has had no request at this node. So the peer's inline rule is the newer
-            // one.
-            if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, of) {
-                entry.set_rule(Arc::clone(of), now.wall, now);
-            } else if let Some(rule) = entry.rule.with_period_of(of) {
-                // The peer's expiring counter has another period. Adopt that period, because the window that the peer
-                // has begun may be longer than this node's last one.
-                entry.set_rule(Arc::new(rule), now.wall, now);
-            }
-        } else if !entry.rule.is_metered() {
+        if of.origin() == Origin::Configured && !entry.rule.is_metered() {
             // A metered key does not follow the peer's rule here. Its plan comes in a separate message with a timestamp
             // (see `handle_name`), so that all nodes agree on it.
             self.follow_peer(index, of, now);

@@ -203,7 +203,8 @@ fn full_in(entry: &Entry, now: Now) -> Nanos {
     let whole = entry.rule.whole();
     let level_in = |meter: &Meter| meter.wait_for(&entry.rule, whole, now, whole - Amount::SLACK);
     let own_in = entry.wait_for(entry.capacity() - Amount::SLACK, now);
-    own_in.max(level_in(entry.known())).max(level_in(entry.level())).max(entry.level().span_left(now))
+    let whole_in = level_in(entry.known()).max(level_in(entry.level()));
+    own_in.max(whole_in).max(entry.level().span_left(now)).max(entry.parked_full_in(now))
 }
 
 fn holds_receipt(entry: &Entry, now: Now) -> bool {

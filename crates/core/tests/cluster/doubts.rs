@@ -21,7 +21,7 @@ fn refunded(meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
         let used = StoreUsage::Window { number: 0, current: 0 };
         let reply = StoreReply {
             is_predicted: false,
-            lapses_in: None,
+            lapse: None,
             granted: true,
             taken: 0,
             used,

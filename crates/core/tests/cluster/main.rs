@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
 mod batches;
+mod broken_links;
 mod callers;
 mod central;
 mod charges;
@@ -11,6 +12,7 @@ mod concurrency;
 mod counters;
 mod crashes;
 mod crowds;
+mod definitions;
 mod disk;
 mod doubts;
 mod expiring;
@@ -23,6 +25,7 @@ mod imports;
 mod invalid_requests;
 mod large;
 mod late_changes;
+mod leaky_queues;
 mod lease_batches;
 mod members;
 mod metered_resets;

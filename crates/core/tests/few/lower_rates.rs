@@ -202,6 +202,32 @@ fn neither_a_restart_nor_a_new_member_brings_the_debt_back() {
 }
 
 #[test]
+fn a_node_that_joins_before_the_lapse_costs_no_tokens() {
+    let per_day = RuleSpec::new(Algorithm::TokenBucket, "60/d".parse().unwrap());
+    let per_day = Limits::new([Limit::new("api", per_day, &[]).unwrap()]).unwrap();
+
+    for dice in 1..40 {
+        let cluster = &mut Cluster::new(3, &per_minute(3000));
+        cluster.dice = dice * 0x9e37_79b9;
+        cluster.pass(Nanos::from_millis(dice * 29));
+        assert!((0..3).all(|i| cluster.take(i, 100).allowed));
+
+        cluster.pass(Nanos::from_millis(500 + dice * 13));
+        set_limits(cluster, &per_day);
+        cluster.pass(Nanos::from_millis(500));
+        cluster.join(&per_day);
+
+        cluster.pass(Nanos::SECOND);
+        cluster.output.events.clear();
+        cluster.pass(Nanos::from_secs(2));
+        assert_eq!(cluster.output.events.len(), 0, "pieces travel between idle nodes");
+
+        cluster.pass(Nanos::from_secs(5));
+        assert!(cluster.take(0, 60).allowed, "{dice}");
+    }
+}
+
+#[test]
 fn a_charge_before_the_lapse_of_a_fast_limit_counts_in_full_at_all_nodes() {
     let limits = |rate: &str| {
         let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap());

@@ -33,7 +33,7 @@ fn reply(query: &StoreQuery, taken: u32, now: Now) -> StoreReply {
     };
     StoreReply {
         is_predicted: false,
-        lapses_in: None,
+        lapse: None,
         granted: taken > 0,
         taken: taken.into(),
         used,

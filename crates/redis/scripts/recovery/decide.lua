@@ -20,6 +20,7 @@ local function write(key, s)
   local text, life = s.algorithm.write(s, a)
   if s.dirty then
     store(key, text, life)
+    if s.others then windows.write(s, text, life) end
     n.changed = now
     -- the restored tokens move into another period with the count
     local told = s.moved and told_now(s, a)

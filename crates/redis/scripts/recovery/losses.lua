@@ -65,14 +65,15 @@ local function read(key, a)
   local text = own or inherited(a)
   local s = text and algorithm.read(text, a)
   if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end
+  local n, others = notes.read(a.notes), nil
+  if a.is_inline then s, others = windows.read(s, text, n, a) end
   local is_found = s and true or false
-  local n = notes.read(a.notes)
   s = s or algorithm.none(a)
-  if s.used > a.capacity and algorithm.read_lapse then algorithm.read_lapse(s, a, key) end
+  if s.written then algorithm.read_expiry(s, a, key) end
   if not is_found and n.kept == 0 then notes.begin(n, a) end
-  s.used_before = s.used
+  s.used_before, s.others = s.used, others
   -- a peek must not convert a count that a plan has yet to inherit
-  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
+  s.algorithm, s.notes, s.dirty = algorithm, n, (s.moved or s.has_new_lapse) and a.cost > 0 or is_found and not own and not others
   a.known_at = math.max(a.answered, a.age and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
   local has_reset = catch_up(s, a, is_found)

@@ -16,6 +16,7 @@
 --   earlier  the tokens that were added between `begun` and `resumed`
 -- Version 0.3.0 drops the last six, so a count that it has written is not lowered. Version 0.4.0 drops the last two,
 -- and the versions up to 0.6.0 the last.
+-- A further "1" says that the field "windows" is in use, see windows.lua. The versions up to 0.7.0 drop it.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
 -- or expires as a count does. Version 0.3.0 drops it too.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
@@ -38,6 +39,7 @@ function notes.read(key)
   for _, name in ipairs(NOTES) do
     n[name] = tonumber(next_word() or 0) or 0
   end
+  n.has_windows = next_word() == '1'
   if now - n.lowered > CREDIT_LIFE then n.credit = 0 end
   -- the clock was put back, so this count's own totals would seem older than the count
   if now < n.begun then n.begun, n.dirty = 0, true end
@@ -79,6 +81,7 @@ function notes.write(n, a)
   for i, name in ipairs(NOTES) do
     words[i] = exact(n[name])
   end
+  words[#words + 1] = n.has_windows and '1' or nil
   words[#words + 1] = n.told_count and '| ' .. n.told_count
   redis.call('HSET', n.key, 'notes', table.concat(words, ' '))
   if n.has_receipt and a.node then

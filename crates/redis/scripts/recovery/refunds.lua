@@ -25,6 +25,7 @@ local function reset(s, a, mark, kept)
   s.notes.sum = s.notes.sum - math.ceil(s.used - kept - HAIR)
   clear(s)
   s.algorithm.add(s, kept)
+  s.others = s.others and {}
   s.notes.mark, s.notes.told_at, s.notes.credit, s.notes.fresh = mark, now, 0, kept
 end
 

@@ -15,11 +15,11 @@ fn neither_a_write_nor_the_total_of_a_node_prolongs_old_usage() {
         nodes.request(0, Check, 3000);
         nodes.set_rule(&small);
         nodes.pass(Nanos::from_secs(10));
-        assert_eq!(nodes.request(1, Charge, 5), 2995);
+        assert_eq!(nodes.request(1, Charge, 5), 2005);
 
         nodes.request(2, Check, 1);
         let denial = (0..9).find_map(|_| nodes.send_or_deny(2, 1, Load::Full)).unwrap();
-        assert_eq!(denial.retry_after.as_secs_ceil(), 25);
+        assert_eq!(denial.retry_after.as_secs_ceil(), 20);
         nodes.deliver_all(2);
 
         nodes.pass(Nanos::from_millis(25_000 + late_ms));

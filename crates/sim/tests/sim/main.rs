@@ -3,6 +3,7 @@
 mod basic;
 mod bills;
 mod bursts;
+mod definitions;
 mod engine;
 mod floods;
 mod flush;
@@ -10,6 +11,7 @@ mod lower_rates;
 mod matrix;
 mod matrix_cells;
 mod redis_nodes;
+mod replacements;
 mod scenarios;
 mod strategies;
 mod swarm;

@@ -94,8 +94,12 @@ impl Nodes {
     }
 
     pub fn send(&mut self, node: usize, op: StoreOp, cost: u64) {
+        self.send_under(node, LimitRef::Named("api"), op, cost);
+    }
+
+    pub fn send_under(&mut self, node: usize, limit: LimitRef<'_>, op: StoreOp, cost: u64) {
         let one = &mut self.nodes[node];
-        one.send(one.store().query(&check(cost), op, self.now).unwrap().unwrap());
+        one.send(one.store().query(&Check { limit, ..check(cost) }, op, self.now).unwrap().unwrap());
     }
 
     /// Sends a check, unless the node denies it by itself under this `load`. Returns that denial.
@@ -200,6 +204,17 @@ impl Nodes {
     pub fn request(&mut self, node: usize, op: StoreOp, cost: u64) -> u64 {
         self.send(node, op, cost);
         self.deliver_all(node).unwrap()
+    }
+
+    /// Makes a check under any `limit`, and returns its decision.
+    pub fn decide(&mut self, node: usize, limit: LimitRef<'_>, cost: u64) -> Decision {
+        let one = &self.nodes[node];
+        let query = one.store().query(&Check { limit, ..check(cost) }, StoreOp::Check, self.now).unwrap().unwrap();
+        let queries = std::slice::from_ref(&query);
+
+        let words = self.redis.run(&one.caller.call([KEY], queries), self.now.wall).unwrap();
+        let reply = replies(queries, &words).unwrap()[0];
+        one.store().apply_check(KEY, &query, &reply, Attempt::First, true, self.now).unwrap()
     }
 
     /// Lets each node notice a loss, and report. Returns the usage that Redis has then.

@@ -129,6 +129,15 @@ impl Meter {
         given
     }
 
+    /// Takes `amount`, or gives tokens back if it is negative.
+    pub fn count(&mut self, rule: &Rule, capacity: Amount, now: Now, amount: Amount) {
+        if amount > Amount::ZERO {
+            self.spend(rule, capacity, now, self.level(rule, capacity, now), amount);
+        } else {
+            self.give_back(rule, capacity, now, -amount);
+        }
+    }
+
     /// Sets the level, at most to the capacity. In a window, a lower level counts as tokens taken now, and a higher one
     /// cancels the newest uses first. An expiring counter stays full unless its window is running.
     pub fn set(&mut self, rule: &Rule, capacity: Amount, now: Now, level: Amount) {

@@ -140,6 +140,11 @@ impl WireRule {
         ALGORITHMS.get(usize::from(self.algorithm)) == Some(&Algorithm::Concurrency)
     }
 
+    /// The rule that a request has defined. `None` if the description is invalid.
+    pub(crate) fn inline_rule(&self) -> Option<Arc<Rule>> {
+        Rule::new(&self.limit, Origin::Inline, self.spec(None)?).ok().filter(Rule::has_counts).map(Arc::new)
+    }
+
     /// The described settings. Settings that the description lacks come from `own`, or are the defaults. Returns `None`
     /// if the description is invalid.
     pub(super) fn spec(&self, own: Option<&RuleSpec>) -> Option<RuleSpec> {

@@ -33,6 +33,7 @@ pub use self::limits::{Limit, Limits, OverrideSpec, PlanSpec, UnknownPlan};
 pub use self::period::Period;
 pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{Origin, Rule};
+pub(crate) use self::rule::{PARKED_FOR, PARKED_MAX};
 pub use self::settings::{KeySettings, SettingsError};
 pub use self::spec::{
     Accuracy, Algorithm, Ban, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, COST_MAX, HISTORY_MAX,

@@ -98,7 +98,11 @@ fn entry_of<'a>(
     RuledKey { key, rule }: RuledKey<'_>,
     now: Now,
 ) -> &'a mut Entry {
-    if rule.is_concurrency() { leases.slots_of(cx, shard, key, rule, now) } else { shard.entry_for(key, rule, now) }
+    if rule.is_concurrency() {
+        leases.slots_of(cx, shard, key, rule, now)
+    } else {
+        shard.entry_for_request(key, rule, now)
+    }
 }
 
 /// Returns the tokens of this node's slice that a peer's turn may take, and the tokens that must stay for higher

@@ -19,7 +19,7 @@ use crate::requests::Limiter;
 use crate::requests::check::{Attempt, count, reserved};
 use crate::requests::decide::{decide, delay};
 use crate::requests::response::Outcome;
-use crate::store::{SharedCount, StoreOp, StoreResult, limit_of};
+use crate::store::{SharedCount, StoreLapse, StoreOp, StoreResult, limit_of};
 use crate::table::{Entry, EntryIndex, Shard};
 
 /// A request whose count is in the store.
@@ -65,11 +65,11 @@ impl SharedRequest {
         }
     }
 
-    /// The entry of a single node that has this meter. A bucket in debt is full in that time at the latest.
-    fn entry(&self, meter: &Meter, full_in: Nanos, now: Now) -> Entry {
+    /// The entry of a single node that has this meter and this lapse.
+    fn entry(&self, meter: &Meter, lapse: StoreLapse, now: Now) -> Entry {
         let mut entry = Entry::new(self.id, Arc::clone(&self.rule), WHOLE, &Steps::new(WHOLE), now);
         entry.restore(meter.clone(), now);
-        entry.fill_within(full_in, now);
+        entry.restore_lapse(lapse.tokens, lapse.after, now);
         entry
     }
 
@@ -95,6 +95,23 @@ impl SharedRequest {
             _ => meter.give_back(rule, whole, now, Amount::tokens(self.cost)).ceil(),
         }
     }
+}
+
+/// The meter and the lapse that `shared` has under `rule`.
+fn read(shared: &SharedCount, rule: &Arc<Rule>, now: Now) -> (Meter, StoreLapse) {
+    let mut count = shared.clone();
+    count.follow_definition(rule, now);
+
+    let meter = count.usage.meter(rule, now);
+    let lapse = count.usage.lapse(&meter, rule, now);
+    (meter, lapse)
+}
+
+/// Gives `shared` the usage of `entry`.
+fn write(entry: &Entry, shared: &mut SharedCount, now: Now) {
+    let full_in = entry.wait_for_level(entry.rule.whole(), now);
+    let lapses_in = entry.lapse().map_or(Nanos::ZERO, |lapse| lapse.at.since(now.at));
+    shared.usage.set(entry.known().clone(), &entry.rule, full_in, lapses_in, now);
 }
 
 fn single_node() -> ClusterSummary {
@@ -136,22 +153,25 @@ impl Limiter {
     #[must_use]
     pub fn known_count(&self, request: &SharedRequest, now: Now) -> SharedCount {
         let mut known = SharedCount::default();
-        match self.table.lock(request.id).find(request.id, now) {
-            Some(entry) => {
-                known.set(entry.known().clone(), &entry.rule, entry.wait_for_level(entry.rule.whole(), now), now)
-            }
-            None => known.set(Meter::full(&request.rule, request.rule.whole(), now), &request.rule, Nanos::ZERO, now),
-        }
+        let mut shard = self.table.lock(request.id);
+        let unused = Entry::new(request.id, Arc::clone(&request.rule), WHOLE, &Steps::new(WHOLE), now);
+        let entry = shard.find(request.id, now).map_or(&unused, |entry| entry);
+
+        known.follow_definition(&entry.rule, now);
+        write(entry, &mut known, now);
         known
     }
 
     /// Carries out a request. `shared` stays as it is unless the request takes tokens, gives some back, resets, or
-    /// is the first to be denied under a new rate. Nothing changes at this node.
+    /// is the first to be denied under a new rule. Nothing changes at this node.
     pub fn carry_out_shared(&self, request: &SharedRequest, shared: &mut SharedCount, now: Now) -> StoreResult {
         let SharedRequest { rule, op, cost, reserved, .. } = request;
-        let now = shared.time(now);
-        let mut meter = shared.meter(rule, now);
-        let before = request.entry(&meter, shared.full_in(now), now);
+        let now = shared.usage.time(now);
+        let mut count = shared.clone();
+        let is_new_window = count.follow_definition(rule, now);
+        let mut meter = count.usage.meter(rule, now);
+        let lapse = count.usage.lapse(&meter, rule, now);
+        let before = request.entry(&meter, lapse, now);
         let levels = before.levels(now);
         let denial = if *op == StoreOp::Check {
             decide(&before, levels, *cost, *reserved, now, single_node()).err()
@@ -163,21 +183,25 @@ impl Limiter {
         if takes {
             meter.spend(rule, rule.whole(), now, levels.total, Amount::tokens(*cost));
         }
-        let refunded = if op.lowers() { request.give_back(&mut meter, &mut shared.reset_at, now) } else { 0 };
+        let refunded = if op.lowers() { request.give_back(&mut meter, &mut count.usage.reset_at, now) } else { 0 };
 
         let reason = if let StoreOp::ChargeDenied(reason) = op { Some(*reason) } else { denial };
-        // the tokens of this request don't lapse
-        let added = if takes { rule.fill().time_for(rule.whole(), Amount::tokens(*cost)) } else { Nanos::ZERO };
-        let after = request.entry(&meter, before.wait_for_level(rule.whole(), now).plus(added), now);
+        let after = request.entry(&meter, lapse, now);
         let mut decision = self.describe(request, &after, reason, now);
         decision.delay =
             if takes && *op == StoreOp::Check { delay(&before, levels, single_node()) } else { Nanos::ZERO };
         let level = meter.level(rule, rule.whole(), now).as_f64();
 
-        let brings_rate = denial == Some(Reason::OverLimit) && *cost > 0 && !shared.has_rate_of(rule);
+        let has_other_rule = is_new_window || !count.usage.has_rate_of(rule);
+        let brings_rule = denial == Some(Reason::OverLimit) && *cost > 0 && has_other_rule;
         let changes_count = takes || refunded > 0 || *op == StoreOp::Reset;
-        if changes_count || brings_rate {
-            shared.set(meter, rule, after.wait_for_level(rule.whole(), now), now);
+        if changes_count || brings_rule {
+            if *op == StoreOp::Reset {
+                count.drop_parked();
+            }
+            count.count_in_parked(levels.total - after.levels(now).total, now);
+            write(&after, &mut count, now);
+            *shared = count;
         }
         StoreResult { decision, level, used: decision.used, refunded, doubt: None, wall: now.wall }
     }
@@ -191,8 +215,9 @@ impl Limiter {
         reason: Option<Reason>,
         now: Now,
     ) -> Decision {
-        let now = shared.time(now);
-        let entry = request.entry(&shared.meter(&request.rule, now), shared.full_in(now), now);
+        let now = shared.usage.time(now);
+        let (meter, lapse) = read(shared, &request.rule, now);
+        let entry = request.entry(&meter, lapse, now);
         let decision = self.describe(request, &entry, reason, now);
         Decision { allowed: decision.allowed && reason.is_some(), ..decision }
     }
@@ -220,21 +245,19 @@ impl Limiter {
         let mut shard = self.table.lock(request.id);
         let Some(index) = entry_for(&mut shard, request, false, now) else { return };
         let entry = shard.at(index, now);
-        let mark = shared.reset_at / 1_000_000;
+        let mark = shared.usage.reset_at / 1_000_000;
         if mark > entry.reset().mark() {
             entry.repeat_reset(mark, None, now);
         }
         let rule = &entry.rule;
         let whole = entry.rule.whole();
-        let mut meter = shared.meter(rule, now);
+        let (mut meter, lapse) = read(shared, rule, now);
         let level = meter.level(rule, whole, now);
         let pending = Amount::tokens(unbooked.unsigned_abs());
         meter.set(rule, whole, now, if unbooked < 0 { level - pending } else { level + pending });
         if is_written || level < entry.levels(now).total {
             entry.restore(meter, now);
-            if unbooked == 0 {
-                entry.fill_within(shared.full_in(now), now);
-            }
+            entry.restore_lapse(lapse.tokens, lapse.after, now);
         }
     }
 

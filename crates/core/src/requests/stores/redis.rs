@@ -378,7 +378,7 @@ impl Limiter {
             // If responses have arrived out of order, the level from the newer one already includes this grant. So go
             // back to that level.
             let meter = if is_newest {
-                Some(at_store.meter_of(reply.lasting(&query.rule).less(refund), reply.wall, now))
+                Some(at_store.meter_of(reply.lasting().less(refund), reply.wall, now))
             } else {
                 adopted
             };
@@ -395,8 +395,8 @@ impl Limiter {
         let now = Now { wall: reply.wall, ..now };
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
         entry.restore(reply.used.meter(rule, now), now);
-        if let Some(time) = reply.lapses_in {
-            entry.fill_within(time, now);
+        if let Some(lapse) = reply.lapse {
+            entry.restore_lapse(lapse.tokens, lapse.after, now);
         }
 
         let levels = entry.levels(now);

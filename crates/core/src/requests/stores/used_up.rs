@@ -14,7 +14,7 @@ use crate::model::key::KeyId;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::decide::needed_level;
-use crate::store::{Load, StoreOp, StoreQuery, StoreReply, StoreUsage, is_denied};
+use crate::store::{Load, StoreLapse, StoreOp, StoreQuery, StoreReply, StoreUsage, is_denied};
 
 /// How long a response is used. In a flood, another node's refund or reset can go unnoticed for this long.
 const TRUSTED_FOR: Nanos = Nanos::SECOND;
@@ -42,7 +42,7 @@ pub(crate) struct UsedUp {
 struct LastResponse {
     rule: Arc<Rule>,
     used: StoreUsage,
-    lapses_in: Option<Nanos>,
+    lapse: Option<StoreLapse>,
     /// When the response has arrived, with the store's wall clock.
     time: Now,
     /// The cost of the checks that have been sent since, and that the store is expected to grant.
@@ -53,7 +53,7 @@ struct LastResponse {
 
 impl LastResponse {
     fn is_trusted(&self, now: Instant) -> bool {
-        now.since(self.time.at) < self.lapses_in.unwrap_or(Nanos::MAX).min(TRUSTED_FOR)
+        now.since(self.time.at) < self.lapse.map_or(TRUSTED_FOR, |lapse| lapse.after.min(TRUSTED_FOR))
     }
 }
 
@@ -74,7 +74,7 @@ impl UsedUp {
                 LastResponse {
                     rule: Arc::clone(&query.rule),
                     used: reply.used,
-                    lapses_in: reply.lapses_in,
+                    lapse: reply.lapse,
                     time,
                     expected: 0,
                     largest_need: 0,
@@ -159,7 +159,8 @@ impl UsedUp {
         };
 
         let meter = used.meter(rule, then);
-        let at_store = Now { at: now.at, wall: then.wall.saturating_add(now.at.since(then.at).0) };
+        let passed = now.at.since(then.at);
+        let at_store = Now { at: now.at, wall: then.wall.saturating_add(passed.0) };
         let level = meter.level(rule, rule.whole(), at_store);
         // a peek is denied only for a debt
         let has_tokens = if query.cost == 0 {
@@ -176,7 +177,9 @@ impl UsedUp {
             granted: has_tokens || !is_known || !may_be_denied,
             taken: 0,
             used: StoreUsage::of(&meter, rule, at_store),
-            lapses_in: last.and_then(|last| last.lapses_in).map(|time| time.since(now.at.since(then.at))),
+            lapse: last
+                .and_then(|last| last.lapse)
+                .map(|lapse| StoreLapse { after: lapse.after.since(passed), ..lapse }),
             mark: query.mark,
             receipt: 0,
             receipt_life: Nanos::ZERO,

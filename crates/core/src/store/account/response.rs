@@ -100,7 +100,7 @@ impl Account {
         let had_key = was_used || reply.receipt_life > Nanos::ZERO;
         self.response =
             Some(Response { arrived: now, wall: reply.wall, mark: reply.mark, was_used, had_key, is_adopted: false });
-        self.unadopted = query.episode.replaces.then(|| Box::new(reply.lasting(&query.rule)));
+        self.unadopted = query.episode.replaces.then(|| Box::new(reply.lasting()));
         self.answered_by = query.episode.server;
         if query.inherited.is_none()
             && let Some(sent) = query.receipt

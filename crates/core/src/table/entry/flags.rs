@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug)]
 pub enum Flag {
     /// The entry may have further meters of the whole limit: that of a central store, or that of a recount under way.
-    /// A lapse and an old debt set it too. If the flag is clear, a grant reads no memory outside the entry.
+    /// A lapse, an old debt and a parked window set it too. If the flag is clear, a grant reads no memory outside the entry.
     MoreMeters = 1,
     /// The entry's rule may be out of date. The next request or sweep looks it up again in this node's limits and
     /// settings.

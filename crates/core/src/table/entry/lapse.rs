@@ -44,20 +44,6 @@ impl Entry {
         self.lapse().map_or(Amount::ZERO, |lapse| lapse.tokens)
     }
 
-    /// Whether a peer's `need` is for a debt that this node must not pay. No request alone needs more than the whole bucket.
-    pub fn refuses_debt(&self, need: Amount, now: Now) -> bool {
-        let whole = self.rule.whole();
-        if self.rule.algorithm().windowed() || whole.covers(need) {
-            return false;
-        }
-
-        // A node of 0.6.0 keeps a debt that has lapsed here, and would pay it with the tokens of all nodes.
-        let has_lapsed = whole.covers(self.missing(now));
-        // A share that is on its way when the debt lapses stays empty. A part of a token is not worth that risk.
-        let awaits_lapse = self.lapse().is_some() && self.slice.level(&self.rule, now) < Amount::TOKEN;
-        has_lapsed || awaits_lapse
-    }
-
     /// The same part lapses of what each slice lacks. So it does not matter how the slices have passed the debt around.
     pub(super) fn lapsing_in_slice(&self, now: Now) -> Amount {
         let own = self.slice.capacity(&self.rule) - self.slice.level(&self.rule, now);
@@ -92,11 +78,12 @@ impl Entry {
     /// Lets `tokens` lapse `after` that time.
     pub fn restore_lapse(&mut self, tokens: Amount, after: Nanos, now: Now) {
         self.set_lapse(Some(Lapse { at: now.at.plus(after), tokens }));
+        self.shrink_lapse(now);
         self.lapse_if_due(now);
     }
 
     /// If a bucket is in debt, lets all its usage be gone `after` that time.
-    pub fn fill_within(&mut self, after: Nanos, now: Now) {
+    pub(super) fn fill_within(&mut self, after: Nanos, now: Now) {
         let missing = self.missing(now);
         if self.rule.algorithm().windowed() || self.rule.whole().covers(missing) {
             return self.set_lapse(None);
@@ -155,6 +142,5 @@ impl Entry {
         }
 
         self.forget_search_results();
-        self.forget_throttle();
     }
 }

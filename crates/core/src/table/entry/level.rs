@@ -203,6 +203,7 @@ impl Entry {
     #[inline(never)]
     pub(super) fn apply_own(&mut self, used: Use, timing: Timing, now: Now) {
         self.apply(used, timing, now);
+        self.pay_from_parked_slices(used.amount, now);
         AtStore(self).note_own(used.amount, now);
     }
 
@@ -216,6 +217,7 @@ impl Entry {
             }
         }
         used.apply(&mut self.level, &self.rule, now);
+        self.count_in_parked_levels(used.amount, now);
         if used.amount < Amount::ZERO {
             self.shrink_lapse(now);
         }

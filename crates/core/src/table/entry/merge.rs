@@ -116,6 +116,7 @@ impl Entry {
         });
         // the floor follows from the peer's level, which comes without the tokens that will lapse
         let floor = floor.map(|floor| floor - self.lapsing());
+        let floor = if self.was_parked(now) { None } else { floor };
         self.apply(Use { floor, ..used }, timing, now);
         self.follow_lapse_of_peer(update, peers_rule, used.amount, now);
     }

@@ -5,6 +5,7 @@
 //! [`crate::table`] says where the other terms are defined.
 
 mod counts;
+mod definition;
 mod division;
 mod flags;
 mod lapse;
@@ -25,6 +26,7 @@ use std::sync::{Arc, LazyLock};
 
 use arcstr::ArcStr;
 
+use self::definition::Parked;
 use self::division::Division;
 pub use self::flags::Flag;
 use self::flags::Flags;
@@ -41,7 +43,7 @@ use crate::escrow::{Search, Slice, Steps};
 use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
-use crate::model::limit::{Rule, TallyId};
+use crate::model::limit::{Origin, Rule, TallyId};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::store::Account;
 
@@ -103,12 +105,14 @@ struct ColdState {
     division: Division,
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
-    /// For a bucket that has been in real debt, the instant at which it is full again. Until then, the level is trusted
-    /// without a tolerance, see `Entry::doubt`.
+    /// For a bucket that has been in real debt or was parked, the instant at which it is full again. Until then, the level
+    /// is trusted without a tolerance, see `Entry::doubt`.
     owes_until: Instant,
     lapse: Option<Box<Lapse>>,
     /// What the slice lacks, if a lower rate or burst has left it in debt.
     old_debt: Option<Box<Lapse>>,
+    /// The meters for other windows that the key's requests have defined.
+    parked: Vec<Parked>,
     /// What the node knows of the key's state in a central store, and has yet to sync to that store.
     account: Option<Box<Account>>,
     /// At a node without peers, the tokens refunded since the entry was made. A node with peers keeps its refunds in
@@ -118,11 +122,13 @@ struct ColdState {
 
 impl ColdState {
     fn is_empty(&self) -> bool {
-        let Self { pending, reset, named_at, division, credit, owes_until, lapse, old_debt, account, refunded } = self;
+        let Self { pending, reset, named_at, division, credit, owes_until, lapse, old_debt, parked, account, refunded } =
+            self;
         let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
         account.is_none()
             && lapse.is_none()
             && old_debt.is_none()
+            && parked.is_empty()
             && !has_counts
             && reset.mark() == 0
             && *named_at == 0
@@ -262,7 +268,8 @@ impl Entry {
     fn note_meters(&mut self) {
         let has_more = self.cold().is_some_and(|cold| {
             let is_stored = cold.account.as_ref().is_some_and(|account| account.level().is_some());
-            is_stored || cold.division.has_level() || cold.lapse.is_some() || cold.old_debt.is_some()
+            let has_lapse = cold.lapse.is_some() || cold.old_debt.is_some();
+            is_stored || cold.division.has_level() || has_lapse || !cold.parked.is_empty()
         });
         self.flags.set(Flag::MoreMeters, has_more);
     }
@@ -319,24 +326,25 @@ impl Entry {
         let full_in = self.wait_for_level(self.rule.whole(), now);
         let before = std::mem::replace(&mut self.rule, rule);
 
-        // Convert what is left in the whole cluster, and the copy of it that a recount is about to divide.
-        let rules = (&*before, &*self.rule);
-        let wholes = (before.whole(), self.rule.whole());
-        self.level.convert(rules, wholes, now);
+        // Convert the copy of the level that a recount is about to divide.
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         if let Some(next) = cold.and_then(|cold| cold.division.level_mut()) {
-            next.convert(rules, wholes, now);
+            next.convert((&before, &self.rule), (before.whole(), self.rule.whole()), now);
         }
+
+        // Convert what is left in the whole cluster.
+        let (counted_under, full_in) = self.exchange_meters(&before, full_in, now);
+        self.level.convert((&counted_under, &self.rule), (counted_under.whole(), self.rule.whole()), now);
         if !before.has_same_parts(&self.rule) {
             // the counts are labelled with the old rule's windows
             self.convert_parts(self.part());
         }
 
-        self.forget_estimates(&before);
+        self.convert_estimates(&before);
 
         // Convert this node's part of the limit. If the old rule had no slices, derive it from the level.
-        if before.is_sliced() {
-            self.slice.convert(&before, &self.rule, now);
+        if counted_under.is_sliced() {
+            self.slice.convert(&counted_under, &self.rule, now);
         } else {
             self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
         }
@@ -353,20 +361,17 @@ impl Entry {
         }
     }
 
-    fn forget_throttle(&mut self) {
-        if self.search().throttle().is_some() {
-            *self.search_mut().throttle_mut() = None;
-        }
-    }
+    /// Adapts what this node has learned from its peers under the rule `before`, or drops it.
+    fn convert_estimates(&mut self, before: &Rule) {
+        // if definitions alternate, each request would otherwise search again
+        let may_return = before.origin() == Origin::Inline && before.has_same_parts(&self.rule);
+        let throttle = self.search().throttle().filter(|_| may_return).map(|old| old.converted(before, &self.rule));
 
-    /// Drops what this node has learned from its peers under the rule `before`.
-    fn forget_estimates(&mut self, before: &Rule) {
-        self.forget_throttle();
-        let varies = self.rule.is_inline_counter() || self.rule.is_inline_variant_of(before);
-        if varies && self.rule.capacity() > before.capacity() {
-            // The capacity has grown, so peers that had nothing to give have tokens now. Let the next search begin at
-            // once.
+        if !self.search().holds_for(&self.rule) {
             self.forget_search_results();
+        }
+        if self.search().throttle() != throttle.as_ref() {
+            *self.search_mut().throttle_mut() = throttle;
         }
     }
 
@@ -380,6 +385,7 @@ impl Entry {
             && levels.total.covers(whole)
             && self.level.span_left(now) == Nanos::ZERO
             && is_full_by_counts()
+            && self.parked_full_in(now) == Nanos::ZERO
     }
 
     /// Whether no search for tokens is running or requested, and a central store has heard all that it must about the

@@ -56,7 +56,6 @@ impl Entry {
         if tokens > Amount::ZERO {
             self.slice.give_back(&self.rule, now, tokens);
             self.forget_search_results();
-            self.forget_throttle();
         }
     }
 }

@@ -30,6 +30,7 @@ impl Entry {
         self.roll(now);
         self.lapse_if_due(now);
         self.end_old_debt_if_due(now);
+        self.drop_expired_windows(now);
     }
 
     pub(super) fn apply_step(&mut self, step: &Step) {
@@ -49,6 +50,7 @@ impl Entry {
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
         self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
+        self.divide_parked(at);
         self.set_old_debt(None);
         self.note_meters();
         if share == 0

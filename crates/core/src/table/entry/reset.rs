@@ -88,6 +88,7 @@ impl Entry {
             cold.division = Division::default();
             cold.lapse = None;
             cold.old_debt = None;
+            cold.parked.clear();
             cold.credit.0 = Amount::ZERO;
             if let Some(account) = &mut cold.account {
                 account.drop_level();

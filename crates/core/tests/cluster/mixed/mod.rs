@@ -6,6 +6,7 @@
 mod bans;
 mod billing;
 mod crowd;
+mod definitions;
 mod faults;
 mod leases;
 mod reference;
@@ -20,6 +21,7 @@ use spillgate_core::limit::{
 };
 use spillgate_core::time::Nanos;
 
+use self::definitions::Definitions;
 use self::leases::Holders;
 use self::reference::{Account, Reference};
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
@@ -88,7 +90,9 @@ fn check<'a>((name, key): (&'a str, &'a str), cost: u64, plan: &'a Arc<Rule>) ->
 struct Trial {
     cluster: Cluster,
     reference: Reference,
+    /// The largest definition that requests for the quota `plan` send.
     plan: Arc<Rule>,
+    definitions: Definitions,
     abuser: bans::Abuser,
     /// The grants and charges of this round: time, node, account and tokens.
     taken: Vec<(u64, usize, Account, u64)>,
@@ -113,6 +117,7 @@ impl Trial {
             cluster,
             reference,
             plan: plan(300),
+            definitions: Definitions::new(seed),
             abuser: bans::Abuser::default(),
             taken: Vec::new(),
             forgettable: Vec::new(),
@@ -159,7 +164,19 @@ impl Trial {
     /// Sends a request for these tokens, all or none, and returns whether it was granted.
     fn request(&mut self, i: usize, wanted: &[(Account, u64)], wait: u64) -> bool {
         let plan = Arc::clone(&self.plan);
-        let checks: Vec<_> = wanted.iter().map(|(account, cost)| check(*account, *cost, &plan)).collect();
+        self.request_under(i, &plan, wanted, wait)
+    }
+
+    /// Like [`Self::request`], with any definition for the quota `plan`.
+    fn request_with_any(&mut self, i: usize, wanted: &[(Account, u64)], wait: u64) {
+        let definition = self.definitions.at(i, self.plan.capacity());
+        self.request_under(i, &definition, wanted, wait);
+    }
+
+    fn request_under(&mut self, i: usize, definition: &Arc<Rule>, wanted: &[(Account, u64)], wait: u64) -> bool {
+        let plan = Arc::clone(&self.plan);
+        let rule_for = |account: &Account| if account.0 == "plan" { definition } else { &plan };
+        let checks: Vec<_> = wanted.iter().map(|(account, cost)| check(*account, *cost, rule_for(account))).collect();
         let is_granted = self.send(i, &checks, wait).iter().all(|decision| decision.allowed);
         for (account, cost) in wanted.iter().filter(|(account, _)| is_granted && account.0 != "trial") {
             self.reference.grant(*account, self.wall_at(i), *cost);
@@ -174,13 +191,16 @@ impl Trial {
             let (i, account, wait) = (self.pick(nodes), self.any_quota(), self.pick(&[0, 100 * MS]));
             let (cost, other) = (1 + self.pick(&[0, 4, 30, 120]), (self.any_quota(), 1 + self.below(20)));
             match self.below(12) {
-                0..=2 => _ = self.request(i, &[(account, cost)], wait),
+                0..=2 => self.request_with_any(i, &[(account, cost)], wait),
                 3 | 4 => _ = self.request(i, &[(("window", account.1), cost)], wait),
                 5 | 10 => _ = self.request(i, &[(("expiring", account.1), cost)], wait),
                 11 => _ = self.request(i, &[(("month", account.1), 1 + cost / 4)], wait),
-                6 => _ = self.request(i, &[(account, cost), other], wait),
+                6 => self.request_with_any(i, &[(account, cost), other], wait),
                 7 | 8 => _ = self.request(i, &[(("trial", account.1), 1 + cost / 4), other], wait),
                 _ => self.charge(i, account, cost),
+            }
+            if self.definitions.differ() {
+                self.request_with_any(i, &[(("plan", account.1), 1 + cost / 8)], wait);
             }
             self.lease_traffic(nodes);
             let pause = self.pick(&[0, MS, 30 * MS]);
@@ -255,6 +275,7 @@ impl Trial {
     /// Takes all that is left of a quota, and then resets it.
     fn drain(&mut self) {
         let (account, up) = (self.any_quota(), self.cluster.up());
+        let account = if self.definitions.differ() && self.below(3) == 0 { ("plan", account.1) } else { account };
         let (left, [i, j]) = (self.left(account), [self.pick(&up), self.pick(&up)]);
         assert!(
             left <= 0 || self.request(i, &[(account, left.unsigned_abs())], SECOND),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 pub(super) use self::build::is_name;
 pub use self::source::RuleSource;
+pub(crate) use self::window::{PARKED_FOR, PARKED_MAX};
 use super::calendar::Calendar;
 use super::fill::Fill;
 use super::rate::Rate;

@@ -6,6 +6,12 @@ use crate::model::limit::rate::Rate;
 use crate::model::limit::spec::{Algorithm, RuleSpec};
 use crate::model::time::Nanos;
 
+/// If a key's requests define several windows, it keeps the usage of this many beside the current one. Any further window
+/// begins with the key's usage, as if all of it were new.
+pub(crate) const PARKED_MAX: usize = 7;
+/// The key keeps such a window for this long after its own tokens are back, because its requests may be rare.
+pub(crate) const PARKED_FOR: Nanos = Nanos::from_secs(3600);
+
 impl Rule {
     /// The time in which the whole capacity comes back: a window's length, or an empty bucket's time to fill.
     #[must_use]
@@ -81,22 +87,17 @@ impl Rule {
         self.part == other.part && self.calendar == other.calendar
     }
 
-    /// Whether the rule is an expiring counter that came with a request. The next request for the same key may define
-    /// another capacity or period.
-    pub(crate) fn is_inline_counter(&self) -> bool {
-        self.origin == Origin::Inline && self.algorithm() == Algorithm::ExpiringCounter
-    }
-
-    /// Whether both rules came with requests for one count in a window. Frameworks compute its capacity for each request.
-    pub(crate) fn is_inline_variant_of(&self, other: &Self) -> bool {
-        let are_both =
-            |algorithm| [self, other].iter().all(|rule| rule.origin == Origin::Inline && rule.algorithm() == algorithm);
-        are_both(Algorithm::ExpiringCounter) || are_both(Algorithm::FixedWindow) && self.has_same_parts(other)
+    /// Whether both rules give a key the same tokens at the same times.
+    pub(crate) fn counts_like(&self, other: &Self) -> bool {
+        let has_same_tokens = self.capacity == other.capacity && self.rate() == other.rate();
+        has_same_tokens && self.has_same_parts(other) && self.is_sliced() == other.is_sliced()
     }
 
     /// This rule with the period of `other`. `None` unless both are inline counters, and their periods differ.
     pub(crate) fn with_period_of(&self, other: &Self) -> Option<Self> {
-        let are_inline_counters = self.is_inline_counter() && other.is_inline_counter();
+        let is_inline_counter =
+            |rule: &Self| rule.origin == Origin::Inline && rule.algorithm() == Algorithm::ExpiringCounter;
+        let are_inline_counters = is_inline_counter(self) && is_inline_counter(other);
         if self.window == other.window || !are_inline_counters {
             return None;
         }

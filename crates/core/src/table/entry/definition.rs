@@ -1,0 +1,137 @@
+//! Keeps one count for a key whose requests define its limit in different ways, as they do during a deploy.
+//!
+//! **The latest definition applies, and used tokens stay used.** A definition comes with a request, or with a peer's
+//! message about its requests. So each slice grants and refills at most its share of the largest definition.
+//!
+//! A definition with another window counts the same tokens for another time, which one meter can't do. With 10/s and
+//! 100/m, either the first would erase the usage of the second, or no usage would ever expire. So the entry *parks* the
+//! meters of the window that it leaves. They go on counting, and are used again if that window returns.
+
+use std::sync::Arc;
+
+use super::{Entry, Flag};
+use crate::escrow::Slice;
+use crate::model::algorithm::Meter;
+use crate::model::amount::Amount;
+use crate::model::limit::{Origin, PARKED_FOR, PARKED_MAX, Rule};
+use crate::model::time::{Instant, Nanos, Now};
+
+/// Each change of the window keeps all cells from expiring. So a change drops those that have been the same for this long.
+const CELLS_KEPT_FOR: Nanos = Nanos::from_secs(60);
+
+/// A key's meters under a definition that does not apply now.
+#[derive(Clone, Debug)]
+pub(super) struct Parked {
+    rule: Arc<Rule>,
+    level: Meter,
+    slice: Slice,
+    /// When the tokens that were granted under `rule` are back.
+    full_at: Instant,
+}
+
+impl Entry {
+    /// Switches to `rule` if that is a definition from a request, and counts in another way than the entry's rule.
+    #[inline]
+    pub fn follow_definition(&mut self, rule: &Arc<Rule>, now: Now) {
+        if rule.origin() == Origin::Inline && !self.rule.counts_like(rule) {
+            self.set_rule(Arc::clone(rule), now.wall, now);
+        }
+    }
+
+    /// Switches to the definition for which a search is running. Another one may have come since the search was requested.
+    pub fn follow_search(&mut self, now: Now) {
+        if let Some(rule) = self.search().running_rule().filter(|rule| rule.origin() == Origin::Inline).cloned() {
+            self.follow_definition(&rule, now);
+        }
+    }
+
+    fn parked(&self) -> &[Parked] {
+        self.cold().filter(|_| self.flags.has(Flag::MoreMeters)).map_or(&[], |cold| &cold.parked)
+    }
+
+    /// Whether the level may have been parked lately. Its debts are then real, because the slices don't bound the grants.
+    pub(super) fn was_parked(&self, now: Now) -> bool {
+        !self.parked().is_empty() && self.cold().is_some_and(|cold| now.at < cold.owes_until)
+    }
+
+    /// The time until the tokens are back that were granted under the parked windows.
+    pub fn parked_full_in(&self, now: Now) -> Nanos {
+        self.parked().iter().map(|parked| parked.full_at.since(now.at)).max().unwrap_or_default()
+    }
+
+    /// Parks the meters of the rule `before`, and takes out those for the window of the entry's new rule, if there are any.
+    ///
+    /// The key is `full_in` that time under `before`. Returns the rule that the level and the slice belong to afterwards,
+    /// and the same time for them.
+    pub(super) fn exchange_meters(&mut self, before: &Arc<Rule>, full_in: Nanos, now: Now) -> (Arc<Rule>, Nanos) {
+        if before.origin() != Origin::Inline || before.has_same_parts(&self.rule) {
+            return (Arc::clone(before), full_in);
+        }
+
+        let full_at = now.at.plus(full_in);
+        let left = Parked { rule: Arc::clone(before), level: self.level.clone(), slice: self.slice.clone(), full_at };
+        let position = self.parked().iter().position(|parked| parked.rule.has_same_parts(&self.rule));
+
+        let all = &mut self.cold_mut().parked;
+        let resumed = position.map(|position| all.remove(position));
+        if all.len() < PARKED_MAX {
+            all.push(left);
+        }
+        self.note_meters();
+
+        resumed.map_or_else(|| (Arc::clone(before), full_in), |parked| self.resume(parked, now))
+    }
+
+    fn resume(&mut self, Parked { rule, mut level, mut slice, full_at }: Parked, now: Now) -> (Arc<Rule>, Nanos) {
+        level.roll(&rule, now);
+        slice.roll(&rule, now);
+
+        // a refund at another node has not reached the parked slice
+        let missing = rule.whole() - level.level(&rule, rule.whole(), now);
+        let used = slice.capacity(&rule) - slice.level(&rule, now);
+        slice.give_back(&rule, now, used - missing);
+
+        self.slice.take_usage(slice, &rule, now);
+        self.level = level;
+        // Shares have moved without the tokens that they have used under this window. So only the level keeps its limit.
+        self.cold_mut().owes_until = now.at.plus(rule.window());
+        self.retain_cells(|cell| now.at.since(cell.changed_at()) < CELLS_KEPT_FOR);
+
+        // a bucket's debt from the grants of other windows lapses when an empty bucket would be full
+        let refilled_in = rule.fill().time_for(rule.whole(), missing.min(rule.whole()));
+        (rule, full_at.since(now.at).max(refilled_in))
+    }
+
+    /// Applies a grant to the parked levels, or a refund if `amount` is negative.
+    pub(super) fn count_in_parked_levels(&mut self, amount: Amount, now: Now) {
+        for Parked { rule, level, .. } in self.parked_mut() {
+            level.count(rule, rule.whole(), now, amount);
+        }
+    }
+
+    /// Applies this node's grant to the parked slices.
+    pub(super) fn pay_from_parked_slices(&mut self, amount: Amount, now: Now) {
+        for Parked { rule, slice, .. } in self.parked_mut() {
+            slice.pay(rule, now, amount.max(Amount::ZERO));
+        }
+    }
+
+    /// Makes the parked slices anew in a recount, with the share that the slice has got.
+    pub(super) fn divide_parked(&mut self, now: Now) {
+        let share = self.slice.share();
+        for Parked { rule, level, slice, .. } in self.parked_mut() {
+            slice.divide(rule, now, share, level.clone());
+        }
+    }
+
+    pub(super) fn drop_expired_windows(&mut self, now: Now) {
+        if let Some(cold) = self.cold_if_any().filter(|cold| !cold.parked.is_empty()) {
+            cold.parked.retain(|parked| now.at.since(parked.full_at) < PARKED_FOR);
+            self.note_meters();
+        }
+    }
+
+    fn parked_mut(&mut self) -> &mut [Parked] {
+        self.cold_if_any().map_or(&mut [], |cold| &mut cold.parked)
+    }
+}

@@ -1,0 +1,204 @@
+//! Limits that requests define, if their definitions differ by node or by request.
+
+use std::sync::Arc;
+
+use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::limit::{Accuracy, Algorithm, Limits, Origin, Rule, RuleSpec};
+
+use crate::central::Grants;
+use crate::network::{Cluster, EPOCH, MS, SECOND};
+
+fn definition(algorithm: Algorithm, rate: &str) -> Arc<Rule> {
+    with_burst(algorithm, rate, None)
+}
+
+fn with_burst(algorithm: Algorithm, rate: &str, burst: Option<u64>) -> Arc<Rule> {
+    let spec = RuleSpec { accuracy: Accuracy::Strict, burst, ..RuleSpec::new(algorithm, rate.parse().unwrap()) };
+    Arc::new(Rule::new("shop", Origin::Inline, spec).unwrap())
+}
+
+fn cluster(nodes: usize, seed: u64) -> Cluster {
+    let mut cluster = Cluster::formed(nodes, Limits::default());
+    cluster.random.0 = seed;
+    cluster.delay = [(MS / 10, 0), (MS, 2 * MS)][seed as usize / 7 % 2];
+    cluster
+}
+
+fn is_granted(cluster: &mut Cluster, i: usize, rule: &Arc<Rule>, cost: u64) -> bool {
+    let check = Check { limit: LimitRef::Inline(rule), key: "k", cost, priority: "normal" };
+    let first = cluster.ask(i, &check);
+    let ticket = cluster.wait(i, &[check], &[first], 0);
+    ticket.map_or(first, |ticket| cluster.answer(ticket)[0]).allowed
+}
+
+/// Sends a request to a random node. Its definition depends on the node under an even `seed`, and is random otherwise.
+/// Returns the index of the definition if the request is granted.
+fn send_any(cluster: &mut Cluster, rules: &[Arc<Rule>], cost: u64, seed: u64) -> Option<usize> {
+    let i = cluster.random.below(cluster.up().len() as u64) as usize;
+    let choice = if seed.is_multiple_of(2) { i + seed as usize / 2 } else { cluster.random.below(60) as usize };
+    let index = choice % rules.len();
+    is_granted(cluster, i, &rules[index], cost).then_some(index)
+}
+
+/// The grants of a flood that lasts for 20 s: all of them, and those under each definition.
+fn flood(cluster: &mut Cluster, rules: &[Arc<Rule>], seed: u64) -> (Grants, Vec<Grants>) {
+    let mut all = Grants::default();
+    let mut own = vec![Grants::default(); rules.len()];
+
+    let end = cluster.now + 20 * SECOND;
+    let pause = [5 * MS, 40 * MS, 200 * MS][seed as usize / 14 % 3];
+    while cluster.now < end {
+        let cost = 1 + cluster.random.below(5);
+        if let Some(index) = send_any(cluster, rules, cost, seed) {
+            all.0.push((EPOCH + cluster.now, cost));
+            own[index].0.push((EPOCH + cluster.now, cost));
+        }
+
+        let time = cluster.random.below(2 * pause);
+        cluster.run(time);
+    }
+    (all, own)
+}
+
+fn sum(grants: &Grants) -> u64 {
+    grants.0.iter().map(|(_, tokens)| tokens).sum()
+}
+
+#[test]
+fn random_floods_get_no_more_than_the_larger_definition_allows() {
+    let pairs = [
+        [("120/m", None), ("60/m", None)],
+        [("5/s", Some(200)), ("5/s", Some(20))],
+        [("40/2s", None), ("6/2s", None)],
+        [("90/d", None), ("6/d", None)],
+        [("50/s", None), ("10/h", None)],
+    ];
+
+    spillgate_seeds::run(0..210, |seed| {
+        let algorithm = Algorithm::ALL[seed as usize / 5 % Algorithm::ALL.len()];
+        let pair = if algorithm.windowed() { pairs[[0, 2, 3][seed as usize % 3]] } else { pairs[seed as usize % 5] };
+        let algorithm = if algorithm == Algorithm::CalendarWindow { Algorithm::TokenBucket } else { algorithm };
+        let rules = pair.map(|(rate, burst)| with_burst(algorithm, rate, burst));
+
+        let (grants, _) = flood(&mut cluster(2 + seed as usize / 3 % 3, seed), &rules, seed);
+        assert_eq!(grants.over(&rules[0]), 0.0, "{algorithm:?}, {pair:?}");
+        assert!(
+            sum(&grants) + 5 >= rules[0].capacity().min(100),
+            "{algorithm:?}, {pair:?}: only {} are granted",
+            sum(&grants)
+        );
+    });
+}
+
+/// Two or three of these have different windows. Each allows at least 5 tokens a second.
+fn several_windows(seed: u64) -> Vec<Arc<Rule>> {
+    use Algorithm::{ExpiringCounter, FixedWindow, SlidingWindow, TokenBucket};
+    let all = [
+        (SlidingWindow, "10/2s"),
+        (SlidingWindow, "15/3s"),
+        (FixedWindow, "20/s"),
+        (SlidingWindow, "100/20s"),
+        (TokenBucket, "40/8s"),
+        (FixedWindow, "35/7s"),
+        (ExpiringCounter, "25/5s"),
+    ];
+
+    let first = seed as usize % 7;
+    let step = 1 + seed as usize / 7 % 3;
+    let chosen = (0..2 + seed as usize / 21 % 2).map(|n| all[(first + n * step) % 7]);
+    chosen.map(|(algorithm, rate)| definition(algorithm, rate)).collect()
+}
+
+#[test]
+fn random_floods_under_several_windows_erase_no_usage() {
+    spillgate_seeds::run(0..126, |seed| {
+        let rules = several_windows(seed);
+        let (all, own) = flood(&mut cluster(1 + seed as usize / 42, seed), &rules, seed);
+
+        for (rule, grants) in rules.iter().zip(&own) {
+            // another window's grant may have begun the counter's
+            let windows = if rule.algorithm() == Algorithm::ExpiringCounter { rule.capacity() as f64 } else { 0.0 };
+            assert!(grants.over(rule) <= windows, "{} over {:?}", grants.over(rule), rule.spec());
+        }
+        assert!(sum(&all) >= 40, "only {} are granted", sum(&all));
+    });
+}
+
+#[test]
+fn random_users_who_keep_all_definitions_are_served() {
+    spillgate_seeds::run(0..126, |seed| {
+        let rules = several_windows(seed);
+        let cluster = &mut cluster(1 + seed as usize / 42, seed);
+        for rule in &rules {
+            assert!(is_granted(cluster, 0, rule, 1));
+            cluster.run(600 * MS);
+        }
+
+        for request in 0..100 {
+            assert!(send_any(cluster, &rules, 1, seed).is_some(), "request {request}");
+            cluster.run(400 * MS);
+        }
+    });
+}
+
+#[test]
+fn a_raised_limit_is_whole_at_one_node() {
+    for algorithm in Algorithm::ALL {
+        for cost in [1, 42] {
+            let cluster = &mut cluster(3, 0);
+            let [old, new] = ["6/d", "90/d"].map(|rate| definition(algorithm, rate));
+            assert!((0..6).all(|n| is_granted(cluster, n % 3, &old, 1)));
+            cluster.run(SECOND);
+
+            let granted = (0..100).filter(|_| is_granted(cluster, 0, &new, cost)).count() as u64;
+            assert_eq!(granted * cost, 84, "{algorithm:?}, at a cost of {cost}");
+        }
+    }
+}
+
+#[test]
+fn a_raised_rate_refills_at_the_nodes_that_get_no_request() {
+    let cluster = &mut cluster(3, 0);
+    let [old, new] = ["6/d", "600/m"].map(|rate| definition(Algorithm::TokenBucket, rate));
+    assert!((0..6).all(|n| is_granted(cluster, n % 3, &old, 1)));
+
+    for _ in 0..200 {
+        assert!(is_granted(cluster, 0, &new, 5));
+        cluster.run(SECOND);
+    }
+    assert!(is_granted(cluster, 1, &new, 400));
+}
+
+#[test]
+fn a_reset_ends_the_usage_under_all_windows() {
+    let cluster = &mut cluster(3, 0);
+    let rules = [definition(Algorithm::FixedWindow, "20/d"), definition(Algorithm::TokenBucket, "20/d")];
+    assert_eq!((0..40).filter(|n| is_granted(cluster, n % 3, &rules[n % 2], 1)).count(), 20);
+    cluster.run(SECOND);
+
+    cluster.call(0, |node, now, _| node.reset(LimitRef::Inline(&rules[0]), "k", now)).unwrap();
+    cluster.run(SECOND);
+    assert!(is_granted(cluster, 1, &rules[1], 20));
+}
+
+#[test]
+fn definitions_that_alternate_cost_no_message_for_each_request() {
+    for (algorithm, rates) in [
+        (Algorithm::TokenBucket, ["120/m", "60/m"]),
+        (Algorithm::TokenBucket, ["11/s", "10/s"]),
+        (Algorithm::SlidingWindow, ["15/3s", "10/2s"]),
+        (Algorithm::TokenBucket, ["9000/s", "8000/s"]),
+    ] {
+        let rules = rates.map(|rate| definition(algorithm, rate));
+        let [same, alternating] = [1, 2].map(|definitions| {
+            let cluster = &mut cluster(3, 0);
+            let before = cluster.sent.0;
+            for n in 0..6000 {
+                is_granted(cluster, n % 3, &rules[n % definitions], 1);
+                cluster.run(MS);
+            }
+            cluster.sent.0 - before
+        });
+        assert!(alternating < same + 600, "{rates:?}: {alternating} messages, and {same} under one definition");
+    }
+}
