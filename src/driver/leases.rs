@@ -10,6 +10,7 @@ use spillgate_core::time::Nanos;
 use tokio::sync::oneshot;
 
 use super::Driver;
+use super::stopping::cut_short;
 
 /// How long a change waits for a lease that a peer may have just granted, or for the peer that books it.
 const CHANGE_TIMEOUT: Nanos = Nanos::SECOND;
@@ -61,9 +62,11 @@ impl Driver {
         self.0.waiting.lock().insert(ticket, sender);
         let mut waiting = Waiting { driver: self, ticket, request: None };
 
-        let may_wait = seat.may_wait() && !self.0.closing.load(Relaxed);
+        let start = self.now();
+        // a request that has asked to wait is queued even at a stopping node, which then cuts it short
+        let may_wait = seat.may_wait() && (seat.wait > Nanos::ZERO || !self.0.closing.load(Relaxed));
         let ticket = may_wait.then_some(ticket);
-        let acquired = self.0.node.acquire(request, ticket, self.now(), &mut &*self.0);
+        let acquired = self.0.node.acquire(request, ticket, start, &mut &*self.0);
         self.wake_after_decision();
         let denied = match acquired? {
             Acquired::NeedsCheck => return Ok(None),
@@ -72,6 +75,7 @@ impl Driver {
         };
 
         waiting.request = Some(request);
+        self.respond_if_stopping();
         let response = tokio::select! {
             biased;
             () = gone => None,
@@ -80,7 +84,10 @@ impl Driver {
         if response.is_some() {
             waiting.request = None;
         }
-        Ok(Some(seat.explain(response.unwrap_or(denied))))
+
+        let decision = response.unwrap_or(denied);
+        let is_cut = self.cuts_short(&[decision], start.at, seat.wait);
+        Ok(Some(if is_cut { cut_short(decision) } else { seat.explain(decision) }))
     }
 
     /// Makes a lease of a check under a rate, which `decision` has just allowed.

@@ -11,6 +11,7 @@ mod idle;
 mod leases;
 mod records;
 mod room;
+mod stopping;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ use clock::Clock;
 pub use durations::Durations;
 pub use idempotency::Turn;
 pub use room::{Crowd, WAITING_MAX};
+pub use stopping::{is_cut_short, is_undecided};
 pub use store::{CentralStore, StoreDecisions, StoreFuture};
 pub use wait::{Held, TIMEOUT_MIN, shorten_wait, worth_holding};
 
@@ -84,6 +86,8 @@ struct Shared {
     idle: idle::State,
     /// Whether the node is stopping. It then holds no more responses.
     closing: AtomicBool,
+    /// Tells the requests that wait outside the node of `closing`.
+    closed: Notify,
     /// Has a permit for each change of a count that may be under way. It is closed once the node leaves its cluster.
     changes: Semaphore,
     durations: Durations,
@@ -148,6 +152,7 @@ impl Driver {
             under_way: idempotency::UnderWay::default(),
             idle: idle::State::default(),
             closing: AtomicBool::new(false),
+            closed: Notify::new(),
             changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
             store: OnceLock::new(),
@@ -368,12 +373,6 @@ impl Driver {
             }
             self.0.node.retry_due(self.now(), &mut &*self.0);
         }
-    }
-
-    /// Sends all held responses as they are, and holds none from now on.
-    pub fn respond_to_waiting(&self) {
-        self.0.closing.store(true, Relaxed);
-        self.0.node.answer_all(&mut &*self.0);
     }
 
     /// Sends the node's last counts and changes to its peers. The node grants nothing afterwards.

@@ -20,6 +20,7 @@ use spillgate_core::node::Attempt;
 use spillgate_core::time::{Instant, Nanos};
 use tokio::sync::oneshot;
 
+use super::stopping::{cut_short, is_undecided};
 use super::{BatchError, Driver};
 
 /// A caller that leaves after this time has run into its timeout. The shortest usual timeout is Envoy's default of 20 ms.
@@ -150,8 +151,8 @@ impl Driver {
         } else {
             while let Some(pause) = self.pause(&decisions, seat.wait, terms.start)
                 && seat.may_wait()
+                && self.sleep_unless_stopping(pause).await
             {
-                tokio::time::sleep(pause.into()).await;
                 if terms.is_batch {
                     decisions = self.decide_all(checks, &decisions).await?;
                 } else {
@@ -160,7 +161,21 @@ impl Driver {
                 }
             }
         }
+
+        if self.cuts_short(&decisions, terms.start, seat.wait) {
+            self.cut_denials_short(checks, &mut decisions);
+        }
         Ok(decisions.into_iter().map(|decision| seat.explain(decision)).collect())
+    }
+
+    /// Takes the denials out of the statistics too, because the node that gets the request next counts it.
+    fn cut_denials_short(&self, checks: &[Check<'_>], decisions: &mut [Decision]) {
+        for (check, decision) in checks.iter().zip(decisions) {
+            if !decision.allowed && decision.reason.is_some() {
+                self.0.node.table().forget_attempt(check, decision, self.now());
+                *decision = cut_short(*decision);
+            }
+        }
     }
 
     fn is_left_to_node(&self, checks: &[Check<'_>]) -> bool {
@@ -171,9 +186,6 @@ impl Driver {
     fn pause(&self, denied: &[Decision], wait: Nanos, start: Instant) -> Option<Nanos> {
         let now = self.now().at;
         let next_attempt = next(denied, start, wait, now)?;
-        if self.0.closing.load(Relaxed) {
-            return None;
-        }
         Some(next_attempt.since(now).min(PAUSE_MAX))
     }
 
@@ -198,6 +210,7 @@ impl Driver {
             return denied;
         }
         self.wake_after_decision();
+        self.respond_if_stopping();
         response.await.unwrap_or(denied)
     }
 
@@ -242,7 +255,7 @@ impl Driver {
     /// A refund of those tokens would not be safe. After a refill, a reset or a new plan, it cancels other grants.
     pub async fn retry_unavailable(&self, checks: &[Check<'_>], decisions: &mut [Decision], waited: Nanos) {
         let has_grant = decisions.iter().any(|decision| decision.allowed && decision.reason.is_none());
-        let undecided: Vec<usize> = (0..checks.len()).filter(|i| decisions[*i].is_unavailable()).collect();
+        let undecided: Vec<usize> = (0..checks.len()).filter(|i| is_undecided(&decisions[*i])).collect();
         if !has_grant || undecided.is_empty() {
             return;
         }

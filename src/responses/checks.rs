@@ -38,6 +38,10 @@ pub struct Decision {
     /// The window of the header `RateLimit-Policy`. It is absent unless that header has rounded it up to seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window_ms: Option<u64>,
+    /// Present and `false` if the node has stopped while the request waited. The reason is then `unavailable`. The
+    /// request has taken nothing, so it can be sent to another node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub taken: Option<bool>,
 }
 
 /// What a refund or a reset has given back.

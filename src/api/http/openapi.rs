@@ -16,7 +16,7 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 24] = [
+const OPTIONAL: [(&str, &str); 25] = [
     ("Ban", "handle"),
     ("Ban", "network"),
     ("DenialRow", "handle"),
@@ -28,6 +28,7 @@ const OPTIONAL: [(&str, &str); 24] = [
     ("Cluster", "memcached"),
     ("Decision", "dry_run"),
     ("Decision", "window_ms"),
+    ("Decision", "taken"),
     ("Limit", "inherited_on_partition"),
     ("Limit", "secret"),
     ("Limit", "protect_usage"),

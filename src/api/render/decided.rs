@@ -5,6 +5,7 @@ use spillgate_core::time::Nanos;
 
 use crate::api::decide::retry_after;
 use crate::api::limit_kind::LimitKind;
+use crate::driver::is_cut_short;
 
 /// A decision, with the limit and the key of its check.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,9 @@ impl Decided<'_> {
             None => text.extend_from_slice(b"null}"),
             Some(reason) => {
                 json_string(reason.as_str(), text);
+                if is_cut_short(d) {
+                    text.extend_from_slice(br#","taken":false"#);
+                }
                 text.push(b'}');
             }
         }

@@ -20,6 +20,7 @@ use crate::api::decide::retry_after;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{CheckRequest, Limit, WAIT_MS_MAX};
 use crate::api::unavailable::unavailable;
+use crate::driver::is_undecided;
 
 /// The most rules of callers that are kept for all connections. A program usually has a handful.
 const RULES_MAX: usize = 1024;
@@ -261,7 +262,7 @@ pub fn write_reply(
 
     match (form, decided) {
         (_, Err(problem)) => error(problem, reply),
-        (_, Ok(decision)) if decision.is_unavailable() => error(&unavailable(), reply),
+        (_, Ok(decision)) if is_undecided(decision) => error(&unavailable(), reply),
         (Form::Cell, Ok(decision)) => cell(decision, reply),
         (Form::Crab, Ok(decision)) => crab(decision, reply),
         (Form::Increx, Ok(decision)) => increx::write_reply(decision, reply),

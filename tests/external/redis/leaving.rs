@@ -87,3 +87,21 @@ async fn assert_unconfirmed_after_leaving(path: &str, cost: u64) {
     response.assert_problem(503, "unavailable", &[]);
     assert!(response.json()["taken"].is_null(), "{path}: Redis has it, so no client may send it again");
 }
+
+#[tokio::test]
+async fn a_check_that_waits_for_tokens_in_redis_is_denied_with_the_mark() {
+    let redis = Redis::start().await;
+    let mut daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    daemons[0].post("/v1/check", json!({"limit": "quota", "key": "k", "cost": 100})).await.unwrap();
+
+    let mut connection = daemons[0].connect().await;
+    let body = json!({"limit": "quota", "key": "k", "wait_ms": 60_000}).to_string();
+    let (response, ()) = tokio::join!(connection.post("/v1/check", body), async {
+        until("it waits", async || daemons[0].get("/v1/keys/quota/k").await["waiting"] == 1).await;
+        daemons[0].stop().await;
+    });
+
+    let denial = response.json();
+    assert_eq!((response.status, &denial["reason"], &denial["taken"]), (200, &json!("unavailable"), &json!(false)));
+}
