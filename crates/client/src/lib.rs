@@ -13,6 +13,7 @@
 mod addresses;
 mod checks;
 mod client;
+mod cut_short;
 mod error;
 mod keys;
 mod layer;

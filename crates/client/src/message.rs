@@ -154,7 +154,8 @@ pub struct Decision {
     pub retry_after_ms: Option<u64>,
     pub reset_after_ms: u64,
     pub delay_ms: u64,
-    /// Why the request was denied. `unavailable` means that no daemon responded and the client decided.
+    /// Why the request was denied. `unavailable` means that no daemon responded and the client decided, or
+    /// that the node stopped while the request waited.
     pub reason: Option<String>,
 }
 

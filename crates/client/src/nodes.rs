@@ -9,6 +9,7 @@ use http::header::CONNECTION;
 use http::{HeaderMap, Method, Response, StatusCode};
 use serde_json::Value;
 
+use crate::cut_short;
 use crate::error::NoResponse;
 use crate::outage::WARNING_INTERVAL;
 use crate::transport::{self, Endpoint, Lane, Pool, Timing};
@@ -37,6 +38,7 @@ struct Node {
 }
 
 /// A request that any node can get.
+#[derive(Clone)]
 pub(crate) struct Request {
     pub method: Method,
     /// A valid request target.
@@ -54,6 +56,17 @@ pub(crate) struct Call {
     pub node: usize,
     current: transport::Call,
     tried: Vec<usize>,
+    /// When the request was first sent. `None` unless it waits, and could go on at another node.
+    waits_since: Option<Instant>,
+    /// Set once a node has stopped while the request waited.
+    moved: Option<Box<Moved>>,
+}
+
+/// A request that goes on waiting at another node.
+struct Moved {
+    /// The response so far. It stands if no other node decides.
+    denial: Response<Bytes>,
+    rest: Request,
 }
 
 impl Nodes {
@@ -72,7 +85,9 @@ impl Nodes {
     /// Queues a request.
     pub fn send(&self, request: Request) -> Call {
         let node = self.choose(&[]).unwrap_or_default();
-        Call { nodes: self.clone(), current: self.all[node].send(&request), request, node, tried: Vec::new() }
+        let current = self.all[node].send(&request);
+        let waits_since = (self.all.len() > 1 && !request.timing.wait.is_zero()).then(Instant::now);
+        Call { nodes: self.clone(), current, request, node, tried: Vec::new(), waits_since, moved: None }
     }
 
     /// The first node that is not down, or else the first of all. Leaves out those that were `tried`.
@@ -140,6 +155,37 @@ impl Call {
     /// Waits for the response. This is safe to cancel, but must not be called again after it has completed.
     pub async fn response(&mut self) -> Result<Response<Bytes>, NoResponse> {
         loop {
+            let reply = self.reply().await;
+            let response = match (self.moved.take(), reply) {
+                (None, reply) => reply?,
+                (Some(moved), Ok(later)) if later.status() == StatusCode::OK => cut_short::merged(&moved.denial, later),
+                // an outage would start all queued work at once
+                (Some(moved), _) => return Ok(moved.denial),
+            };
+
+            let Some(rest) = self.rest(&response) else { return Ok(response) };
+            self.nodes.note_failure(self.node, "it stops", false);
+            // a node that has stopped earlier may be back
+            self.tried = vec![self.node];
+
+            let Some(next) = self.nodes.choose(&self.tried) else { return Ok(response) };
+            self.node = next;
+            self.current = self.nodes.all[next].send(&rest);
+            self.moved = Some(Box::new(Moved { denial: response, rest }));
+        }
+    }
+
+    /// What is left of the request, if its node has stopped while it waited.
+    fn rest(&self, response: &Response<Bytes>) -> Option<Request> {
+        let waited = self.waits_since?.elapsed();
+        let json = cut_short::rest(&self.request.json, response, waited)?;
+        let timing = Timing { wait: self.request.timing.wait.saturating_sub(waited), ..self.request.timing };
+        Some(Request { json, timing, ..self.request.clone() })
+    }
+
+    /// Waits for the response of the first node that may have taken the request.
+    async fn reply(&mut self) -> Result<Response<Bytes>, NoResponse> {
+        loop {
             let reply = match self.current.response().await {
                 Ok(response) if !response.status().is_server_error() => {
                     self.nodes.note_response(self.node, &response);
@@ -159,7 +205,7 @@ impl Call {
                 return reply.map_err(|failure| failure.cause);
             };
             self.node = next;
-            self.current = self.nodes.all[next].send(&self.request);
+            self.current = self.nodes.all[next].send(self.moved.as_ref().map_or(&self.request, |moved| &moved.rest));
         }
     }
 

@@ -13,5 +13,6 @@ pub mod outdated;
 pub mod overload;
 mod persistence;
 mod returning;
+mod stopping;
 mod unavailable;
 mod waits;
