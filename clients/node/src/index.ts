@@ -220,7 +220,7 @@ export class Client {
   /** Sends a request for which the application's own request waits. `otherwise` replaces an error by a result. */
   async #post<T>(path: string, content: object, wait = 0, otherwise?: (error: unknown) => T): Promise<T> {
     try {
-      return wait > 0 ? (await this.#transport.send<T>('POST', path, content, wait)).content : await this.#transport.post<T>(path, content);
+      return wait > 0 ? (await this.#transport.sendWaiting(path, content, wait)).content as T : await this.#transport.post<T>(path, content);
     } catch (error) {
       this.#transport.record(error);
       if (otherwise) return otherwise(error);

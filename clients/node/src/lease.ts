@@ -22,7 +22,7 @@ export async function take(transport: Transport, { signal, idempotency_key: idem
   const wait = Number(request.wait_ms) || 0;
   let grant: Grant;
   try {
-    grant = await transport.send('POST', '/v1/leases', body(request), wait + CONFIRM_WAIT, { signal, late, idempotencyKey, lane: wait > 0 ? undefined : 'taking' });
+    grant = await transport.sendWaiting('/v1/leases', body(request), wait + CONFIRM_WAIT, { signal, late, idempotencyKey, lane: wait > 0 ? undefined : 'taking' });
   } catch (error) {
     signal?.throwIfAborted();
     transport.record(error);

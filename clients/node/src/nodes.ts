@@ -69,9 +69,7 @@ export class Nodes {
     let hasFailed = false;
     const passOn = (cause: unknown, isSafe: boolean, isSilent: boolean) => {
       if (hasFailed || !this.areSeveral || call.signal?.aborted) return false;
-      if (!node.isDown) this.#onDown(node.endpoint.name, cause);
-      node.isDown = true;
-      node.isSilent = isSilent;
+      this.#setDown(node, cause, isSilent);
 
       if (!isSafe || untried.length === 1) return false;
       this.send(call, untried.filter((other) => other !== node));
@@ -90,9 +88,21 @@ export class Nodes {
     });
   }
 
+  /** Takes note that a node stops, and returns the others. One that has stopped earlier may be back. */
+  leave(node: Node): Node[] {
+    this.#setDown(node, 'it stops', false);
+    return this.#all.filter((other) => other !== node);
+  }
+
   /** Closes the idle connections. */
   close(): void {
     for (const { pool } of this.#all) pool.close();
+  }
+
+  #setDown(node: Node, cause: unknown, isSilent: boolean): void {
+    if (!node.isDown) this.#onDown(node.endpoint.name, cause);
+    node.isDown = true;
+    node.isSilent = isSilent;
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Request } from './connection.js';
+import { merged, rest, type Decided } from './cut-short.js';
 import { idempotency } from './endpoint.js';
 import { isUnavailable, SpillgateError } from './errors.js';
 import { keyText, prefixed, prefixText, removePrefix, withPrefix } from './keys.js';
@@ -26,6 +27,8 @@ interface Waiting<T> {
   lane?: Lane;
   idempotencyKey?: string;
   preferred?: Node;
+  /** The nodes that may get the request. The default is all. */
+  among?: Node[];
 }
 
 /** Where requests go, and the text before their keys. */
@@ -133,7 +136,7 @@ export class Transport {
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
   send<T>(method: string, path: string, content: object | undefined, wait: number, waiting: Waiting<T> = {}): Promise<Reply<T>> {
     return new Promise((resolve, reject) => {
-      const { signal, late, lane, idempotencyKey, preferred } = waiting;
+      const { signal, late, lane, idempotencyKey, preferred, among } = waiting;
       const { nodes, prefix } = this.#route;
       const message = { method, path, content, prefix };
       const more = idempotency(prefix, idempotencyKey);
@@ -152,8 +155,30 @@ export class Transport {
           deliver = late;
           reject(silence(node, cause, isUnsent));
         },
-      });
+      }, among);
     });
+  }
+
+  /** Like `send`, for a request that may wait for tokens. If its node stops meanwhile, the request goes on at another. */
+  async sendWaiting<T extends Decided>(path: string, content: object, wait: number, waiting: Waiting<T> = {}): Promise<Reply<T>> {
+    const called = performance.now();
+    let reply = await this.send('POST', path, content, wait, waiting);
+    while (reply.node && this.hasSeveralNodes) {
+      const waited = performance.now() - called;
+      const left = rest(content, reply.content, waited);
+      if (!left) break;
+
+      const among = this.#route.nodes.leave(reply.node);
+      try {
+        const later = await this.send('POST', path, left, Math.max(wait - waited, 0), { ...waiting, among });
+        reply = { ...later, content: merged(reply.content, later.content) as T };
+      } catch {
+        // The denial stands, because an outage would start all queued work at once.
+        waiting.signal?.throwIfAborted();
+        break;
+      }
+    }
+    return reply;
   }
 
   /** Records a call that got no response. */

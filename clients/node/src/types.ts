@@ -42,7 +42,10 @@ export interface Check extends Options {
   key: Key;
 }
 
-/** `unavailable`: no daemon responded, and the client decided. A later daemon may have more reasons. */
+/**
+ * `unavailable`: no daemon responded and the client decided, or the node stopped while the request waited.
+ * A later daemon may have more reasons.
+ */
 export type Reason = 'over_limit' | 'banned' | 'too_large' | 'unconfirmed' | 'partition' | 'unavailable' | (string & {});
 
 /** The daemon's response, as docs/reference/http-api.md describes it. */
@@ -63,6 +66,8 @@ export interface Decision {
   dry_run?: true;
   /** The limit's window, unless that is a whole number of seconds. */
   window_ms?: number;
+  /** Present if the node stopped while the request waited, and no other node has decided it. */
+  taken?: false;
 }
 
 /** The response to `count`. */

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any, Literal, Unpack
 
-from . import calls
+from . import calls, cut_short
 from .aio_lease import AsyncLease
 from .aio_pool import Pool
 from .base import Base
@@ -232,9 +232,24 @@ class AsyncClient(Base):
         return self._read(call, await self._call(call))
 
     async def _call(self, call: Call) -> Response:
+        """Send a call. If its node stops while it waits, it goes on at another."""
+        called = time.monotonic()
+        response = await self._call_once(call)
+        while rest := self._rest(call, response, called):
+            # If no other node decides, the denial stands. An outage would start all queued work at once.
+            try:
+                later = await self._call_once(rest)
+            except SpillgateError:
+                break
+            if later.status != 200:
+                break
+            response = cut_short.merged(response, later)
+        return response
+
+    async def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        others = in_order(self._nodes, call.node)
+        others = in_order(self._nodes, call.node, call.avoided)
         while True:
             node, *others = others
             try:

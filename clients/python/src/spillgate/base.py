@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast, get_args
 from urllib.parse import quote
 
-from . import route
+from . import cut_short, route
 from .addresses import endpoints
 from .calls import Call, key_text
 from .connection import UnsentError
@@ -111,14 +111,26 @@ class Base:
 
     def _passes_on(self, node: Node, failure: OSError | Response, others: list[Node]) -> bool:
         """Take note that a node has failed. Return whether the request goes to the first of the `others`."""
-        if len(self._nodes) > 1 and not node.is_down:
-            node.is_down = True
-            cause = f"status {failure.status}" if isinstance(failure, Response) else repr(failure)
-            self._outage.note_failed_node(node.endpoint.name, cause)
+        self._set_down(node, f"status {failure.status}" if isinstance(failure, Response) else repr(failure))
 
         is_untaken = failure.is_untaken if isinstance(failure, Response) else isinstance(failure, UnsentError)
         node.is_silent = not (is_untaken and isinstance(failure, Response))
         return is_untaken and bool(others)
+
+    def _rest(self, call: Call, response: Response, called: float) -> Call | None:
+        """Return what another node should get of a call, if its node has stopped while it waited."""
+        if not call.wait or len(self._nodes) == 1:
+            return None
+
+        rest = cut_short.rest(call, response, time.monotonic() - called)
+        if rest:
+            self._set_down(self._nodes[response.node], "it stops")
+        return rest
+
+    def _set_down(self, node: Node, cause: str) -> None:
+        if len(self._nodes) > 1 and not node.is_down:
+            node.is_down = True
+            self._outage.note_failed_node(node.endpoint.name, cause)
 
     def _no_response(self, node: Node, cause: OSError) -> SpillgateError:
         error = SpillgateError(f"no answer from spillgate at {node.endpoint.name}: {cause!r}")

@@ -35,6 +35,8 @@ class Call(NamedTuple):
     """What stands for `{key}` in the path."""
     node: int | None = None
     """The index of the address to ask first, unless that node is silent."""
+    avoided: int | None = None
+    """The index of an address not to ask, because that node stops."""
 
     @property
     def is_check(self) -> bool:

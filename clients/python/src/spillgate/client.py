@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any, Literal, Unpack
 
-from . import calls
+from . import calls, cut_short
 from .base import Base
 from .calls import Call, body
 from .lease import Lease
@@ -224,9 +224,24 @@ class Client(Base):
         return self._read(call, self._call(call))
 
     def _call(self, call: Call) -> Response:
+        """Send a call. If its node stops while it waits, it goes on at another."""
+        called = time.monotonic()
+        response = self._call_once(call)
+        while rest := self._rest(call, response, called):
+            # If no other node decides, the denial stands. An outage would start all queued work at once.
+            try:
+                later = self._call_once(rest)
+            except SpillgateError:
+                break
+            if later.status != 200:
+                break
+            response = cut_short.merged(response, later)
+        return response
+
+    def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        others = in_order(self._nodes, call.node)
+        others = in_order(self._nodes, call.node, call.avoided)
         while True:
             node, *others = others
             try:

@@ -43,8 +43,10 @@ class Node:
         self._probe_at = time.monotonic() + PROBE_PAUSE
 
 
-def in_order(nodes: list[Node], preferred: int | None) -> list[Node]:
+def in_order(nodes: list[Node], preferred: int | None, avoided: int | None = None) -> list[Node]:
     """Return the nodes in the order in which a request tries them. Those that are down come last."""
+    if avoided is not None:
+        nodes = [node for node in nodes if node.index != avoided]
     if not preferred and not nodes[0].is_down:
         return nodes
 

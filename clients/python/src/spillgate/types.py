@@ -65,6 +65,7 @@ class Decision(TypedDict):
     reason: Reason | None
     dry_run: NotRequired[bool]
     window_ms: NotRequired[int]
+    taken: NotRequired[bool]
 
 
 class Counted(Decision):
