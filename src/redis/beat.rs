@@ -1,14 +1,12 @@
 //! Runs beside the checks: sends heartbeats, and lets the node switch between Redis and its peers.
 
-use futures_util::FutureExt as _;
 use spillgate_core::internals::store::{Decider, Presences, TICK_EVERY};
 use spillgate_core::node::Heartbeats;
 use spillgate_redis::presences;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::connection::Connection;
 use super::{RedisError, Session};
-use crate::timeout::within;
 
 /// After this many failed heartbeats in a row, the node connects anew, because the client library may be stuck.
 const BEATS_LOST_MAX: u32 = 20;
@@ -49,7 +47,6 @@ impl Session {
                 // the node is connecting to another server
                 Ok(_) if self.connection().is_none() => {}
                 Ok(presences) => {
-                    self.redis.failures.lock().note_reply_in_time();
                     if self.driver.between_early_checks(|| heartbeats.handle_reply(store, presences, self.now())) {
                         *self.redis.last_error.lock() = None;
                         tracing::info!("Redis is available");
@@ -78,9 +75,10 @@ impl Session {
         let scripts = &self.redis.scripts;
         let caller = &self.redis.caller;
         let timeout = self.redis.target.timeout;
-        let run = async |call| match within(timeout, connection.run(scripts.of(&call), &call).map(Ok)).await {
-            Ok(reply) => reply,
-            Err(_) => Err(RedisError::Timeout(timeout)),
+        let patience = &self.redis.patience;
+        let run = async |call| {
+            let reply = patience.wait(Instant::now() + timeout, connection.run(scripts.of(&call), &call)).await;
+            reply.unwrap_or(Err(RedisError::Timeout(timeout))).inspect(|_| patience.note_reply())
         };
 
         // Redis may accept heartbeats and still reject checks; the others must not believe then that Redis decides here

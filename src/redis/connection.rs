@@ -119,7 +119,7 @@ impl Connection {
         words(self.send(&in_full(call, self.is_cluster())).await?)
     }
 
-    async fn send(&self, command: &Cmd) -> RedisResult<Value> {
+    pub(super) async fn send(&self, command: &Cmd) -> RedisResult<Value> {
         match self {
             Self::Single { manager, .. } => command.query_async(&mut manager.clone()).await,
             Self::Cluster(connection) => command.query_async(&mut connection.clone()).await,

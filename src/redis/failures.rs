@@ -12,16 +12,12 @@ use super::{Outcome, RedisError, Session};
 const REPEATED: u32 = 3;
 /// An error is forgotten after this time without one.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
-/// How long Redis has to work off a backlog, such as the start of a flood, before timeouts count against it.
-const BACKLOG_GRACE: Duration = Duration::from_secs(1);
 
 /// The recent failures of requests.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     /// When a timeout was last counted against Redis.
     timed_out: Option<Instant>,
-    /// The first timeout since a reply has come in time.
-    late_since: Option<Instant>,
     last_error: Option<(RedisError, Instant)>,
     /// How many errors have come since the last long pause between two.
     errors: u32,
@@ -36,15 +32,6 @@ impl Failures {
     /// Forgets the errors, because they belong to an outage. That is reported by itself.
     pub fn note_outage(&mut self) {
         self.last_error = None;
-    }
-
-    pub const fn note_reply_in_time(&mut self) {
-        self.late_since = None;
-    }
-
-    /// Notes a timeout. Returns whether the grace for a backlog still runs.
-    fn note_late(&mut self) -> bool {
-        self.late_since.get_or_insert_with(Instant::now).elapsed() < BACKLOG_GRACE
     }
 
     fn recent_error(&self) -> Option<&RedisError> {
@@ -62,11 +49,6 @@ impl Failures {
 impl Session {
     /// Notes that a request, a heartbeat or an attempt to connect has failed, and logs what is new about that.
     pub(super) fn note_failure(&self, error: &RedisError) {
-        let has_grace = matches!(error, RedisError::Timeout(_)) && self.redis.failures.lock().note_late();
-        if has_grace && self.load(0) != Load::Light {
-            return;
-        }
-
         let text = error.to_string();
         let before = self.redis.last_error.lock().replace(text.clone());
         if self.store().note_failure() {
@@ -79,10 +61,9 @@ impl Session {
     /// The load for a request that has just `sent` so many queries. One large request does not make it full, so that it sees
     /// a reset at once.
     pub(super) fn load(&self, sent: usize) -> Load {
-        let has_been_late = || self.redis.failures.lock().timed_out.is_some_and(|at| at.elapsed() < BACKLOG_GRACE);
         match Load::of(self.redis.under_way.load(Relaxed), self.redis.target.queries_in_time() + sent) {
             // Redis is slower than assumed, for example because many nodes send it a flood
-            Load::Queued if has_been_late() => Load::Full,
+            Load::Queued if self.redis.patience.is_slow() => Load::Full,
             load => load,
         }
     }
@@ -121,18 +102,6 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_grace_for_a_backlog_begins_again_only_after_a_reply_in_time() {
-        let mut failures = Failures::default();
-        assert!(failures.note_late());
-
-        tokio::time::advance(BACKLOG_GRACE).await;
-        assert!(!failures.note_late());
-
-        failures.note_reply_in_time();
-        assert!(failures.note_late());
-    }
 
     #[tokio::test(start_paused = true)]
     async fn an_error_is_reported_from_its_third_time_until_a_minute_without_it() {

@@ -10,8 +10,10 @@ mod connect;
 mod connection;
 mod error;
 mod failures;
+mod floods;
 mod job;
 mod outcomes;
+mod patience;
 mod query;
 mod script;
 mod sending;
@@ -39,6 +41,7 @@ pub use outcomes::Outcome;
 use connection::Connection;
 use failures::Failures;
 use outcomes::Outcomes;
+use patience::Patience;
 use script::Scripts;
 use sending::SharedCall;
 use target::Target;
@@ -111,6 +114,7 @@ struct Shared {
     outcomes: Outcomes,
     last_error: Mutex<Option<String>>,
     failures: Mutex<Failures>,
+    patience: Patience,
     /// Whether Redis is a Redis Cluster, or has rejected keys of different slots although it says that it is none.
     has_slots: AtomicBool,
     told_of_split: AtomicBool,
@@ -145,6 +149,7 @@ impl Central {
             outcomes: Outcomes::default(),
             last_error: Mutex::new(None),
             failures: Mutex::default(),
+            patience: Patience::new(section.timeout.into()),
             has_slots: AtomicBool::new(false),
             told_of_split: AtomicBool::new(false),
         }));
@@ -160,6 +165,7 @@ impl Central {
             () = session.beat() => {}
             () = session.tick() => {}
             () = session.catch_up() => {}
+            () = session.share_floods() => {}
             () = wait_for_shutdown(&mut stopped) => {}
         }
     }

@@ -4,7 +4,6 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::internals::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
@@ -16,7 +15,6 @@ use super::job::Waiting;
 use super::sending::are_several;
 use super::{Outcome, Session};
 use crate::driver::{BatchError, StoreDecisions};
-use crate::timeout::within;
 
 /// The checks of a batch that Redis decides.
 #[derive(Default)]
@@ -127,6 +125,7 @@ impl Session {
     fn predict_denial(&self, queries: &[StoreQuery], sent: usize) -> Option<Vec<StoreReply>> {
         let replies = self.store().predict_denial(queries, self.load(sent), self.now())?;
         self.redis.outcomes.count(Outcome::Spared);
+        self.redis.patience.note_own_flood();
         Some(replies)
     }
 
@@ -280,11 +279,12 @@ impl Session {
         None
     }
 
-    /// Waits for the reply until `deadline`. Returns `None` if nothing was sent, or if the reply is late or an error.
+    /// Waits for the reply until `deadline`, or longer in a flood. Returns `None` if nothing was sent, or if the reply is
+    /// late or an error.
     async fn wait(&self, waiting: Option<Waiting>, deadline: Instant) -> Option<Vec<StoreReply>> {
         let mut waiting = waiting?;
         let sent = Instant::now();
-        let Ok(Ok((job, reply))) = within(deadline - sent, (&mut waiting.0).map(Ok)).await else {
+        let Some(Ok((job, reply))) = self.redis.patience.wait(deadline, &mut waiting.0).await else {
             self.note_timeout(sent);
             return None;
         };
@@ -292,7 +292,10 @@ impl Session {
         match reply {
             Ok(replies) => {
                 self.store().note_response();
-                self.redis.failures.lock().note_reply_in_time();
+                // a hung or distant Redis has a backlog too, but no reply in time beside it
+                if self.redis.under_way.load(Relaxed) >= self.redis.target.queries_in_time() {
+                    self.redis.patience.note_own_flood();
+                }
                 Some(replies)
             }
             Err(error) => {

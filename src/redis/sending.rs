@@ -73,6 +73,9 @@ impl Session {
             connection.run_in_full(&call).await.inspect(|_| script.is_stored.store(true, Relaxed))
         };
         self.redis.under_way.fetch_sub(call.keys.len(), Relaxed);
+        if reply.is_ok() {
+            self.redis.patience.note_reply();
+        }
 
         let is_shared = jobs.len() > 1;
         let mut texts = reply.map(Vec::into_iter);

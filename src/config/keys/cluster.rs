@@ -106,7 +106,8 @@ pub(super) static REDIS: &[Key] = &[
     key(
         "timeout",
         duration(Nanos::from_millis(1), Nanos::from_secs(10)),
-        "How long a response may wait for Redis. After that, the node decides by itself, with its own share.",
+        "How long a response may wait for Redis. After that, the node decides by itself, with its own share. While the \
+         nodes flood Redis, a response may wait for 500ms, if that is longer.",
     )
     .defaults_to("\"20ms\""),
     key(

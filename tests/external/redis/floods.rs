@@ -1,12 +1,21 @@
-//! A flood of a used-up key stays away from Redis, and its denials count all the same.
+//! A flood of a used-up key stays away from Redis, and its denials count all the same. A Redis that is slow in a flood
+//! still decides.
+
+use std::cell::Cell;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, until};
-use spillgate_harness::redis_node::{ALWAYS, check, metric, outcome, start, start_with};
+use spillgate_harness::redis_node::{ALWAYS, all_decide, check, metric, outcome, start, start_with};
 use spillgate_harness::redis_server::Redis;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 
 const BATCH: u64 = 100;
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Sends each of the requests on many connections until the node has spared Redis 1000 of them. Returns how often each was
 /// sent. All must be denied.
@@ -65,4 +74,111 @@ async fn the_denials_of_a_flood_lead_to_a_ban() {
     let checks = vec![json!({"limit": "api", "key": "k"}); 1000];
     daemon.post("/v1/checks", json!({"checks": checks})).await.unwrap();
     assert_eq!(check(&daemon, "api", "k", 1).await["reason"], "banned");
+}
+
+/// Returns the section for nodes with a short timeout, and a switch for the delay of their replies.
+async fn delayed(redis: &Redis) -> (String, watch::Sender<Duration>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (switch, delay) = watch::channel(Duration::ZERO);
+
+    let port = redis.port;
+    tokio::spawn(async move {
+        while let Ok((daemon, _)) = listener.accept().await {
+            tokio::spawn(relay(daemon, port, delay.clone()));
+        }
+    });
+    (format!("[redis]\nurl = 'redis://{address}'\nmode = 'always'\ntimeout = '{TIMEOUT:?}'\n"), switch)
+}
+
+async fn relay(mut daemon: TcpStream, port: u16, delay: watch::Receiver<Duration>) {
+    let mut redis = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    daemon.set_nodelay(true).and(redis.set_nodelay(true)).unwrap();
+    let (mut requests, mut to_daemon) = daemon.split();
+    let (mut replies, mut to_redis) = redis.split();
+    let (hold, mut held) = mpsc::unbounded_channel();
+
+    let read = async {
+        let mut bytes = vec![0; 16 << 10];
+        while let Ok(n @ 1..) = replies.read(&mut bytes).await
+            && hold.send((Instant::now() + *delay.borrow(), bytes[..n].to_vec())).is_ok()
+        {}
+    };
+    let write = async {
+        while let Some((due, bytes)) = held.recv().await {
+            sleep_until(due).await;
+            if to_daemon.write_all(&bytes).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        _ = tokio::io::copy(&mut requests, &mut to_redis) => {}
+        () = read => {}
+        () = write => {}
+    }
+}
+
+/// Floods `daemon` with a used-up key. Runs `work` from the moment at which the node spares Redis.
+async fn beside_a_flood(daemon: &Daemon, work: impl Future<Output = ()>) {
+    let (path, body) = batch("fixed-window");
+    let client = async || {
+        loop {
+            daemon.post(path, body.clone()).await.unwrap();
+        }
+    };
+    let in_flood = async {
+        until("Redis is spared", async || outcome(daemon, "spared").await > 0).await;
+        work.await;
+    };
+    tokio::select! {
+        _ = join_all([client(), client(), client(), client()]) => {}
+        () = in_flood => {}
+    }
+}
+
+#[tokio::test]
+async fn a_redis_that_is_slow_in_a_flood_decides_for_flooded_and_idle_nodes_until_the_flood_ends() {
+    let redis = Redis::start().await;
+    let (section, delay) = delayed(&redis).await;
+    let daemons = [start("flooded", &section).await, start("idle", &section).await];
+    let spender = start("spender", &redis.section(ALWAYS)).await;
+
+    // only Redis knows that such a key is used up
+    let users = Cell::new(0);
+    let denies_spent_keys = async |daemon: &Daemon| {
+        for _ in 0..5 {
+            let key = format!("user{}", users.replace(users.get() + 1));
+            assert_eq!(check(&spender, "api", &key, 100).await["allowed"], true);
+            if check(daemon, "api", &key, 100).await["allowed"] == true {
+                return false;
+            }
+        }
+        true
+    };
+    beside_a_flood(&daemons[0], async {
+        delay.send_replace(2 * TIMEOUT);
+        until("the flooded node waits for Redis", async || denies_spent_keys(&daemons[0]).await).await;
+        until("the idle node waits for Redis", async || denies_spent_keys(&daemons[1]).await).await;
+    })
+    .await;
+
+    all_decide(&daemons, "degraded").await;
+    until("the flood's key has expired", async || redis.ask::<Vec<String>>(&["KEYS", "*:flood"]).await.is_empty())
+        .await;
+}
+
+#[tokio::test]
+async fn a_redis_that_hangs_in_a_flood_counts_as_down() {
+    let redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(&format!("mode = 'always'\ntimeout = '{TIMEOUT:?}'"))).await];
+
+    beside_a_flood(&daemons[0], async {
+        redis.signal("STOP");
+        all_decide(&daemons, "degraded").await;
+
+        redis.signal("CONT");
+        all_decide(&daemons, "redis").await;
+    })
+    .await;
 }
