@@ -182,3 +182,22 @@ async fn a_redis_that_hangs_in_a_flood_counts_as_down() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_flood_stays_at_the_node_before_redis_has_replied_to_any_of_it() {
+    let redis = Redis::start().await;
+    let daemon = start("a", &redis.section("mode = 'always'\ntimeout = '10s'")).await;
+    let checks = json!({"checks": vec![json!({"limit": "api", "key": "k"}); 1000]});
+
+    redis.signal("STOP");
+    let flood = join_all((0..5).map(|_| daemon.post("/v1/checks", checks.clone())));
+    let resume = async {
+        until("Redis is spared", async || outcome(&daemon, "spared").await > 0).await;
+        redis.signal("CONT");
+    };
+    let (responses, ()) = tokio::join!(flood, resume);
+
+    let results = responses.into_iter().flat_map(|response| response.unwrap()["results"].as_array().unwrap().clone());
+    assert_eq!(results.filter(|result| result["allowed"] == true).count(), 100);
+    assert_eq!(outcome(&daemon, "timeout").await, 0);
+}

@@ -31,6 +31,9 @@ const COUNTS_OF_QUIET_KEY: u32 = 32;
 #[derive(Debug, Default)]
 pub(crate) struct UsedUp {
     keys: BTreeMap<KeyId, LastResponse>,
+    /// The checks that were sent under full load for keys without a trusted response, since `swept`. Any response ends
+    /// its key's entry.
+    unanswered: BTreeMap<KeyId, Expected>,
     /// How often each key was futile under full load, since `swept`.
     futile: BTreeMap<KeyId, u32>,
     swept: Instant,
@@ -45,10 +48,28 @@ struct LastResponse {
     lapse: Option<StoreLapse>,
     /// When the response has arrived, with the store's wall clock.
     time: Now,
-    /// The cost of the checks that have been sent since, and that the store is expected to grant.
-    expected: u64,
-    /// The most tokens that one of those checks needs. If the store denies it, a smaller check may still pass.
+    /// The checks that have been sent since.
+    expected: Expected,
+}
+
+/// Checks that have been sent, and that the store is expected to grant.
+#[derive(Debug, Default)]
+struct Expected {
+    cost: u64,
+    /// The most tokens that one of them needs. If the store denies it, a smaller check may still pass.
     largest_need: u64,
+}
+
+impl Expected {
+    fn add(&mut self, query: &StoreQuery) {
+        self.cost += query.cost;
+        self.largest_need = self.largest_need.max(query.cost + query.reserved);
+    }
+
+    /// The tokens that are gone for a later check which has this `need`.
+    const fn ahead_of(&self, need: u64) -> i64 {
+        if need >= self.largest_need { self.cost.cast_signed() } else { 0 }
+    }
 }
 
 impl LastResponse {
@@ -61,6 +82,9 @@ impl UsedUp {
     /// Takes a response of the store.
     pub fn note_response(&mut self, query: &StoreQuery, reply: &StoreReply, now: Instant) {
         self.sweep(now);
+        if !reply.is_predicted {
+            self.unanswered.remove(&query.key);
+        }
 
         // responses can be applied out of order, and an older denial must not hide a refund
         let is_kept = match self.keys.get(&query.key) {
@@ -76,8 +100,7 @@ impl UsedUp {
                     used: reply.used,
                     lapse: reply.lapse,
                     time,
-                    expected: 0,
-                    largest_need: 0,
+                    expected: Expected::default(),
                 },
             );
         }
@@ -86,6 +109,7 @@ impl UsedUp {
     fn sweep(&mut self, now: Instant) {
         if now.since(self.swept) >= TRUSTED_FOR {
             self.keys.retain(|_, last| last.is_trusted(now));
+            self.unanswered.clear();
             self.futile.clear();
             self.swept = now;
         }
@@ -94,6 +118,7 @@ impl UsedUp {
     /// Forgets a key whose count has changed in a way that no applied response shows.
     pub fn forget(&mut self, key: KeyId) {
         self.keys.remove(&key);
+        self.unanswered.remove(&key);
     }
 
     /// The responses to `queries`, which are all or none, if they are futile and a part of a flood.
@@ -104,11 +129,12 @@ impl UsedUp {
             return None;
         }
 
+        self.sweep(now.at);
         let replies = Vec::from_iter(queries.iter().map(|query| self.predict(query, load, now)));
         // a dry run denies nothing, but takes no tokens either
         let is_futile = is_denied(queries, &replies) || replies.iter().all(|reply| !reply.granted);
         if !is_futile {
-            self.expect_grants(queries, &replies);
+            self.expect_grants(queries, &replies, load, now.at);
             return None;
         }
 
@@ -133,7 +159,6 @@ impl UsedUp {
         needs_count: bool,
         now: Instant,
     ) -> bool {
-        self.sweep(now);
         let Some((query, _)) = queries.iter().zip(replies).find(|(_, reply)| !reply.granted) else { return false };
         let times = self.futile.entry(query.key).or_default();
         *times += 1;
@@ -151,11 +176,11 @@ impl UsedUp {
         let need = query.cost + query.reserved;
         let last = self.keys.get(&query.key).filter(|last| last.is_trusted(now.at) && last.rule == *rule);
         let (used, then) = match last {
-            Some(last) => {
-                let ahead = if need >= last.largest_need { last.expected } else { 0 };
-                (last.used.less(-query.owed - ahead.cast_signed()), last.time)
+            Some(last) => (last.used.less(-query.owed - last.expected.ahead_of(need)), last.time),
+            None => {
+                let ahead = self.unanswered.get(&query.key).map_or(0, |expected| expected.ahead_of(need));
+                (query.known.less(-query.uncounted - ahead), now)
             }
-            None => (query.known.less(-query.uncounted), now),
         };
 
         let meter = used.meter(rule, then);
@@ -188,12 +213,16 @@ impl UsedUp {
         }
     }
 
-    /// Without this, a whole flood would go to the store for each token that a fast bucket gets back.
-    fn expect_grants(&mut self, queries: &[StoreQuery], replies: &[StoreReply]) {
+    /// Without this, a whole flood would go to the store before its first response, and again for each token that a fast
+    /// bucket gets back.
+    fn expect_grants(&mut self, queries: &[StoreQuery], replies: &[StoreReply], load: Load, now: Instant) {
         for (query, _) in queries.iter().zip(replies).filter(|(_, reply)| reply.granted) {
-            if let Some(last) = self.keys.get_mut(&query.key).filter(|last| last.rule == query.rule) {
-                last.expected += query.cost;
-                last.largest_need = last.largest_need.max(query.cost + query.reserved);
+            match self.keys.get_mut(&query.key).filter(|last| last.is_trusted(now) && last.rule == query.rule) {
+                Some(last) => last.expected.add(query),
+                None if load == Load::Full && query.op == StoreOp::Check => {
+                    self.unanswered.entry(query.key).or_default().add(query);
+                }
+                None => {}
             }
         }
     }
