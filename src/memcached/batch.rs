@@ -5,7 +5,7 @@
 
 use futures_util::future::join_all;
 use indexmap::IndexMap;
-use spillgate_core::decision::{Check, Decision};
+use spillgate_core::decision::{Check, Decision, Reason};
 use spillgate_core::internals::key::KeyId;
 use spillgate_core::internals::requests::SharedRequest;
 use spillgate_core::internals::store::StoreOp;
@@ -52,7 +52,25 @@ impl Memcached {
             batch.ask_servers(self, false).await;
         }
         batch.ask_node(batch.is_denied)?;
-        Ok(batch.conclude())
+
+        let mut decisions = batch.conclude();
+        excuse_peers(driver, checks, &mut decisions);
+        Ok(decisions)
+    }
+}
+
+/// If a server has denied the batch, nobody waits for the peers. So a check that lacks their tokens is not at fault.
+fn excuse_peers(driver: &Driver, checks: &[Check<'_>], decisions: &mut [Option<Decision>]) {
+    let is_final = |decision: &Decision| denies(decision) && !decision.reason.is_some_and(Reason::awaits_peers);
+    if !decisions.iter().flatten().any(is_final) {
+        return;
+    }
+
+    for (check, decision) in checks.iter().zip(decisions) {
+        if let Some(decision) = decision.as_mut().filter(|decision| decision.reason == Some(Reason::Unconfirmed)) {
+            driver.node().table().forget_attempt(check, decision, driver.now());
+            *decision = Decision { allowed: false, reason: None, ..*decision };
+        }
     }
 }
 
