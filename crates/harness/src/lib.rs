@@ -7,6 +7,7 @@ pub mod chaos;
 pub mod command;
 pub mod daemon;
 pub mod data_dir;
+pub mod definitions;
 pub mod demo;
 pub mod facts;
 pub mod fleet;

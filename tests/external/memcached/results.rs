@@ -8,9 +8,10 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use spillgate_core::limit::Algorithm;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::definitions::assert_larger_definition_holds;
 use spillgate_harness::nodes::{all_see, exhaust};
 use spillgate_harness::pipeline::Commands;
-use spillgate_harness::redis_node::check;
+use spillgate_harness::redis_node::{all_decide, check};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -190,4 +191,23 @@ async fn a_denied_count_has_nothing_remaining_after_a_check_with_a_larger_plan()
         let counted = daemon.post("/v1/count", json!({"limit": "api", "key": "k"})).await.unwrap();
         assert_eq!([&counted["allowed"], &counted["remaining"]], [&json!(false), &json!(0)]);
     }
+}
+
+#[tokio::test]
+async fn the_larger_of_two_definitions_holds() {
+    let servers = [Memcached::start(&[]).await];
+    assert_larger_definition_holds(&nodes(&servers, "10s", API).await).await;
+}
+
+#[tokio::test]
+async fn a_batch_that_a_server_denies_blames_no_peer() {
+    let server = Memcached::start(&[]).await;
+    let quota = "[[limit]]\nname = 'quota'\nrate = '90/month'\nalgorithm = 'calendar-window'\n";
+    let daemons = start_cluster(3, &format!("{API}{quota}{}", section([server.address()], "10s"))).await;
+    all_decide(&daemons, "memcached").await;
+    assert_eq!(check(&daemons[0], "api", "k", 100).await["allowed"], true);
+
+    let checks = json!([{"limit": "quota", "key": "k", "cost": 80}, {"limit": "api", "key": "k"}]);
+    let response = daemons[1].post("/v1/checks", json!({"mode": "all", "checks": checks})).await.unwrap();
+    assert_eq!([0, 1].map(|i| response["results"][i]["reason"].as_str()), [None, Some("over_limit")]);
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, until};
+use spillgate_harness::definitions::assert_larger_definition_holds;
 use spillgate_harness::redis_node::{ALWAYS, all_decide, check, start, start_with};
 use spillgate_harness::redis_server::Redis;
 
@@ -9,6 +10,16 @@ async fn post(daemon: &Daemon, route: &str, limit: &str, cost: u64) -> Value {
     let mut body = json!({"limit": limit, "key": "k", "cost": cost});
     body.as_object_mut().unwrap().retain(|name, _| name != "cost" || route != "reset");
     daemon.post(&format!("/v1/{route}"), body).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_larger_of_two_definitions_holds() {
+    let redis = Redis::start().await;
+    let section = redis.section(ALWAYS);
+    let daemons = [start("a", &section).await, start("b", &section).await, start("c", &section).await];
+    all_decide(&daemons, "redis").await;
+
+    assert_larger_definition_holds(&daemons).await;
 }
 
 #[tokio::test]
