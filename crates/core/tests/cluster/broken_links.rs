@@ -1,8 +1,26 @@
 //! A broken link is no death. Its ends don't hear each other's grants, so they must not continue.
 
-use spillgate_core::limit::{Accuracy, Algorithm, OnPartition};
+use spillgate_core::limit::{Accuracy, Algorithm, Limits, OnPartition};
 
 use crate::network::{Cluster, SECOND, limit, limits};
+
+#[test]
+fn a_dead_member_is_back_only_when_it_responds() {
+    let mut cluster = Cluster::formed(3, Limits::default());
+    let dead = cluster.node(2).replica().clone();
+    cluster.cut_link(0, 2);
+    cluster.cut_link(1, 2);
+    cluster.call(0, |node, now, _| node.peer_dead(&dead, now));
+    cluster.run(2 * SECOND);
+
+    cluster.call(0, |node, now, outbox| node.peer_up(&dead, now, outbox));
+    cluster.run(SECOND / 2);
+    assert!(cluster.node(0).summary().has_dead);
+
+    cluster.heal();
+    cluster.run(2 * SECOND);
+    assert!(!cluster.node(0).summary().has_dead);
+}
 
 #[test]
 fn the_ends_of_a_broken_link_keep_the_limit() {

@@ -101,6 +101,14 @@ impl Link {
         self.is_dead || self.returned.is_some_and(|returned| now.since(returned) < BACKLOG_ARRIVES_WITHIN)
     }
 
+    /// Whether the failure detector has considered the peer dead, and the peer has not come back.
+    ///
+    /// The detector's word that it is up again is not enough. A late heartbeat can revive a dead process for a second.
+    pub(super) fn has_died(&self) -> bool {
+        let is_unconfirmed = self.channel.heard() < self.returned && self.channel.awaited().is_some();
+        self.is_dead || is_unconfirmed
+    }
+
     /// The shortest recent round trip.
     pub const fn trip(&self) -> Option<Nanos> {
         self.channel.trip()

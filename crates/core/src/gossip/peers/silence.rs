@@ -64,7 +64,7 @@ impl Peers {
         let membership = &self.membership;
         let is_unmet = |run: &&RunId| self.find_run(run).is_none_or(|peer| self[peer].channel.heard().is_none());
 
-        let detected = self.links.iter().filter(|link| link.is_dead).map(|link| (link.node(), link.run));
+        let detected = self.links.iter().filter(|link| link.has_died()).map(|link| (link.node(), link.run));
         let unmet = self.unheard().iter().filter(is_unmet).map(|run| (&*run.node, run.number));
 
         // the peers say that they miss a member only after as long a silence as this node does
