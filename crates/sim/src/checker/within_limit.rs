@@ -38,6 +38,8 @@ struct Recent {
 /// - The accuracy is `gossip`, under which nodes don't search.
 pub(super) struct WithinLimit<'s> {
     state: ClusterState<'s>,
+    /// Whether the strategy makes all limits strict.
+    is_strict: bool,
     /// `None` if no request of the run is checked.
     round_trip: Option<Nanos>,
     /// The longest pause of the run. `None` if it has none, or if one may count as silence.
@@ -55,7 +57,8 @@ impl<'s> WithinLimit<'s> {
         let round_trip = state.round_trip().filter(|trip| may_check && *trip <= ROUND_TRIP_MAX);
         let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
         let short_pause = round_trip.and_then(|trip| short_pause(scenario, trip));
-        Self { state, round_trip, short_pause, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
+        let is_strict = strategy == "strict";
+        Self { state, is_strict, round_trip, short_pause, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
     }
 
     /// How much later than one window after a request its tokens may come back.
@@ -102,7 +105,7 @@ impl<'s> WithinLimit<'s> {
 
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
         let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
-        let continues = rule.spec().on_partition == OnPartition::Continue
+        let continues = scenario.limits[request.limit].on_partition(self.is_strict) == OnPartition::Continue
             && verdict.reason != Reason::Unavailable
             && self.state.has_noticed_deaths(used_since);
         let is_calm = self.state.is_untroubled() || has_recovered || continues;

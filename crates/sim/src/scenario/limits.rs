@@ -118,6 +118,11 @@ impl ScenarioLimit {
         self.build(accuracy, overrides)
     }
 
+    /// What the limit does in a partition. A strategy that `is_strict` keeps it from inheriting the cluster's default.
+    pub(crate) fn on_partition(&self, is_strict: bool) -> OnPartition {
+        if is_strict { self.spec.on_partition } else { self.own_rule().spec().on_partition }
+    }
+
     /// Simulated nodes have no default of `on_partition`, so the limit names the one that it would inherit.
     fn build(&self, accuracy: Accuracy, overrides: &[OverrideSpec]) -> Result<Limit, LimitError> {
         let mut spec = RuleSpec { accuracy, ..self.spec.clone() };
