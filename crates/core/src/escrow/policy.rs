@@ -57,6 +57,9 @@ pub fn is_near(trip: Nanos, longest: Nanos) -> bool {
     longest >= FAR && trip.times(8) <= longest
 }
 
+/// The longest round trip with which a search asks for the tokens of all waiting requests.
+const BACKLOG_TRIP_MAX: Nanos = Nanos::from_millis(10);
+
 /// Whether the limit has fewer than two tokens for each node. This includes more limits than `portion::is_small`, which
 /// requires fewer than one.
 fn is_small(rule: &Rule, members: usize) -> bool {
@@ -70,6 +73,17 @@ fn is_small(rule: &Rule, members: usize) -> bool {
 #[must_use]
 pub fn is_large(rule: &Rule, need: Amount) -> bool {
     need >= rule.whole().scaled(1, 4)
+}
+
+/// The tokens that a search asks for on behalf of the other waiting requests, which need `backlog` together.
+///
+/// The usual piece covers a backlog of less than a token for each node. A large one would take the tokens that the peers'
+/// own requests wait for. And on a long `trip`, large pieces lose much refill. So in these cases, the search asks for one
+/// request at a time.
+#[must_use]
+pub fn backlog_to_ask_for(rule: &Rule, backlog: Amount, members: u16, trip: Nanos) -> Amount {
+    let is_few = backlog < Amount::tokens(members.into());
+    if is_few || is_large(rule, backlog) || trip > BACKLOG_TRIP_MAX { Amount::ZERO } else { backlog }
 }
 
 /// Whether a slice that holds `level` of `capacity` is about to be empty.

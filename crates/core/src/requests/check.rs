@@ -280,7 +280,9 @@ impl Limiter {
         let needs_search = reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0;
         if needs_search && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved), now.at);
-            entry.search_mut().set_backlog(Amount::tokens(backlog));
+            let backlog =
+                policy::backlog_to_ask_for(&entry.rule, Amount::tokens(backlog), summary.members, summary.trip());
+            entry.search_mut().set_backlog(backlog);
         } else if is_grant && summary.members > 1 && entry.rule.is_sliced() {
             if attempt != Attempt::First {
                 end_need(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved));

@@ -395,6 +395,21 @@ fn a_small_limit_among_nodes_far_apart_is_used() {
     }
 }
 
+/// If a search asks only for the largest waiting request, the others wait for 200 ms.
+#[test]
+fn a_busy_key_waits_a_few_round_trips() {
+    for rate in [3000, 10_000] {
+        let text = format!(
+            "duration = '6s'\n[nodes]\ncount = 3\n[network]\nlatency = '500us'\n[[limit]]\nrate = '{rate}/s'\n\
+             [[workload]]\nload = 2\nnodes = 'zipf'\nnode_skew = 3\nburst = 1000"
+        );
+        for strategy in ["strict", "bounded"] {
+            let wait = outcome(&text, strategy).measures.waits.p99_ms;
+            assert!(wait <= 50.0, "{strategy} at {rate}/s: {wait} ms");
+        }
+    }
+}
+
 /// A node's share of such a limit is less than a token. A node with few requests must get tokens all the same, while
 /// the others ask for many.
 #[test]
