@@ -44,15 +44,24 @@ function bucket.free(s, a)
   return a.capacity - s.used
 end
 
--- Corrects a state that was `written` under another rate, or with a lapse. A key expires a second after its bucket is full.
+-- The time until the bucket would be full as it was `written`. Without a rate in its tag, only the key's expiry tells that:
+-- a key expires a second after its bucket is full.
+local function old_full_in(written, key)
+  local nanoseconds = tonumber(string.match(written.tag, '^0([1-9]%d*)$'))
+  if nanoseconds then return math.max(0, math.ceil(written.used * nanoseconds / 1000) - written.ago) end
+
+  local expires_in = redis.pcall('PTTL', key)
+  return type(expires_in) == 'number' and expires_in >= 0 and math.max(0, expires_in - 1000) * 1000
+end
+
+-- Corrects a state that was `written` under another rate, or with a lapse.
 --
 -- Nobody knows when the rate has changed, so the key gets the better of the two refills. If it is still in debt, its usage
 -- lapses when the old bucket would have been full.
 function bucket.read_expiry(s, a, key)
-  local expires_in = redis.pcall('PTTL', key)
-  if type(expires_in) ~= 'number' or expires_in < 0 then return end
+  local full_in = old_full_in(s.written, key)
+  if not full_in then return end
 
-  local full_in = math.max(0, expires_in - 1000) * 1000
   local time_per_token = a.period / a.tokens
   local lasting = full_in / time_per_token
 
@@ -72,12 +81,19 @@ function bucket.read_expiry(s, a, key)
   end
 end
 
--- Corrects a state that has not been the key's own. A debt from another window's grants lapses when an empty bucket is full.
-function bucket.resume(s, a)
-  local time_per_token = a.period / a.tokens
-  local at = math.ceil(now + a.capacity * time_per_token)
+-- Corrects a state that has not been the key's own. `text` is its stored form, if it has one.
+--
+-- A debt from another window's grants lapses when a bucket that was empty after the last of them is full.
+function bucket.resume(s, a, text)
   s.written = nil
-  s.lapse = s.used > a.capacity and { at = at, tokens = s.used - a.capacity, time_per_token = time_per_token } or nil
+  if s.used <= a.capacity then return end
+
+  local time_per_token = a.period / a.tokens
+  local changed_at = string.match(text or '', '^%S+ %S+ (%d+)') or now
+  local at = tonumber(string.match(text or '', '%.00(%d+)$')) or math.ceil(changed_at + a.capacity * time_per_token)
+  if at <= now then return bucket.clear(s) end
+
+  s.lapse = { at = at, tokens = s.used - (at - now) / time_per_token, time_per_token = time_per_token }
 end
 
 -- The tokens that will lapse. Those that were refunded don't come back a second time.

@@ -29,6 +29,7 @@
 mod account;
 mod connection;
 mod load;
+mod shared_usage;
 mod usage;
 mod value;
 mod windows;

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use super::SharedCount;
-use super::value::SharedUsage;
+use super::shared_usage::SharedUsage;
 use crate::model::algorithm::Meter;
 use crate::model::amount::Amount;
 use crate::model::limit::{Origin, PARKED_FOR, PARKED_MAX, Rule, WireRule, describe};
@@ -63,37 +62,26 @@ impl Windows {
         let parked = parked.into_iter().map(read).collect::<Option<_>>()?;
         Some((Self { current: Some(current.inline_rule()?), parked }, rest))
     }
-}
 
-impl SharedUsage {
-    /// Takes the state of `meter`, which has tokens of another window. A bucket is full within `longest`.
-    fn set_within(&mut self, meter: Meter, rule: &Rule, longest: Nanos, now: Now) {
-        let own = meter.wait_for(rule, rule.whole(), now, rule.whole()).max(meter.span_left(now));
-        let is_in_debt = !rule.algorithm().windowed() && own > rule.window();
-        self.set(meter, rule, if is_in_debt { own.min(longest) } else { own }, Nanos::ZERO, now);
-    }
-}
-
-impl SharedCount {
-    /// Makes the usage that of the window of `rule`. Returns whether that window is new to a key that has another.
-    pub(crate) fn follow_definition(&mut self, rule: &Arc<Rule>, now: Now) -> bool {
+    /// Makes `usage` that of the window of `rule`. Returns whether that window is new to a key that has another.
+    pub fn follow_definition(&mut self, usage: &mut SharedUsage, rule: &Arc<Rule>, now: Now) -> bool {
         if rule.origin() != Origin::Inline {
             return false;
         }
-        let before = self.windows.current.replace(Arc::clone(rule));
+        let before = self.current.replace(Arc::clone(rule));
         let Some(before) = before.filter(|before| !before.has_same_parts(rule)) else { return false };
 
-        let left = self.usage.clone();
-        let parked = &mut self.windows.parked;
+        let left = usage.clone();
+        let parked = &mut self.parked;
         let position = parked.iter().position(|parked| parked.rule.has_same_parts(rule));
         if let Some(position) = position {
-            self.usage = parked.remove(position).usage;
-            self.usage.reset_at = left.reset_at;
-            self.usage.kept_until = left.kept_until;
+            *usage = parked.remove(position).usage;
+            usage.reset_at = left.reset_at;
+            usage.kept_until = left.kept_until;
         } else {
             let mut meter = left.meter(&before, now);
             meter.convert((&before, rule), (before.whole(), rule.whole()), now);
-            self.usage.set_within(meter, rule, left.full_in(now), now);
+            usage.set_within(meter, rule, left.full_in(now).min(rule.window()), now);
         }
 
         if parked.len() < PARKED_MAX {
@@ -103,19 +91,27 @@ impl SharedCount {
         position.is_none()
     }
 
-    /// Applies a grant to the parked windows, or a refund if `amount` is negative.
-    pub(crate) fn count_in_parked(&mut self, amount: Amount, now: Now) {
-        self.windows.parked.retain(|parked| now.wall < parked.until);
-        for Parked { rule, usage, .. } in &mut self.windows.parked {
+    /// Applies a grant to the parked windows, or a refund if `amount` is negative. Returns until when they must be kept.
+    pub fn count(&mut self, amount: Amount, now: Now) -> u64 {
+        self.parked.retain(|parked| now.wall < parked.until);
+        for Parked { rule, usage, .. } in &mut self.parked {
             let mut meter = usage.meter(rule, now);
             meter.count(rule, rule.whole(), now, amount);
             usage.set_within(meter, rule, usage.full_in(now).max(rule.window()), now);
-            self.usage.kept_until = self.usage.kept_until.max(usage.kept_until);
         }
+        self.parked.iter().map(|parked| parked.usage.kept_until).max().unwrap_or(0)
     }
 
-    /// Forgets the parked windows, because the key is reset.
-    pub(crate) fn drop_parked(&mut self) {
-        self.windows.parked.clear();
+    pub fn drop_parked(&mut self) {
+        self.parked.clear();
+    }
+}
+
+impl SharedUsage {
+    /// Takes the state of `meter`, which has tokens of another window. A bucket is full within `longest`.
+    fn set_within(&mut self, meter: Meter, rule: &Rule, longest: Nanos, now: Now) {
+        let own = meter.wait_for(rule, rule.whole(), now, rule.whole()).max(meter.span_left(now));
+        let is_in_debt = !rule.algorithm().windowed() && own > rule.window();
+        self.set(meter, rule, if is_in_debt { own.min(longest) } else { own }, Nanos::ZERO, now);
     }
 }

@@ -170,6 +170,42 @@ fn a_raised_rate_refills_at_the_nodes_that_get_no_request() {
 }
 
 #[test]
+fn peers_learn_of_a_long_window_that_a_short_one_always_follows() {
+    let cluster = &mut cluster(3, 0);
+    let [long, short] = ["60/d", "20/s"].map(|rate| definition(Algorithm::FixedWindow, rate));
+
+    let mut granted = 0;
+    for node in 0..3 {
+        for _ in 0..12 {
+            granted += 5 * u64::from(is_granted(cluster, node, &long, 5));
+            is_granted(cluster, node, &short, 1);
+            cluster.run(SECOND / 2);
+        }
+        cluster.run(2 * SECOND);
+    }
+    // the grants of the short window count in the long one too
+    assert_eq!(granted, 50);
+}
+
+#[test]
+fn a_bucket_after_a_long_window_soon_serves_at_all_nodes() {
+    let [window, bucket] = [definition(Algorithm::FixedWindow, "1000/d"), definition(Algorithm::TokenBucket, "5/s")];
+
+    for (was_bucket_first, nodes) in [(false, 1), (false, 3), (true, 1), (true, 3)] {
+        let cluster = &mut cluster(3, 0);
+        assert!(!was_bucket_first || is_granted(cluster, 0, &bucket, 1));
+        cluster.run(SECOND / 4);
+        assert!((0..100).all(|n| is_granted(cluster, n % nodes, &window, 1)));
+
+        for n in 0..50 {
+            let is_served = is_granted(cluster, (1 + n % nodes) % 3, &bucket, 1);
+            assert!(is_served || n < 6, "request {n}: {was_bucket_first}, {nodes} nodes");
+            cluster.run(SECOND / 2);
+        }
+    }
+}
+
+#[test]
 fn a_reset_ends_the_usage_under_all_windows() {
     let cluster = &mut cluster(3, 0);
     let rules = [definition(Algorithm::FixedWindow, "20/d"), definition(Algorithm::TokenBucket, "20/d")];

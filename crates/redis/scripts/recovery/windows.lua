@@ -79,7 +79,7 @@ function windows.read(s, text, n, a)
     algorithm.add(s, last and math.ceil(last.used - HAIR) or 0)
     s.moved = true
   end
-  if algorithm.resume then algorithm.resume(s, a) end
+  if algorithm.resume then algorithm.resume(s, a, own) end
   return s, others
 end
 
@@ -87,7 +87,12 @@ end
 local function counted(text, tokens)
   local s, rule = state_of(text)
   -- the text does not say how a counter's or a calendar's next window would run
-  if not s or s.ends == 0 or rule.tokens == 0 then return text, 0 end
+  if not s or s.ends == 0 then return text, 0 end
+  -- without a rate in its tag, a bucket refills only from its last change
+  if rule.tokens == 0 then
+    local has_lapsed = (tonumber(string.match(text, '%.00(%d+)$')) or math.huge) <= now
+    return 'bucket ' .. exact(math.max(0, (has_lapsed and 0 or s.used) + tokens)) .. ' ' .. now_text, 0
+  end
 
   s.algorithm = algorithms[rule.algorithm]
   if tokens > 0 then s.algorithm.add(s, tokens) else refund(s, { cost = -tokens }) end

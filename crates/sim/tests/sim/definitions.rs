@@ -192,3 +192,27 @@ fn a_lower_rate_keeps_the_earlier_refill() {
         assert_eq!(deciders.check(&new, 1).map(|decision| decision.remaining), [left; 3]);
     }
 }
+
+#[test]
+fn a_bucket_after_a_long_window_denies_for_one_period_at_most() {
+    let [window, bucket] = [(FixedWindow, "1000/d"), (TokenBucket, "5/s")].map(definition);
+
+    for (was_bucket_first, is_window_retried) in [(false, false), (false, true), (true, false), (true, true)] {
+        let deciders = &mut Deciders::new();
+        if was_bucket_first {
+            deciders.check(&bucket, 1);
+        }
+        assert_eq!(deciders.check(&window, 999).map(|decision| decision.allowed), [true; 3]);
+
+        for _ in 0..4 {
+            assert_eq!(deciders.check(&bucket, 1).map(|decision| decision.retry_after.as_secs_ceil()), [1; 3]);
+            if is_window_retried {
+                deciders.check(&window, 2);
+            }
+            deciders.redis.pass(Nanos::from_millis(300));
+        }
+
+        let allowed = deciders.check(&bucket, 5).map(|decision| decision.allowed);
+        assert_eq!(allowed, [true; 3], "{was_bucket_first}, {is_window_retried}");
+    }
+}

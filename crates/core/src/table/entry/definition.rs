@@ -27,6 +27,10 @@ pub(super) struct Parked {
     slice: Slice,
     /// When the tokens that were granted under `rule` are back.
     full_at: Instant,
+    /// When a bucket's debt lapses: at `full_at`, or a window after the last grant under another rule.
+    lapses_at: Instant,
+    /// Whether this node has granted tokens under `rule` since its last report.
+    has_unreported: bool,
 }
 
 impl Entry {
@@ -43,6 +47,25 @@ impl Entry {
         if let Some(rule) = self.search().running_rule().filter(|rule| rule.origin() == Origin::Inline).cloned() {
             self.follow_definition(&rule, now);
         }
+    }
+
+    /// Switches to the longest window under which this node has granted tokens since its last report. Must precede a report.
+    ///
+    /// A report names one definition. A peer that never hears of a long window would begin it with the usage of a short one.
+    #[inline]
+    pub fn follow_longest_unreported(&mut self, now: Now) {
+        if self.parked().is_empty() {
+            return;
+        }
+
+        let unreported = self.parked().iter().filter(|parked| parked.has_unreported);
+        let longest = unreported.map(|parked| &parked.rule).max_by_key(|rule| rule.window());
+        if let Some(rule) = longest.filter(|rule| rule.window() > self.rule.window()).cloned() {
+            self.follow_definition(&rule, now);
+        }
+
+        self.parked_mut().iter_mut().for_each(|parked| parked.has_unreported = false);
+        self.cold_mut().granted_before = self.granted;
     }
 
     fn parked(&self) -> &[Parked] {
@@ -68,21 +91,36 @@ impl Entry {
             return (Arc::clone(before), full_in);
         }
 
-        let full_at = now.at.plus(full_in);
-        let left = Parked { rule: Arc::clone(before), level: self.level.clone(), slice: self.slice.clone(), full_at };
+        let granted = self.granted;
+        let left = Parked {
+            rule: Arc::clone(before),
+            level: self.level.clone(),
+            slice: self.slice.clone(),
+            full_at: now.at.plus(full_in),
+            lapses_at: now.at.plus(full_in),
+            has_unreported: std::mem::replace(&mut self.cold_mut().granted_before, granted) < granted,
+        };
         let position = self.parked().iter().position(|parked| parked.rule.has_same_parts(&self.rule));
 
         let all = &mut self.cold_mut().parked;
         let resumed = position.map(|position| all.remove(position));
         if all.len() < PARKED_MAX {
+            all.reserve_exact(1);
             all.push(left);
         }
         self.note_meters();
 
-        resumed.map_or_else(|| (Arc::clone(before), full_in), |parked| self.resume(parked, now))
+        match resumed {
+            Some(parked) => self.resume(parked, now),
+            // a debt from another window lapses when an empty bucket would be full
+            None => (Arc::clone(before), full_in.min(self.rule.window())),
+        }
     }
 
-    fn resume(&mut self, Parked { rule, mut level, mut slice, full_at }: Parked, now: Now) -> (Arc<Rule>, Nanos) {
+    fn resume(&mut self, parked: Parked, now: Now) -> (Arc<Rule>, Nanos) {
+        let Parked { rule, mut level, mut slice, lapses_at, has_unreported, .. } = parked;
+        self.cold_mut().granted_before = self.granted.saturating_sub(has_unreported.into());
+
         level.roll(&rule, now);
         slice.roll(&rule, now);
 
@@ -97,15 +135,16 @@ impl Entry {
         self.cold_mut().owes_until = now.at.plus(rule.window());
         self.retain_cells(|cell| now.at.since(cell.changed_at()) < CELLS_KEPT_FOR);
 
-        // a bucket's debt from the grants of other windows lapses when an empty bucket would be full
-        let refilled_in = rule.fill().time_for(rule.whole(), missing.min(rule.whole()));
-        (rule, full_at.since(now.at).max(refilled_in))
+        (rule, lapses_at.since(now.at))
     }
 
     /// Applies a grant to the parked levels, or a refund if `amount` is negative.
     pub(super) fn count_in_parked_levels(&mut self, amount: Amount, now: Now) {
-        for Parked { rule, level, .. } in self.parked_mut() {
+        for Parked { rule, level, lapses_at, .. } in self.parked_mut() {
             level.count(rule, rule.whole(), now, amount);
+            if amount > Amount::ZERO {
+                *lapses_at = now.at.plus(rule.window()).max(*lapses_at);
+            }
         }
     }
 

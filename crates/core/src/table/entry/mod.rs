@@ -113,6 +113,8 @@ struct ColdState {
     old_debt: Option<Box<Lapse>>,
     /// The meters for other windows that the key's requests have defined.
     parked: Vec<Parked>,
+    /// Beside parked windows, `Entry::granted` without the unreported grants under the current window.
+    granted_before: u64,
     /// What the node knows of the key's state in a central store, and has yet to sync to that store.
     account: Option<Box<Account>>,
     /// At a node without peers, the tokens refunded since the entry was made. A node with peers keeps its refunds in
@@ -122,8 +124,20 @@ struct ColdState {
 
 impl ColdState {
     fn is_empty(&self) -> bool {
-        let Self { pending, reset, named_at, division, credit, owes_until, lapse, old_debt, parked, account, refunded } =
-            self;
+        let Self {
+            pending,
+            reset,
+            named_at,
+            division,
+            credit,
+            owes_until,
+            lapse,
+            old_debt,
+            parked,
+            granted_before: _,
+            account,
+            refunded,
+        } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
         account.is_none()
             && lapse.is_none()
