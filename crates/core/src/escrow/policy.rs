@@ -58,7 +58,7 @@ pub fn is_near(trip: Nanos, longest: Nanos) -> bool {
 }
 
 /// The longest round trip with which a search asks for the tokens of all waiting requests.
-const BACKLOG_TRIP_MAX: Nanos = Nanos::from_millis(10);
+const BACKLOG_TRIP_MAX: Nanos = Nanos::from_millis(4);
 
 /// Whether the limit has fewer than two tokens for each node. This includes more limits than `portion::is_small`, which
 /// requires fewer than one.
