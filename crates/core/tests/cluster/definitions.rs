@@ -126,7 +126,7 @@ fn random_floods_under_several_windows_erase_no_usage() {
 
 #[test]
 fn random_users_who_keep_all_definitions_are_served() {
-    spillgate_seeds::run(0..126, |seed| {
+    spillgate_seeds::run(0..294, |seed| {
         let rules = several_windows(seed);
         let cluster = &mut cluster(1 + seed as usize / 42, seed);
         for rule in &rules {

@@ -92,13 +92,14 @@ impl Entry {
         }
 
         let granted = self.granted;
+        let has_granted = std::mem::replace(&mut self.cold_mut().granted_before, granted) < granted;
         let left = Parked {
             rule: Arc::clone(before),
             level: self.level.clone(),
             slice: self.slice.clone(),
             full_at: now.at.plus(full_in),
             lapses_at: now.at.plus(full_in),
-            has_unreported: std::mem::replace(&mut self.cold_mut().granted_before, granted) < granted,
+            has_unreported: has_granted && self.unreported().granted > 0,
         };
         let position = self.parked().iter().position(|parked| parked.rule.has_same_parts(&self.rule));
 
@@ -111,31 +112,51 @@ impl Entry {
         self.note_meters();
 
         match resumed {
-            Some(parked) => self.resume(parked, now),
+            Some(parked) => self.resume(parked, before, now),
             // a debt from another window lapses when an empty bucket would be full
             None => (Arc::clone(before), full_in.min(self.rule.window())),
         }
     }
 
-    fn resume(&mut self, parked: Parked, now: Now) -> (Arc<Rule>, Nanos) {
+    fn resume(&mut self, parked: Parked, before: &Rule, now: Now) -> (Arc<Rule>, Nanos) {
         let Parked { rule, mut level, mut slice, lapses_at, has_unreported, .. } = parked;
         self.cold_mut().granted_before = self.granted.saturating_sub(has_unreported.into());
 
         level.roll(&rule, now);
         slice.roll(&rule, now);
 
-        // a refund at another node has not reached the parked slice
         let missing = rule.whole() - level.level(&rule, rule.whole(), now);
         let used = slice.capacity(&rule) - slice.level(&rule, now);
-        slice.give_back(&rule, now, used - missing);
+        let excess = used - self.usage_on_resume(used, missing, before, now);
+        if excess < Amount::ZERO {
+            slice.pay(&rule, now, -excess);
+        } else {
+            slice.give_back(&rule, now, excess);
+        }
 
         self.slice.take_usage(slice, &rule, now);
         self.level = level;
-        // Shares have moved without the tokens that they have used under this window. So only the level keeps its limit.
+        // Shares may have moved without the tokens that they have used under this window. Then only the level keeps its limit.
         self.cold_mut().owes_until = now.at.plus(rule.window());
         self.retain_cells(|cell| now.at.since(cell.changed_at()) < CELLS_KEPT_FOR);
 
         (rule, lapses_at.since(now.at))
+    }
+
+    /// Corrects the tokens that a parked slice has `used`. It has missed the pieces, and the refunds at other nodes.
+    ///
+    /// The whole key lacks `missing` tokens under the parked window. If it lacks about as many under `before`, the current
+    /// slice has the better number, with which the slices keep the limit exactly.
+    fn usage_on_resume(&self, used: Amount, missing: Amount, before: &Rule, now: Now) -> Amount {
+        let used = used.min(missing);
+        let missing_before = before.whole() - self.level.level(before, before.whole(), now);
+        let difference = missing - missing_before;
+        if !before.is_sliced() || difference.max(-difference) > Amount::TOKEN {
+            return used;
+        }
+
+        let used_before = self.slice.capacity(before) - self.slice.level(before, now);
+        used.clamp(used_before + difference.min(Amount::ZERO), used_before + difference.max(Amount::ZERO))
     }
 
     /// Applies a grant to the parked levels, or a refund if `amount` is negative.
