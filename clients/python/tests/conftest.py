@@ -192,6 +192,43 @@ def checker(request, run) -> Callable[..., SimpleNamespace]:
     return of_threads if request.param == "threads" else of_asyncio
 
 
+class Awaited:
+    """An AsyncLease that can be used like a Lease."""
+
+    def __init__(self, run, lease):
+        self.run, self.lease = run, lease
+
+    def __enter__(self):
+        self.run(self.lease.__aenter__())
+        return self
+
+    def __exit__(self, *error):
+        self.run(self.lease.__aexit__(*error))
+
+    def __getattr__(self, name):
+        member = getattr(self.lease, name)
+        return (lambda *arguments: self.run(member(*arguments))) if callable(member) else member
+
+
+@pytest.fixture
+def kinds(run):
+    """For each client, a function that makes one and returns its method `lease`."""
+
+    def of_threads(url, timeout=20, **options):
+        return Client(url, timeout=timeout, **options).lease
+
+    def of_asyncio(url, timeout=20, **options):
+        client = AsyncClient(url, timeout=timeout, **options)
+        return lambda *arguments, **terms: Awaited(run, client.lease(*arguments, **terms))
+
+    return {"threads": of_threads, "asyncio": of_asyncio}
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def leases(request, kinds):
+    return kinds[request.param]
+
+
 @pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])
 def nodes(request, tmp_path_factory) -> Iterator[list[Daemon]]:
     """A cluster that the tests of a module share."""

@@ -1,5 +1,7 @@
 """Tests where the clients send their requests: with several addresses, and with those of the environment."""
 
+import logging
+import re
 import urllib.request
 
 import pytest
@@ -10,12 +12,14 @@ import spillgate.limits  # noqa: F401 - registers the URI scheme
 from spillgate import Client, SpillgateError
 
 TOKEN = "s3cret/with+signs=="
+SAME_KIND = pytest.mark.parametrize(("checker", "leases"), [["threads"] * 2, ["asyncio"] * 2], indirect=True)
 
 
 @pytest.fixture
 def guarded(configured, tmp_path):
     (tmp_path / "token").write_text(TOKEN)
-    return lambda: configured(CONFIG, "--token-file", str(tmp_path / "token"))
+    (tmp_path / "other").write_text("another-token-than-ours")
+    return lambda file="token": configured(CONFIG, "--token-file", str(tmp_path / file))
 
 
 @pytest.mark.parametrize(("fault", "undecided"), [("die", 0), ("drain", 0), ("hang", 1)])
@@ -54,6 +58,67 @@ def test_a_node_that_sends_its_callers_away_still_gets_its_settlements(daemon, c
         until("the second node decides", lambda: client.check("tokens", "bob")["capacity"] == 5)
         lease.settle(30)
     assert first.used("tokens", "ann") == 30
+
+
+def test_each_node_that_is_left_and_each_return_has_one_line_in_the_log(configured, checker, caplog, monkeypatch):
+    monkeypatch.setattr("spillgate.nodes.PROBE_PAUSE", 0.01)
+    first, second, _ = nodes = [configured(CONFIG) for _ in range(3)]
+    asker = checker([node.url for node in nodes], timeout=20, unavailable="error")
+
+    def logs(lines):
+        until("the log has it", lambda: asker.many([("tokens", "ann")] * 8) and len(caplog.messages) >= lines)
+
+    first.die()
+    logs(1)
+    second.drain()
+    logs(2)
+    configured(CONFIG, http=first.address)
+    logs(3)
+    urllib.request.urlopen(urllib.request.Request(f"{second.url}/v1/drain", method="DELETE")).close()
+    logs(4)
+
+    died, drained, *returns = caplog.messages
+    assert re.match(f"spillgate at {first.url} has failed.*ConnectionRefusedError", died)
+    assert re.match(f"spillgate at {second.url} has failed.*(status 503|not ready)", drained)
+    assert returns == [f"spillgate at {node.url} is ready again" for node in (first, second)]
+
+
+@SAME_KIND
+def test_later_nodes_that_reject_the_token_are_skipped_and_named_once(guarded, checker, leases, caplog):
+    first, *wrong, last = nodes = [guarded(file) for file in ("token", "other", "other", "token")]
+    first.die()
+    urls = [node.url for node in nodes]
+
+    checker(urls, token=TOKEN, timeout=20).many([("tokens", "ann")] * 20)
+    errors = [record.getMessage().split()[2] for record in caplog.records if record.levelno == logging.ERROR]
+    assert sorted(errors) == sorted(node.url for node in wrong)
+
+    with leases(urls, token=TOKEN)("tokens", "ann", cost=100) as lease:
+        lease.settle(30)
+    assert Client(last.url, token=TOKEN, timeout=20).usage("tokens", "ann")["used"] == 50
+
+
+@SAME_KIND
+@pytest.mark.parametrize("fault", ["die", "hang"])
+def test_a_rejected_token_is_no_outage_if_no_later_node_decides(guarded, checker, leases, fault):
+    first, wrong, last = guarded(), guarded("other"), guarded()
+    first.die()
+    urls, options = [first.url, wrong.url, last.url], {"token": TOKEN, "timeout": 0.5}
+    asker = checker(urls, **options)
+    assert asker.check("tokens", "ann")["reason"] is None
+
+    getattr(last, fault)()
+    for _ in range(2):
+        with pytest.raises(SpillgateError, match="401"):
+            asker.check("tokens", "ann")
+    with pytest.raises(SpillgateError, match="401"), leases(urls, **options)("jobs", "ann"):
+        pass
+    assert asker.client.unavailable_count == 0
+
+
+def test_a_rejected_token_at_the_first_address_fails_the_call(guarded, checker):
+    with pytest.raises(SpillgateError, match="401"):
+        checker([guarded("other").url, guarded().url], token=TOKEN, timeout=20).check("tokens", "ann")
 
 
 def test_the_token_of_the_environment_goes_only_to_its_addresses(guarded, monkeypatch):

@@ -12,43 +12,6 @@ from spillgate import AsyncClient, Client, Refused, SpillgateError
 from spillgate.calls import Call
 
 
-class Awaited:
-    """An AsyncLease that can be used like a Lease."""
-
-    def __init__(self, run, lease):
-        self.run, self.lease = run, lease
-
-    def __enter__(self):
-        self.run(self.lease.__aenter__())
-        return self
-
-    def __exit__(self, *error):
-        self.run(self.lease.__aexit__(*error))
-
-    def __getattr__(self, name):
-        member = getattr(self.lease, name)
-        return (lambda *arguments: self.run(member(*arguments))) if callable(member) else member
-
-
-@pytest.fixture
-def kinds(run):
-    """For each client, a function that makes one and returns its method `lease`."""
-
-    def of_threads(url, timeout=20, **options):
-        return Client(url, timeout=timeout, **options).lease
-
-    def of_asyncio(url, timeout=20, **options):
-        client = AsyncClient(url, timeout=timeout, **options)
-        return lambda *arguments, **terms: Awaited(run, client.lease(*arguments, **terms))
-
-    return {"threads": of_threads, "asyncio": of_asyncio}
-
-
-@pytest.fixture(params=["threads", "asyncio"])
-def leases(request, kinds):
-    return kinds[request.param]
-
-
 def test_a_block_holds_a_slot_and_frees_it(configured, leases):
     spillgate = configured(CONFIG)
     lease = leases(spillgate.url)

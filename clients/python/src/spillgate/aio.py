@@ -13,7 +13,8 @@ from .aio_lease import AsyncLease
 from .aio_pool import Pool
 from .base import Base
 from .calls import Call, body
-from .nodes import Node, in_order
+from .failover import Failover
+from .nodes import Node
 from .response import Response
 from .types import (
     Ban,
@@ -249,19 +250,13 @@ class AsyncClient(Base):
     async def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        others = in_order(self._nodes, call.node, call.avoided)
+        failover = Failover(self._nodes, call)
         while True:
-            node, *others = others
             try:
-                response = await self._send(node, call)
+                if response := failover.result(await self._send(failover.node, call)):
+                    return response
             except OSError as error:
-                if not self._passes_on(node, error, others):
-                    raise self._no_response(node, error) from error.__cause__ or error
-            else:
-                if response.closes and others:  # A node that is about to stop still decides.
-                    node.probe_if_due()
-                if response.status < 500 or not self._passes_on(node, response, others):
-                    return response._replace(node=node.index) if node.index else response
+                failover.fail(error)
 
     async def _send(self, node: Node, call: Call) -> Response:
         loop = asyncio.get_running_loop()

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import ssl
 import threading
 import time
@@ -13,7 +12,6 @@ from urllib.parse import quote
 from . import cut_short, route
 from .addresses import endpoints
 from .calls import Call, key_text
-from .connection import UnsentError
 from .local import Local
 from .nodes import Node
 from .outage import Outage
@@ -109,14 +107,6 @@ class Base:
         """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""
         return self._request(node, check, f"waited={1000 * (time.monotonic() - called):.0f}")
 
-    def _passes_on(self, node: Node, failure: OSError | Response, others: list[Node]) -> bool:
-        """Take note that a node has failed. Return whether the request goes to the first of the `others`."""
-        self._set_down(node, f"status {failure.status}" if isinstance(failure, Response) else repr(failure))
-
-        is_untaken = failure.is_untaken if isinstance(failure, Response) else isinstance(failure, UnsentError)
-        node.is_silent = not (is_untaken and isinstance(failure, Response))
-        return is_untaken and bool(others)
-
     def _rest(self, call: Call, response: Response, called: float) -> Call | None:
         """Return what another node should get of a call, if its node has stopped while it waited."""
         if not call.wait or len(self._nodes) == 1:
@@ -124,18 +114,8 @@ class Base:
 
         rest = cut_short.rest(call, response, time.monotonic() - called)
         if rest:
-            self._set_down(self._nodes[response.node], "it stops")
+            self._nodes[response.node].set_down("it stops")
         return rest
-
-    def _set_down(self, node: Node, cause: str) -> None:
-        if len(self._nodes) > 1 and not node.is_down:
-            node.is_down = True
-            self._outage.note_failed_node(node.endpoint.name, cause)
-
-    def _no_response(self, node: Node, cause: OSError) -> SpillgateError:
-        error = SpillgateError(f"no answer from spillgate at {node.endpoint.name}: {cause!r}")
-        error._is_untaken = isinstance(cause, UnsentError)
-        return error
 
     def _record(self, call: Call, error: SpillgateError) -> None:
         self._outage.record(error)
@@ -147,15 +127,11 @@ class Base:
         status = response.status
         if status == 204 and call.method == "DELETE":
             return None
-        text = response.content.decode(errors="replace")
         if status != 200:
-            problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
-            error = SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
-            error._is_untaken = response.is_untaken
-            raise error
+            raise response.error()
 
         try:
-            content = _decode(text.lstrip())[0]
+            content = _decode(response.content.decode(errors="replace").lstrip())[0]
         except ValueError:
             content = None
         if not isinstance(content, dict) or (call.path in DECIDING and "allowed" not in content):

@@ -10,8 +10,9 @@ from typing import Any, Literal, Unpack
 from . import calls, cut_short
 from .base import Base
 from .calls import Call, body
+from .failover import Failover
 from .lease import Lease
-from .nodes import Node, in_order
+from .nodes import Node
 from .pool import Pool
 from .response import Response
 from .types import (
@@ -241,19 +242,13 @@ class Client(Base):
     def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        others = in_order(self._nodes, call.node, call.avoided)
+        failover = Failover(self._nodes, call)
         while True:
-            node, *others = others
             try:
-                response = self._send(node, call)
+                if response := failover.result(self._send(failover.node, call)):
+                    return response
             except OSError as error:
-                if not self._passes_on(node, error, others):
-                    raise self._no_response(node, error) from error.__cause__ or error
-            else:
-                if response.closes and others:  # A node that is about to stop still decides.
-                    node.probe_if_due()
-                if response.status < 500 or not self._passes_on(node, response, others):
-                    return response._replace(node=node.index) if node.index else response
+                failover.fail(error)
 
     def _send(self, node: Node, call: Call) -> Response:
         pool = self._pools[node.index]

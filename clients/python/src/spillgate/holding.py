@@ -194,7 +194,7 @@ class Holding:
                 return False
             if error.status == 422 and 0 < cost == self._kept:  # a slot whose grant did not say what it is
                 return (yield from self._closing(lease, 0, wait))
-            self._may_be_booked |= error.unavailable and not error._is_untaken and len(self._base._nodes) > 1
+            self._may_be_booked |= error._may_be_taken and len(self._base._nodes) > 1
             raise
         return True
 

@@ -1,4 +1,4 @@
-"""Chooses among the addresses of a client."""
+"""Knows which addresses of a client are down, and logs when that changes."""
 
 import math
 import threading
@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker, ask
 from .endpoint import Endpoint
+from .outage import Pauses, log
 
 PROBE_PAUSE = 1
 """The seconds between two probes of a node."""
@@ -23,6 +24,18 @@ class Node:
         """Whether it responds to nothing. A node that is only drained still serves its leases."""
         self._probe_timeout = max(timeout, PROBE_TIMEOUT)
         self._probe_at = 0.0
+        self._lock = threading.Lock()
+        self._pauses = Pauses()
+
+    def set_down(self, cause: str) -> None:
+        if self._changes_to(is_down=True):
+            text = "spillgate at %s has failed, so the other addresses are asked until it is ready: %s"
+            log.warning(text, self.endpoint.name, cause)
+
+    def note_rejected_token(self) -> None:
+        if self._pauses.is_due("token"):
+            text = "spillgate at %s rejects the access token with status 401, so it is skipped"
+            log.error(f"{text}; calls that no other address decides fail", self.endpoint.name)
 
     def probe_if_due(self) -> None:
         """Begin to find out whether the node is ready. Requests call this, so an unused client keeps no thread."""
@@ -38,19 +51,32 @@ class Node:
     def _probe(self) -> None:
         with suppress(OSError):
             # A proxy that hides the route can't tell, so that counts as ready.
-            self.is_down = ask(self.endpoint, self._probe_timeout, "/readyz") >= 500
-            self.is_silent &= self.is_down
+            if ask(self.endpoint, self._probe_timeout, "/readyz") >= 500:
+                self.set_down("it is not ready")
+            else:
+                self._set_ready()
         self._probe_at = time.monotonic() + PROBE_PAUSE
+
+    def _set_ready(self) -> None:
+        self.breaker.end()  # Otherwise the next request could leave the node again.
+        self.is_silent = False
+        if self._changes_to(is_down=False):
+            log.warning("spillgate at %s is ready again", self.endpoint.name)
+
+    def _changes_to(self, *, is_down: bool) -> bool:
+        with self._lock:
+            was_down, self.is_down = self.is_down, is_down
+        return was_down != is_down
 
 
 def in_order(nodes: list[Node], preferred: int | None, avoided: int | None = None) -> list[Node]:
     """Return the nodes in the order in which a request tries them. Those that are down come last."""
     if avoided is not None:
         nodes = [node for node in nodes if node.index != avoided]
-    if not preferred and not nodes[0].is_down:
-        return nodes
-
     for node in nodes:
         if node.is_down:
             node.probe_if_due()
+
+    if not preferred and not nodes[0].is_down:
+        return nodes
     return sorted(nodes, key=lambda node: (node.index != preferred or node.is_silent, node.is_down))

@@ -27,6 +27,22 @@ CONSEQUENCES = {
 log = logging.getLogger("spillgate")
 
 
+class Pauses:
+    """Lets each kind of line into the log once in `WARNING_PAUSE`."""
+
+    def __init__(self) -> None:
+        self._logged: dict[str, float] = {}
+
+    def is_due(self, kind: str) -> bool:
+        now = time.monotonic()
+        if is_due := now - self._logged.get(kind, -math.inf) >= WARNING_PAUSE:
+            self._logged[kind] = now
+        return is_due
+
+    def end(self, kind: str) -> None:
+        self._logged.pop(kind, None)
+
+
 class Outage:
     """Reports calls without a response with a warning, a counter and a callback."""
 
@@ -41,7 +57,7 @@ class Outage:
         self._has_decided = False
         """Whether a node has decided a request since then."""
         self._happens, self._has_happened = CONSEQUENCES[unavailable]
-        self._logged = dict.fromkeys(["outage", "callback", "end", "node"], -math.inf)
+        self._pauses = Pauses()
 
     def record(self, error: SpillgateError) -> None:
         """Take note of a call that has failed, unless the daemon has rejected it."""
@@ -49,42 +65,29 @@ class Outage:
             return
 
         if self._has_recovered():
-            self._logged["outage"] = -math.inf
+            self._pauses.end("outage")
         self._failed_at = time.monotonic()
         self._has_decided = False
         self.count += 1
 
-        if self._is_due("outage"):
+        if self._pauses.is_due("outage"):
             # The log gets only the text, because a handler that keeps the error would keep the client too.
             text = "%s; requests %s until it answers, as the option `unavailable` decides (calls so far: %d)"
             log.warning(text, str(error), self._happens, self.count)
-            self._logged["end"] = -math.inf
+            self._pauses.end("end")
         if self._callback:
             try:
                 self._callback(error)
             except Exception:
-                if self._is_due("callback"):
+                if self._pauses.is_due("callback"):
                     log.exception("on_unavailable has failed")
 
     def note_decision(self) -> None:
         """Take note that a node has decided a request, which ends an outage."""
         self._has_decided = True
-        if (missed := self.count - self._reported) and (self._is_due("end") or self._has_recovered()):
+        if (missed := self.count - self._reported) and (self._pauses.is_due("end") or self._has_recovered()):
             self._reported += missed
             log.warning("spillgate answers again; calls that %s: %d", self._has_happened, missed)
 
-    def note_failed_node(self, name: str, cause: str) -> None:
-        """Take note that one of several nodes has failed."""
-        if self._is_due("node"):
-            log.warning(
-                "spillgate at %s has failed, so the other addresses are asked until it is ready: %s", name, cause
-            )
-
     def _has_recovered(self) -> bool:
         return self._has_decided and time.monotonic() - self._failed_at >= RECOVERY_TIME
-
-    def _is_due(self, kind: str) -> bool:
-        now = time.monotonic()
-        if is_due := now - self._logged[kind] >= WARNING_PAUSE:
-            self._logged[kind] = now
-        return is_due

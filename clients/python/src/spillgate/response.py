@@ -3,6 +3,8 @@
 import re
 from typing import NamedTuple
 
+from .types import SpillgateError
+
 HEAD_BYTES_MAX = 64 << 10
 STATUS = re.compile(rb"HTTP/1\.[01] (\d{3})\b")
 LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d{1,10})[ \t]*\r\n")
@@ -33,6 +35,15 @@ class Response(NamedTuple):
     def is_untaken(self) -> bool:
         """Whether the response says that its request has changed nothing."""
         return self.status == 503 and UNTAKEN.search(self.content) is not None
+
+    def error(self) -> SpillgateError:
+        """Return the error of a response whose status is not 200."""
+        text = self.content.decode(errors="replace")
+        problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
+        message = f"spillgate answered {self.status}: {text}"
+        error = SpillgateError(message, self.status, problem[1] if problem else None)
+        error._may_be_taken = error.unavailable and not self.is_untaken
+        return error
 
     def headers(self) -> dict[str, str]:
         lines = (line.partition(":") for line in self.head.decode("latin-1").split("\r\n")[1:-1])

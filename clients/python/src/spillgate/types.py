@@ -210,8 +210,8 @@ Unavailable = Literal["allow", "deny", "error", "local"]
 class SpillgateError(Exception):
     """No daemon responded in time, or the daemon responded with an error."""
 
-    _is_untaken = False
-    """Whether the request has certainly changed nothing."""
+    _may_be_taken = False
+    """Whether a node may have carried the request out all the same."""
 
     def __init__(self, message: str, status: int | None = None, problem: str | None = None) -> None:
         super().__init__(message)
