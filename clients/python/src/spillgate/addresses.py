@@ -7,12 +7,14 @@ from collections.abc import Sequence
 
 from .endpoint import Endpoint, split_token
 
-DEFAULT_URL = "http://127.0.0.1:8470"
+DEFAULT_PORT = 8470
+DEFAULT_URL = f"http://127.0.0.1:{DEFAULT_PORT}"
+VARIABLES = ("SPILLGATE_URLS", "SPILLGATE_URL")
 
 
 def endpoints(url: str | Sequence[str] | None, token: str | None, tls: ssl.SSLContext | None) -> list[Endpoint]:
     """Return the nodes in order of preference. The environment's token is for its own addresses and the default."""
-    defaults = [text for text in (_variable("SPILLGATE_URLS"), _variable("SPILLGATE_URL"), DEFAULT_URL) if text]
+    defaults = [text for text in (*map(_variable, VARIABLES), DEFAULT_URL) if text]
     trusted = _split(defaults)
     urls = _split(defaults[0] if url is None else url)
     if not urls:
@@ -21,6 +23,11 @@ def endpoints(url: str | Sequence[str] | None, token: str | None, tls: ssl.SSLCo
     if token is None:
         token = next((found for _, found in map(split_token, urls) if found), None)
     return [Endpoint(one, token, tls, _variable("SPILLGATE_TOKEN") if one in trusted else None) for one in urls]
+
+
+def of_environment() -> tuple[str, list[str]]:
+    """Return the variable that a client without a `url` would use, and its addresses. Both are empty without one."""
+    return next(((name, _split(text)) for name in VARIABLES if (text := _variable(name))), ("", []))
 
 
 def _variable(name: str) -> str | None:

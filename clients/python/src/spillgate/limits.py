@@ -1,12 +1,10 @@
 """Storages for the package `limits`, which slowapi and Flask-Limiter use.
 
-After the import of this module, these packages accept `storage_uri="spillgate://127.0.0.1:8470"`. The strategies for
-asyncio take a storage from `async+spillgate://127.0.0.1:8470`. The option `tls`, or `+https` at the end of the
-scheme, turns TLS on. `spillgate://:TOKEN@a:8470,b:8470` has a token and two nodes. With only `spillgate://`, the
-environment names them.
+After the import of this module, these packages accept `storage_uri="spillgate://"`. The environment then names the
+nodes. `spillgate://:TOKEN@a:8470,b:8470` has a token and two nodes. The strategies for asyncio take a storage from
+`async+spillgate://`. The option `tls`, or `+https` at the end of the scheme, turns TLS on.
 """
 
-import re
 import ssl
 from typing import Any, TypeVar, cast
 
@@ -14,14 +12,16 @@ from limits import storage
 from limits.aio import storage as aio
 from limits.storage.base import TimestampedSlidingWindow
 
+from . import storage_uri
 from .aio import AsyncClient
 from .client import Client
-from .endpoint import split_token
 from .strategies import Steps, Strategies
 from .types import SpillgateError, Unavailable
 
 T = TypeVar("T")
 C = TypeVar("C", Client, AsyncClient)
+
+storage_uri.allow_lists_with_ipv6()
 
 
 class SpillgateStorage(
@@ -162,24 +162,13 @@ def connect(
     if uri.partition(":")[0].lower().endswith("+https") and not options.get("tls"):
         options["tls"] = ssl.create_default_context()
 
-    urls = []
-    for part in re.split(r",\s*(?=[\w+]+://)", uri):
-        address, token = split_token(part)
-        options["token"] = options.get("token") or token
-        urls += _urls(address, "https" if options.get("tls") else "http")
-    options.setdefault("url", urls or None)
+    urls, token = storage_uri.read(uri, has_tls=bool(options.get("tls")))
+    options["token"] = options.get("token") or token
+    if "url" not in options:
+        options["url"] = urls or None
+        storage_uri.warn_of_override(urls)
 
     client = kind(unavailable=unavailable, **options)
     if unavailable != "local":
         client._unavailable = "error"  # The strategies decide, because one decision can take several calls.
     return client, Strategies(key_prefix, unavailable)
-
-
-def _urls(uri: str, scheme: str) -> list[str]:
-    """Return the URLs of the hosts and sockets in a storage's URI."""
-    own_scheme, _, rest = uri.partition(":")
-    if "spillgate" not in own_scheme.lower():
-        return [uri]
-
-    places = [place.strip() for place in rest.removeprefix("//").split(",")]
-    return [f"unix:{place}" if place.startswith("/") else f"{scheme}://{place}" for place in places if place]
