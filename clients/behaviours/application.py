@@ -14,12 +14,15 @@ from servers import TOKEN, free_port, listens, origin, request, running, until
 ROOT = Path(__file__).resolve().parents[2]
 # where clients/test has built and installed the clients
 BUILT = ROOT / "target/client-packages"
+# where it has installed the packages for Go, Java, Ruby and PHP, outside the repository
+INSTALLED = Path(os.environ["APPLICATIONS"])
+APPS = "clients/behaviours/apps"
 # The requests of the variation `proxy` come from here. Envoy would replace 127.0.0.1 with its own address.
 PROXY = "127.0.0.2"
 # as an editor on Windows saves the file during a rotation
 TOKEN_FILE = f"\ufeff{TOKEN}\r\nthe-next-token\r\n"
 
-# What each variation sets in the environment. The programs in apps/ read these, and the pasted code reads the token.
+# What each variation sets in the environment. The programs in apps/ read these, and the packages read some.
 ENVIRONMENTS = {
     "keyed": {},
     "long timeout": {"SPILLGATE_TIMEOUT": "20000"},
@@ -61,6 +64,13 @@ def on_page(page, text):
     return text
 
 
+def files_on_page(language):
+    """The code blocks of a page whose first line is a comment with a file's name."""
+    page = (ROOT / f"docs/integrations/{language}.md").read_text()
+    blocks = re.findall(rf"^```{language}\n((?:<\?php )?(?://|#) ([\w.]+)\n.*?)^```", page, re.MULTILINE | re.DOTALL)
+    return {name: code for code, name in blocks}
+
+
 def make_certificates(directory):
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     # NGINX looks only at DNS names
@@ -95,7 +105,7 @@ class Application:
             stack.enter_context(running(command, cwd=self.directory, env=self.environment(), stdout=log, stderr=log))
         try:
             until("the application listens", lambda: listens(self.ports["8080"]))
-            if integration.group == "pasted code" and "deny" not in variations:
+            if integration.group == "packages" and "deny" not in variations:
                 until("the application responds", lambda: self.get().status == 200)
         except AssertionError as error:
             error.add_note(self.log.read_text())
@@ -124,7 +134,7 @@ class Application:
     def get(self, key="someone", path="/", headers=None):
         """Sends a client's request. Its key is in the query, and also in a header if the key can be one."""
         headers = {"host": f"127.0.0.1:{self.ports['3000']}", **(headers or {})}
-        if key and self.integration.group != "pasted code":
+        if key and self.integration.group != "packages":
             headers["x-api-key"] = key.encode()
         source = PROXY if "proxy" in self.variations else "127.0.0.1"
         return request(self.ports["8080"], f"{path}?key={quote(key, safe='')}", headers=headers, source=source)

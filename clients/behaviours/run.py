@@ -7,13 +7,13 @@ from contextlib import ExitStack
 
 import clients
 import gateways
-import recipes
+import packages
 import rule_situations  # noqa: F401 (it adds to SITUATIONS)
 from application import Application
 from situations import SITUATIONS
 from table import expected_results
 
-INTEGRATIONS = [*recipes.ALL, *gateways.ALL, *clients.ALL]
+INTEGRATIONS = [*packages.ALL, *gateways.ALL, *clients.ALL]
 EXPECTED = expected_results(INTEGRATIONS)
 # most of the time goes to waiting for timeouts
 AT_ONCE = 4

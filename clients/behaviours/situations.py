@@ -20,6 +20,7 @@ SHIPPED = ("keyed",)
 SHORT_TIMEOUT = ("keyed", "short timeout")
 DENYING = ("keyed", "long timeout", "deny", "proxy")
 WITH_SECOND = ("keyed", "long timeout", "second")
+SHIPPED_WITH_SECOND = ("keyed", "second")
 COUNTING = ("keyed", "long timeout", "local")
 SECURE = ("keyed", "long timeout", "token", "tls")
 
@@ -56,6 +57,10 @@ def node(app, ports=None):
         until("a request passes", lambda: app.get("spent").status == 200)
         until("the daemon denies a request", lambda: is_denied(app.get("spent")))
         yield process
+
+
+def second_node(app):
+    return node(app, {"http": app.ports["8480"], "resp": free_port()})
 
 
 def ask_node(app, method, path):
@@ -239,12 +244,38 @@ def down_and_denying(app):
 def down_with_second(app):
     with node(app):
         pass
-    with node(app, {"http": app.ports["8480"], "resp": free_port()}):
+    with second_node(app):
         # a gateway's health check needs a moment
         until("all requests go to the second node", lambda: all(is_denied(app.get("spent")) for _ in range(30)))
         result = is_limited(app)
     until("a request passes without both", lambda: app.get("spent").status == 200)
     return result
+
+
+@situation("The node is drained, and you have named a second one.", WITH_SECOND)
+def draining_with_second(app):
+    # the nodes are no cluster, so `node` returns once the application is back at the first
+    with second_node(app), node(app):
+        ask_node(app, "POST", "/v1/drain")
+        result = is_limited(app)
+    return "limited, from the first request on" if result == "limited" else result
+
+
+@situation("The node hangs, and you have named a second one.", SHIPPED_WITH_SECOND)
+def hanging_with_second(app):
+    def is_limited_without_a_wait(key):
+        begun = time.monotonic()
+        denials = [is_denied(app.get(key)) for _ in range(20)]
+        # half the time that these requests would take if each waited for a timeout of 1 s
+        return denials == [False] * 2 + [True] * 18 and time.monotonic() - begun < 10
+
+    keys = (f"new{n}" for n in count())
+    with second_node(app), node(app) as process:
+        stop(process)
+        app.get("under-way")
+        # on a busy machine, a request to the second node may run into a shipped timeout
+        until("the second node decides without a wait", lambda: is_limited_without_a_wait(next(keys)))
+        return "limited, after the requests that are under way"
 
 
 @situation("The node is down, and you have chosen `local`.", COUNTING)

@@ -1,15 +1,19 @@
-"""Tests the details of the code on the pages for Go, Java, Ruby and PHP: its headers, its log and its connections."""
+"""Tests the middlewares for Go, Java, Ruby and PHP in real servers: their headers, their log and their connections."""
 
 import json
+import re
 import signal
 import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
-import recipes
-from application import Application, Integration
+import in_go
+import in_java
+import in_php
+import in_ruby
+from application import APPS, Application, Integration, on_page, read
 from servers import TOKEN, daemon, free_port, relay, request, stop, until
 
 ODD_KEYS = [
@@ -21,35 +25,46 @@ ODD_KEYS = [
 FIVE_OF_SEVEN = [200] * 5 + [429] * 2
 
 
-class Recipe:
+def logged(app, text):
+    return app.log.read_text(errors="replace").count(text)
+
+
+@contextmanager
+def node(app, ports=None, path="/", **settings):
+    """Runs a daemon, and waits until the application has returned to it."""
+
+    def is_back():
+        request(app.ports["8080"], f"{path}?key=probe", source="127.0.0.3")
+        return logged(app, "spillgate is unavailable at") == logged(app, "spillgate is back at")
+
+    with daemon(
+        ports or app.daemon_ports, **{"token": TOKEN if "token" in app.variations else None, **settings}
+    ) as one:
+        until("the application is back at the node", is_back)
+        yield one
+
+
+class Package:
     """The tests for each language."""
 
     integration: Integration
-    # edits that put the limit `daily` around the limit `api`
-    stacking: dict
-    # edits that skip the requests for /health
-    skipping: dict
+    example: Integration
 
     @classmethod
     def setUpClass(cls):
         stack = cls.enterClassContext(ExitStack())
-        cls.protocol = cls.integration.protocol
-        cls.unchanged = Application(cls.integration, stack)
-        cls.app = Application(cls.integration, stack, "keyed", "long timeout", "token")
-
-    def daemon(self, **settings):
-        return daemon(self.app.daemon_ports, **{"token": TOKEN, **settings})
+        cls.unchanged = Application(cls.example, stack)
+        cls.app = Application(cls.integration, stack, "long timeout", "token")
 
     def statuses(self, key="someone"):
         return [self.app.get(key).status for _ in FIVE_OF_SEVEN]
 
     def assert_passes_uncounted(self, app):
-        with app.logging("spillgate is unavailable"):
-            response = app.get()
+        response = app.get()
         self.assertEqual((response.status, response.body, response.headers["ratelimit"]), (200, "Hello\n", None))
 
     def test_allows_and_then_denies_with_headers(self):
-        with self.daemon():
+        with node(self.app):
             *allowed, denied = (self.app.get() for _ in range(6))
         for left, response in zip([4, 3, 2, 1, 0], allowed, strict=True):
             self.assertEqual((response.status, response.body, response.headers["retry-after"]), (200, "Hello\n", None))
@@ -59,46 +74,41 @@ class Recipe:
         self.assertNotIn("Hello", denied.body)
         self.assertIn(wait, range(600, 721))
         self.assertEqual(denied.headers["ratelimit"], f'"api";a=0;w={wait};r=0;t={wait}')
-        policy = '"api";q=5;w=3600' if self.protocol == "http" else '"api";q=5'
-        self.assertEqual({response.headers["ratelimit-policy"] for response in (*allowed, denied)}, {policy})
+        self.assertEqual(
+            {response.headers["ratelimit-policy"] for response in (*allowed, denied)}, {'"api";q=5;w=3600'}
+        )
 
     def test_stacked_limits_show_the_inner_one_that_has_denied(self):
-        with ExitStack() as stack:
-            app = Application(self.integration, stack, "keyed", "long timeout", edits=self.stacking)
-            with daemon(app.daemon_ports, "api=1/h", more=("--limit", "daily=2/d")):
-                responses = [app.get() for _ in range(3)]
+        with node(self.app, limit="api=1/h", more=("--limit", "daily=2/d")):
+            responses = [self.app.get(path="/stacked") for _ in range(3)]
         shown = [(response.status, response.headers["ratelimit"].split(";")[0]) for response in responses]
         self.assertEqual(shown, [(200, '"api"'), (429, '"api"'), (429, '"daily"')])
 
     def test_only_an_explicit_skip_is_not_counted(self):
-        with ExitStack() as stack:
-            app = Application(self.integration, stack, "keyed", "long timeout", edits=self.skipping)
-            stack.enter_context(daemon(app.daemon_ports))
+        app = self.app
+        with node(app):
             skipped = [app.get(path="/health") for _ in FIVE_OF_SEVEN]
             self.assertEqual({(each.status, each.headers["ratelimit"]) for each in skipped}, {(200, None)})
 
             for path in ("/", "/?key=someone", "/?key=SKIP"):
                 self.assertEqual([request(app.ports["8080"], path).status for _ in FIVE_OF_SEVEN], FIVE_OF_SEVEN)
 
-    def test_the_unchanged_code_counts_by_address(self):
+    def test_the_example_on_the_page_counts_by_address(self):
         ports = self.unchanged.daemon_ports
-        with daemon(ports):
+        with node(self.unchanged):
             until("a denial", lambda: self.unchanged.get().status == 429)
             check = json.dumps({"limit": "api", "key": "127.0.0.1"})
             self.assertFalse(json.loads(request(ports["http"], "/v1/check", "POST", check).body)["allowed"])
 
     def test_the_environment_has_the_address_of_the_node(self):
         ports = {"http": free_port(), "resp": free_port()}
-        variables = {
-            "SPILLGATE_URL": f"http://127.0.0.1:{ports['http']}/",
-            "SPILLGATE_RESP": f"127.0.0.1:{ports['resp']}",
-        }
+        variables = self.integration.environment | {"SPILLGATE_URL": f"http://127.0.0.1:{ports['http']}/"}
         with ExitStack() as stack, daemon(ports):
             app = Application(replace(self.integration, environment=variables), stack, "long timeout")
             until("a denial", lambda: app.get().status == 429)
 
     def test_each_odd_key_has_its_own_limit(self):
-        with self.daemon():
+        with node(self.app):
             for key in ODD_KEYS:
                 with self.subTest(key=key[:20], length=len(key)):
                     self.assertEqual(self.statuses(key), FIVE_OF_SEVEN)
@@ -107,8 +117,8 @@ class Recipe:
         ports = {"http": free_port(), "resp": free_port()}
         keys = [f"user:{number % 20}" for number in range(160)]
         with (
-            relay(self.app.daemon_ports[self.protocol], ports[self.protocol]) as connections,
-            daemon(ports, token=TOKEN),
+            relay(self.app.daemon_ports["http"], ports["http"]) as connections,
+            node(self.app, ports),
             ThreadPoolExecutor(4) as threads,
         ):
             statuses = list(threads.map(lambda key: self.app.get(key).status, keys))
@@ -119,11 +129,12 @@ class Recipe:
 
     def test_a_daemon_that_hangs_is_not_waited_for(self):
         app = self.unchanged
-        with daemon(app.daemon_ports, "api=1000/d") as process:
+        with node(app, limit="api=1000/d") as process:
             until("a decision", lambda: app.get().headers["ratelimit"])
             stop(process)
-            for _ in range(2):
-                self.assert_passes_uncounted(app)
+            with app.logging("spillgate is unavailable at"):
+                for _ in range(2):
+                    self.assert_passes_uncounted(app)
             process.send_signal(signal.SIGCONT)
             # The late replies allow their requests. They must not be taken for replies to later checks.
             charge = json.dumps({"limit": "api", "key": "127.0.0.1", "cost": 2000})
@@ -132,70 +143,72 @@ class Recipe:
             self.assertEqual(decided.status, 429)
 
     def test_requests_pass_while_the_daemon_is_down_and_count_when_it_is_back(self):
-        with self.daemon():
+        with node(self.app):
             self.assertEqual(self.statuses(), FIVE_OF_SEVEN)
-        self.assert_passes_uncounted(self.app)
+        with self.app.logging("spillgate is unavailable at"):
+            self.assert_passes_uncounted(self.app)
         for _ in range(2):
-            with self.daemon():
+            with daemon(self.app.daemon_ports, token=TOKEN):
                 self.assertEqual(self.statuses(), FIVE_OF_SEVEN)
 
     def test_requests_pass_while_the_daemon_drains(self):
-        with self.daemon():
+        with node(self.app), self.app.logging("spillgate is unavailable at"):
             request(self.app.daemon_ports["http"], "/v1/drain", "POST")
             self.assert_passes_uncounted(self.app)
 
+    def test_the_log_of_an_outage_has_few_lines_and_counts_all_requests(self):
+        app = Application(self.integration, self.enterContext(ExitStack()), "long timeout")
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(app.get, ["someone"] * 39))
+        with node(app):
+            pass
+
+        counts = re.findall(r"passed uncounted, because spillgate did not decide them: (\d+)", app.log.read_text())
+        self.assertEqual(logged(app, f"spillgate is unavailable at http://127.0.0.1:{app.ports['8470']}: "), 1)
+        # the first request has shown that the application responds
+        self.assertEqual(counts, ["1", "39"])
+
     def test_configuration_errors_fail_the_request_and_are_logged(self):
-        for app, settings, logged in (
+        for app, settings, text in (
             (self.app, {"limit": "other=5/h", "token": TOKEN}, "unknown limit"),
-            (self.app, {"token": f"not-{TOKEN}"}, "spillgate rejected the check"),
-            (self.unchanged, {"token": TOKEN}, "spillgate rejected the check"),
+            (self.app, {"token": f"not-{TOKEN}"}, "spillgate rejected the request"),
+            (self.unchanged, {"token": TOKEN}, "spillgate rejected the request"),
         ):
-            with self.subTest(**settings), daemon(app.daemon_ports, **settings), app.logging(logged):
-                # the unchanged code has a short timeout, which a busy machine can exceed
+            with self.subTest(**settings), daemon(app.daemon_ports, **settings), app.logging(text):
+                # the example has a short timeout, which a busy machine can exceed
                 until("status 500", lambda app=app: app.get().status == 500)
                 if app is self.app:
                     self.assertEqual(set(self.statuses()), {500})
 
 
-class Go(Recipe, unittest.TestCase):
-    integration = recipes.GO
-    stacking = {'RateLimit("api", ': 'RateLimit("daily", clientAddress, RateLimit("api", ', "hello)))": "hello))))"}
-    skipping = {
-        '{ return r.FormValue("key") }': """{
-\t\tif r.URL.Path == "/health" {
-\t\t\treturn SpillgateSkip
-\t\t}
-\t\treturn r.FormValue("key")
-\t}"""
-    }
+class Go(Package, unittest.TestCase):
+    integration = in_go.MIDDLEWARE
+    example = in_go.EXAMPLE
+
+    def test_the_lines_for_chi_echo_and_gin(self):
+        source = " ".join(read(f"{APPS}/go/routers/main.go")["main.go"].split())
+        lines = re.findall(r"router\.Use\(.*?\)(?= router\.)", source)
+        self.assertEqual(len([on_page("go", line) for line in lines]), 3)
+
+        app = Application(in_go.ROUTERS, self.enterContext(ExitStack()))
+        for path in ("/chi", "/echo", "/gin"):
+            with self.subTest(path), node(app, path=path):
+                responses = [app.get(path=path) for _ in FIVE_OF_SEVEN]
+                self.assertEqual([response.status for response in responses], FIVE_OF_SEVEN)
+                self.assertEqual(["Hello" in response.body for response in responses], [True] * 5 + [False] * 2)
+                self.assertTrue(all(response.headers["ratelimit"] for response in responses))
 
 
-class Java(Recipe, unittest.TestCase):
-    integration = recipes.JAVA
-    skipping = {
-        '"api", request ->': '"api", request -> request.getRequestURI().equals("/health") ? SpillgateFilter.SKIP :'
-    }
-    stacking = {
-        "var filter =": 'event.getServletContext().addFilter("daily", new SpillgateFilter("daily", request -> "all"))'
-        '.addMappingForUrlPatterns(null, false, "/*"); var filter ='
-    }
+class Java(Package, unittest.TestCase):
+    integration = in_java.MIDDLEWARE
+    example = in_java.EXAMPLE
 
 
-class Ruby(Recipe, unittest.TestCase):
-    integration = recipes.RUBY
-    skipping = {"request.params": 'request.path == "/health" ? Spillgate::SKIP : request.params'}
-    stacking = {'use Spillgate, "api"': 'use Spillgate, "daily", ->(_) { "all" }\nuse Spillgate, "api"'}
+class Ruby(Package, unittest.TestCase):
+    integration = in_ruby.MIDDLEWARE
+    example = in_ruby.EXAMPLE
 
 
-class Php(Recipe, unittest.TestCase):
-    integration = recipes.PHP
-    skipping = {
-        "Psr17Factory()))": "Psr17Factory(), 'api', fn () => "
-        "str_starts_with($_SERVER['REQUEST_URI'], '/health') ? Spillgate::SKIP : $_GET['key'] ?? null))"
-    }
-    stacking = {
-        "Psr17Factory()))->process": "Psr17Factory(), 'daily', fn () => 'all'))->process",
-        "return new Response(200": """static $depth = 0;
-            if ($depth++ == 0) return (new RateLimit(new Psr17Factory()))->process($request, $this);
-            return new Response(200""",
-    }
+class Php(Package, unittest.TestCase):
+    integration = in_php.MIDDLEWARE
+    example = in_php.EXAMPLE

@@ -1,44 +1,17 @@
-"""Tests the files for Rack::Attack and Laravel in their frameworks. Three applications ask one node each."""
+"""The tests that Rack::Attack and Laravel share. Three applications ask one node each."""
 
-import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from urllib.parse import quote
 
-from application import ROOT, Application, Integration, on_page, read
+from application import Application, Integration
 from far_nodes import cluster
-from recipes import APPS
 from servers import TOKEN, daemon, free_port, request, stop, until
-from test_recipes import ODD_KEYS
+from test_packages import ODD_KEYS, node
 
 PASSWORD = {"x-password": "right"}
 PLAN = {"x-plan": "gold"}
-DENY = {"ALLOW_WHEN_UNAVAILABLE = true": "ALLOW_WHEN_UNAVAILABLE = false"}
-
-RAILS = Integration(
-    "Rack::Attack",
-    "frameworks",
-    [["puma", "--environment", "production", "--bind", "tcp://127.0.0.1:8080", "rails.ru"]],
-    read("clients/rack-attack/spillgate_throttles.rb", f"{APPS}/rails.ru"),
-    edits={"long timeout": {"0.25": "20", "read_timeout: 1": "read_timeout: 20"}, "deny": DENY},
-)
-
-# Debian's Laravel conflicts with the extension psr, which the machine's own settings load
-PHP_SETTINGS = [
-    *(f"-dextension={name}" for name in ("ctype", "curl", "mbstring")),
-    "-dzend_extension=opcache",
-    f"-dinclude_path={ROOT}/target/laravel/usr/share/php",
-]
-LARAVEL = Integration(
-    "Laravel",
-    "frameworks",
-    [["php", "-n", *PHP_SETTINGS, "-S", "127.0.0.1:8080", "laravel.php"]],
-    read("clients/laravel/SpillgateServiceProvider.php", f"{APPS}/laravel.php"),
-    build=("mkdir", "-p", "bootstrap/cache"),
-    environment={"PHP_CLI_SERVER_WORKERS": 3},
-    edits={"long timeout": {"CURLOPT_TIMEOUT => 1": "CURLOPT_TIMEOUT => 20"}, "deny": DENY},
-)
 
 
 def get(app, path, key="someone", headers=None):
@@ -151,14 +124,14 @@ class Framework:
 
     def test_requests_and_resets_pass_while_the_node_is_dead(self):
         for _ in range(2):
-            with daemon(self.single.daemon_ports, token=TOKEN):
+            with node(self.single, path="/conditional"):
                 self.assertEqual(statuses(self.single, "/login", 4), [401, 401, 401, 429])
 
             with self.single.logging("spillgate is unavailable"):
                 self.assertEqual(statuses(self.single, "/login", 4, headers=PASSWORD), [200] * 4)
 
     def test_requests_pass_while_the_node_drains(self):
-        with daemon(self.single.daemon_ports, token=TOKEN), self.single.logging("spillgate is unavailable"):
+        with node(self.single, path="/conditional"), self.single.logging("spillgate is unavailable"):
             request(self.single.daemon_ports["http"], "/v1/drain", "POST")
             self.assertEqual(statuses(self.single, "/conditional", 4), [200] * 4)
 
@@ -178,41 +151,3 @@ class Framework:
 
             request(self.single.daemon_ports["http"], f"/v1/limits/{self.limit}/off", "PUT", "{}")
             self.assertEqual(statuses(self.single, "/conditional", 4), [200] * 4)
-
-
-class RackAttack(Framework, unittest.TestCase):
-    integration = RAILS
-    without_spillgate = {'require_relative "spillgate_throttles"': ""}
-    limit = "rack::attack:conditional:3153600000"
-
-
-class Laravel(Framework, unittest.TestCase):
-    integration = LARAVEL
-    without_spillgate = {
-        on_page("php", r"App\Providers\SpillgateServiceProvider::class") + ",": "",
-        on_page("php", "'spillgate' => ['url' => env('SPILLGATE_URL'), 'token' => env('SPILLGATE_TOKEN')],"): "",
-    }
-    limit = "laravel"
-
-    def test_a_throttle_with_numbers(self):
-        self.assert_as_with_own_store("/numbers", "ann", [200, 200, 429])
-        self.assert_at_all_nodes("/numbers", "ann", 429)
-
-    def test_the_middleware_for_redis_asks_spillgate_too(self):
-        self.assertEqual(statuses(self.apps[0], "/redis", 3), [200, 200, 429])
-
-    def test_a_denied_request_counts_under_none_of_several_limits(self):
-        self.assert_as_with_own_store("/several", "ann", [200, 200, 429])
-        self.assertEqual(statuses(self.apps[0], "/several", 2, "bob"), [200, 429])
-
-    def test_two_limits_with_one_key_share_a_count(self):
-        self.assert_as_with_own_store("/twice", "ann", [200, 200, 429])
-
-    def test_a_limit_can_count_by_the_response(self):
-        with daemon(self.single.daemon_ports, token=TOKEN):
-            for key in ("o'neil & zoë", "x" * 2000, b"\xff"):
-                self.assertEqual(statuses(self.single, "/failures", 3, key, PASSWORD), [200] * 3)
-                self.assertEqual(statuses(self.single, "/failures", 3, key), [401, 401, 429])
-
-                get(self.single, "/forgive", key)
-                self.assertEqual(statuses(self.single, "/failures", 3, key), [401, 401, 429])
