@@ -132,6 +132,13 @@ def run():
     loop.close()
 
 
+@pytest.fixture
+def threads():
+    pool = ThreadPoolExecutor(10)
+    yield pool
+    pool.shutdown(wait=False)
+
+
 def make_certificates(folder: Path) -> None:
     """Write an authority `ca`, and the certificates `api` and `client` that it has signed."""
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"

@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from urllib.request import Request, urlopen
 
 import pytest
@@ -23,13 +22,6 @@ def stop_when_waiting(node, limit, requests):
 
 def until_waiting(node, limit, requests):
     until("the requests wait", lambda: node.get(f"/v1/keys/{limit}/k")["waiting"] == requests)
-
-
-@pytest.fixture
-def threads():
-    pool = ThreadPoolExecutor(10)
-    yield pool
-    pool.shutdown(wait=False)
 
 
 @pytest.fixture

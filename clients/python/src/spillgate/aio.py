@@ -265,7 +265,7 @@ class AsyncClient(Base):
             return await (self._check(node, pool, call) if call.is_check else pool.share(self._request(node, call)))
         async with pool.lanes[call.lane] if call.lane else nullcontext():
             return await pool.alone(
-                self._request(node, call), call.timeout(self._timeout), call.late, call.has_deadline
+                self._request(node, call), self._timeout_of(node, call), call.late, call.has_deadline
             )
 
     async def _check(self, node: Node, pool: Pool, call: Call) -> Response:

@@ -2,12 +2,12 @@
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Self, TypeVar, cast
 
-from .connection import HOLD_MAX, Probe, is_ready, timeouts_of_hold
+from .connection import HOLD_MAX, Probe, Timeout, is_ready, timeouts_of_hold
 from .endpoint import Address, Endpoint
 from .response import Reader, Response
 
@@ -27,7 +27,7 @@ class Connection(asyncio.Protocol):
         self._error: Exception | None = None
 
     @classmethod
-    async def open(cls, endpoint: Endpoint, timeout: float) -> Self:
+    async def open(cls, endpoint: Endpoint, timeout: Timeout) -> Self:
         *others, last = await _addresses(endpoint, timeout)
         for address in others:
             with suppress(OSError):
@@ -59,12 +59,12 @@ class Connection(asyncio.Protocol):
         if not self._transport.is_closing():
             self._transport.write(data)
 
-    async def receive(self, timeout: float, probe: Probe | None = None) -> Response:
+    async def receive(self, timeout: Timeout, probe: Probe | None = None) -> Response:
         """Return the next response. With `probe`, the wait goes on while the daemon may be holding the request."""
         try:
             while (response := self._reader.next()) is None:
                 self._changed.clear()
-                if probe and timeout < HOLD_MAX:
+                if probe and not isinstance(timeout, Iterable) and timeout < HOLD_MAX:
                     await self._wait_for_held(timeout, probe)
                 else:
                     await within(timeout, self._changed.wait())
@@ -100,26 +100,24 @@ class Connection(asyncio.Protocol):
             self._loop.call_soon_threadsafe(self._transport.abort)
 
 
-async def within(timeout: float, work: Awaitable[T], midway: Callable[[], None] | None = None) -> T:
+async def within(timeout: Timeout, work: Awaitable[T], midway: Callable[[], None] | None = None) -> T:
     """Wait for the work, or raise a TimeoutError once the loop has had this time to see its end.
 
     The time passes in slices, and each begins when the loop gets to it. So a blocked loop uses up one slice, however
     long it is blocked. After the last slice, the loop has a few turns to read what has arrived.
     """
     loop = asyncio.get_running_loop()
-    pauses = [0.0] * SLICES + [timeout / SLICES] * SLICES
+    pauses = _slices(timeout, midway)
     timer: asyncio.TimerHandle
 
     def tick() -> None:
         nonlocal timer
-        if midway and len(pauses) == SLICES + (SLICES + 1) // 2:
-            midway()
-        if pauses:
-            timer = loop.call_later(pauses.pop(), tick)
+        if (pause := next(pauses, None)) is not None:
+            timer = loop.call_later(pause, tick)
         else:
             limit.reschedule(0)
 
-    timer = loop.call_later(pauses.pop(), tick)
+    timer = loop.call_later(next(pauses), tick)
     try:
         async with asyncio.timeout(None) as limit:
             return await work
@@ -129,11 +127,19 @@ async def within(timeout: float, work: Awaitable[T], midway: Callable[[], None] 
         timer.cancel()
 
 
-async def _addresses(endpoint: Endpoint, timeout: float) -> list[Address]:
+def _slices(timeout: Timeout, midway: Callable[[], None] | None) -> Iterator[float]:
+    for number, pause in enumerate(timeout if isinstance(timeout, Iterable) else [timeout / SLICES] * SLICES):
+        if midway and number == SLICES // 2:
+            midway()
+        yield pause
+    yield from [0.0] * SLICES
+
+
+async def _addresses(endpoint: Endpoint, timeout: Timeout) -> list[Address]:
     with suppress(socket.gaierror):
         return endpoint.addresses(socket.AI_NUMERICHOST)
     # The lookup has a thread of its own, because the application may keep those of the loop busy.
     executor = ThreadPoolExecutor(1, "spillgate lookup")
     found = asyncio.get_running_loop().run_in_executor(executor, endpoint.addresses)
     executor.shutdown(wait=False)
-    return await within(max(timeout, LOOKUP_TIMEOUT), found)
+    return await within(timeout if isinstance(timeout, Iterable) else max(timeout, LOOKUP_TIMEOUT), found)

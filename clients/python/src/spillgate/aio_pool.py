@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
 from .circuit_breaker import CircuitBreaker
-from .connection import UnsentError
+from .connection import Timeout, UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -44,7 +44,7 @@ class Pool:
             self._add_sender()
         return future
 
-    async def alone(self, request: bytes, timeout: float, late: Late | None, is_strict: bool = False) -> Response:
+    async def alone(self, request: bytes, timeout: Timeout, late: Late | None, is_strict: bool = False) -> Response:
         """Send a request on a connection that carries no other meanwhile. No probe extends a strict timeout."""
         began, connection = time.monotonic(), None
         try:
@@ -60,7 +60,7 @@ class Pool:
         self.idle.put(connection, response)
         return response
 
-    async def _connection(self, timeout: float) -> Connection:
+    async def _connection(self, timeout: Timeout) -> Connection:
         if self._breaker.is_open:
             await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
         try:

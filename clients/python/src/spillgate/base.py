@@ -12,6 +12,7 @@ from urllib.parse import quote
 from . import cut_short, route
 from .addresses import endpoints
 from .calls import Call, key_text
+from .connection import Timeout
 from .local import Local
 from .nodes import Node
 from .outage import Outage
@@ -106,6 +107,11 @@ class Base:
     def _repetition(self, node: Node, check: Call, called: float) -> bytes:
         """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""
         return self._request(node, check, f"waited={1000 * (time.monotonic() - called):.0f}")
+
+    def _timeout_of(self, node: Node, call: Call) -> Timeout:
+        """Calls for management are not watched, because a large one can keep the daemon from responding to probes."""
+        seconds = call.timeout(self._timeout)
+        return node.hang_watch.at_most(seconds) if call.path in DECIDING else seconds
 
     def _rest(self, call: Call, response: Response, called: float) -> Call | None:
         """Return what another node should get of a call, if its node has stopped while it waited."""

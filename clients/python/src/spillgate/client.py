@@ -255,7 +255,7 @@ class Client(Base):
         if not call.wait:
             return self._check(node, pool, call) if call.is_check else pool.share(self._request(node, call))
         with pool.lanes[call.lane] if call.lane else nullcontext():
-            return pool.alone(self._request(node, call), call.timeout(self._timeout), call.late, call.has_deadline)
+            return pool.alone(self._request(node, call), self._timeout_of(node, call), call.late, call.has_deadline)
 
     def _check(self, node: Node, pool: Pool, call: Call) -> Response:
         """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""

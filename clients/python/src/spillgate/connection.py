@@ -5,7 +5,7 @@ import os
 import select
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -19,6 +19,8 @@ HOLD_MAX = 1
 """How many seconds a daemon that responds to probes may hold a request. A node does that while it asks its peers."""
 Probe = Callable[[], Future[bool]]
 """Begins to find out whether the daemon responds to another request."""
+Timeout = float | Iterable[float]
+"""Seconds, or the pauses of a wait that looks for a hang by itself."""
 
 
 class UnsentError(OSError):
@@ -35,7 +37,7 @@ class Connection:
     promise that under TLS or gevent.
     """
 
-    def __init__(self, endpoint: Endpoint, timeout: float) -> None:
+    def __init__(self, endpoint: Endpoint, timeout: Timeout) -> None:
         self._reader = Reader()
         self._probe: Probe | None = None
         *others, last = endpoint.addresses()
@@ -45,15 +47,15 @@ class Connection:
                 return
         self._open(endpoint, last, timeout)
 
-    def send(self, data: bytes, timeout: float) -> None:
+    def send(self, data: bytes, timeout: Timeout) -> None:
         while data:
             data = data[self._attempt(timeout, True, self._socket.send, data) :]
             if data:
                 self._wait(True, timeout)
 
-    def receive(self, timeout: float, probe: Probe | None = None) -> Response:
+    def receive(self, timeout: Timeout, probe: Probe | None = None) -> Response:
         """Return the next response. With `probe`, the wait goes on while the daemon may be holding the request."""
-        reader, self._probe = self._reader, probe if timeout < HOLD_MAX else None
+        reader, self._probe = self._reader, probe
         while (response := reader.next()) is None:
             # TLS keeps no input of its own, because a read has room for a whole record.
             self._wait(False, timeout)
@@ -75,7 +77,7 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
-    def _open(self, endpoint: Endpoint, address: Address, timeout: float) -> None:
+    def _open(self, endpoint: Endpoint, address: Address, timeout: Timeout) -> None:
         self._socket = socket.socket(address[0])
         try:
             self._socket.setblocking(False)
@@ -95,7 +97,7 @@ class Connection:
             self.close()
             raise
 
-    def _attempt(self, timeout: float, writes: bool, operation: Callable[..., T], *arguments: Any) -> T:
+    def _attempt(self, timeout: Timeout, writes: bool, operation: Callable[..., T], *arguments: Any) -> T:
         while True:
             try:
                 return operation(*arguments)
@@ -105,9 +107,11 @@ class Connection:
                 needs_room = isinstance(error, ssl.SSLWantWriteError)
             self._wait(needs_room, timeout)
 
-    def _wait(self, writes: bool, timeout: float) -> None:
+    def _wait(self, writes: bool, timeout: Timeout) -> None:
         descriptor = self._socket.fileno()
-        if self._probe and not writes:
+        if isinstance(timeout, Iterable):
+            is_done = any(is_ready(descriptor, writes, pause) for pause in timeout)
+        elif self._probe and not writes and timeout < HOLD_MAX:
             is_done = _wait_for_response(descriptor, timeout, self._probe)
         else:
             is_done = is_ready(descriptor, writes, timeout)

@@ -5,9 +5,11 @@ import threading
 import time
 from contextlib import suppress
 
-from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker, ask
+from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker
 from .endpoint import Endpoint
+from .hang_watch import HangWatch
 from .outage import Pauses, log
+from .probe import ask
 
 PROBE_PAUSE = 1
 """The seconds between two probes of a node."""
@@ -18,6 +20,7 @@ class Node:
         self.index = index
         self.endpoint = endpoint
         self.breaker = CircuitBreaker(endpoint, timeout)
+        self.hang_watch = HangWatch(endpoint, timeout, self.breaker)
         self.is_down = False
         """Set from a failure until the node is ready again."""
         self.is_silent = False

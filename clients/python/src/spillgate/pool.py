@@ -9,7 +9,7 @@ from typing import get_args
 from weakref import WeakValueDictionary
 
 from .circuit_breaker import CircuitBreaker
-from .connection import Connection, UnsentError
+from .connection import Connection, Timeout, UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -51,7 +51,7 @@ class Pool:
                 self._turns.append(None)
         return self._enqueue(request)
 
-    def alone(self, request: bytes, timeout: float, late: Late | None, is_strict: bool = False) -> Response:
+    def alone(self, request: bytes, timeout: Timeout, late: Late | None, is_strict: bool = False) -> Response:
         """Send a request on a connection that carries no other meanwhile. No probe extends a strict timeout."""
         began, connection = time.monotonic(), None
         try:
@@ -67,7 +67,7 @@ class Pool:
         self.idle.put(connection, response)
         return response
 
-    def _connection(self, timeout: float) -> Connection:
+    def _connection(self, timeout: Timeout) -> Connection:
         if self._breaker.is_open:
             time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
         try:
