@@ -12,7 +12,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -104,6 +104,19 @@ def configured(daemon, tmp_path) -> Callable[..., Daemon]:
         return daemon("--config", str(tmp_path / "spillgate.toml"), *arguments, **options)
 
     return start
+
+
+def blocks(page: str, language: str = "python", section: str = "") -> list[str]:
+    """Return the code on a page of the manual, from the heading `section` on."""
+    text = Path(os.environ["DOCS"], page).read_text()
+    return re.findall(f"```{language}\n(.*?)```", text[text.index(f"# {section}") :], re.DOTALL)
+
+
+def run_code(code: str, **names) -> dict:
+    """Run code of the manual, and return its names. Its clients get a timeout that suffices on a busy machine."""
+    names["__name__"] = __name__
+    exec(re.sub(r"Client\((timeout=1, )?", "Client(timeout=20, ", code), names)
+    return names
 
 
 def until(what: str, holds: Callable[[], bool]) -> None:
@@ -236,24 +249,30 @@ def leases(request, kinds):
     return kinds[request.param]
 
 
-@pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])
-def nodes(request, tmp_path_factory) -> Iterator[list[Daemon]]:
-    """A cluster that the tests of a module share."""
-    secret = tmp_path_factory.mktemp("cluster") / "secret"
+@contextmanager
+def running_cluster(folder: Path, size: int, *more: str) -> Iterator[list[Daemon]]:
+    secret = folder / "secret"
     secret.touch(0o600)
     secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
-    arguments = ["--cluster-listen", "127.0.0.1:0", "--secret-file", str(secret)] if request.param > 1 else []
+    arguments = ["--cluster-listen", "127.0.0.1:0", "--secret-file", str(secret)] if size > 1 else []
     daemons: list[Daemon] = []
     try:
-        for i in range(request.param):
-            daemons.append(Daemon("--http", "127.0.0.1:0", "--node-id", f"n{i}", *arguments))
-            if request.param > 1:
+        for i in range(size):
+            daemons.append(Daemon("--http", "127.0.0.1:0", "--node-id", f"n{i}", *arguments, *more))
+            if size > 1:
                 arguments += ["--seed", re.findall(r'cluster="([^"]+)"', daemons[-1].log)[0]]
                 until("the nodes have met", lambda: all(each.has_met(len(daemons)) for each in daemons))
         yield daemons
     finally:
         for started in daemons:
             started.die()
+
+
+@pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])
+def nodes(request, tmp_path_factory) -> Iterator[list[Daemon]]:
+    """A cluster that the tests of a module share."""
+    with running_cluster(tmp_path_factory.mktemp("cluster"), request.param) as daemons:
+        yield daemons
 
 
 @pytest.fixture(scope="session")

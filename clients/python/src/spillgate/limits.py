@@ -16,7 +16,7 @@ from . import storage_uri
 from .aio import AsyncClient
 from .client import Client
 from .strategies import Steps, Strategies
-from .types import SpillgateError, Unavailable
+from .types import Accuracy, SpillgateError, Unavailable
 
 T = TypeVar("T")
 C = TypeVar("C", Client, AsyncClient)
@@ -30,7 +30,7 @@ class SpillgateStorage(
     STORAGE_SCHEME = ["spillgate", "spillgate+https"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
-        """Accept `spillgate://host:port` or `spillgate:///path/to/socket`, `key_prefix` and a client's options."""
+        """Accept `spillgate://host:port` or `spillgate:///socket`, `key_prefix`, `accuracy` and a client's options."""
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         self._client, self._strategies = connect(Client, uri, **options)
 
@@ -157,7 +157,13 @@ class AsyncSpillgateStorage(
 
 
 def connect(
-    kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
+    kind: type[C],
+    uri: str,
+    *,
+    key_prefix: str = "",
+    unavailable: Unavailable = "allow",
+    accuracy: Accuracy = "bounded",
+    **options: Any,
 ) -> tuple[C, Strategies]:
     if uri.partition(":")[0].lower().endswith("+https") and not options.get("tls"):
         options["tls"] = ssl.create_default_context()
@@ -171,4 +177,4 @@ def connect(
     client = kind(unavailable=unavailable, **options)
     if unavailable != "local":
         client._unavailable = "error"  # The strategies decide, because one decision can take several calls.
-    return client, Strategies(key_prefix, unavailable)
+    return client, Strategies(key_prefix, unavailable, accuracy)

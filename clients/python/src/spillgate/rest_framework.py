@@ -8,6 +8,7 @@ from rest_framework import throttling
 
 from .client import Client
 from .outage import log
+from .types import Accuracy
 from .windows import closed, is_switched_off, window
 
 
@@ -45,6 +46,8 @@ class History:
 class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     """A base class for your own throttles. Replaces SimpleRateThrottle."""
 
+    accuracy: Accuracy = "bounded"
+    """A subclass for logins sets `strict`."""
     retry_after_ms: int | None = None
 
     def allow_request(self, request: Any, view: Any) -> bool:
@@ -59,8 +62,8 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
 
     def _check(self, key: str) -> bool:
         is_closed = self.num_requests < 1
-        rule = closed("django") if is_closed else window("django", "sliding-window", self.num_requests, self.duration)
-        self.decision = client().check(rule, key)
+        rule = window("django", "sliding-window", self.num_requests, self.duration, self.accuracy)
+        self.decision = client().check(closed("django") if is_closed else rule, key)
         self.retry_after_ms = self.duration * 1000 if is_closed else self.decision["retry_after_ms"]
 
         used = max(self.decision["capacity"] - self.decision["remaining"], 0)

@@ -12,7 +12,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable, Generator
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args
 
 from limits.limits import GRANULARITIES
 from limits.storage.base import TimestampedSlidingWindow
@@ -20,7 +20,7 @@ from limits.storage.base import TimestampedSlidingWindow
 from . import route
 from .aio import AsyncClient
 from .client import Client
-from .types import Check, Counted, Decision, Rule, SpillgateError, Unavailable
+from .types import Accuracy, Check, Counted, Decision, Rule, SpillgateError, Unavailable
 from .windows import CAPACITY_MAX, COST_MAX, SECONDS_MAX, closed, is_switched_off, pieces, window
 
 T = TypeVar("T")
@@ -36,7 +36,10 @@ period_keys = TimestampedSlidingWindow.sliding_window_keys
 
 
 class Strategies:
-    def __init__(self, prefix: str, unavailable: Unavailable) -> None:
+    def __init__(self, prefix: str, unavailable: Unavailable, accuracy: Accuracy) -> None:
+        if accuracy not in get_args(Accuracy):
+            raise ValueError(f"accuracy is {accuracy!r}, it must be strict, bounded or gossip")
+        self._accuracy = accuracy
         self._prefix = f"{prefix}:" if prefix else ""
         self._unavailable = unavailable
         self._resets = 0
@@ -65,7 +68,7 @@ class Strategies:
             return False
 
     def clear(self, key: str) -> Steps[None]:
-        return self._decide(self._clear(counter(*limit_of(key)), key), allow=None, deny=None)
+        return self._decide(self._clear(self._counter(*limit_of(key)), key), allow=None, deny=None)
 
     def reset(self) -> Steps[int]:
         """Begin all counts anew. The number of resets is a part of every key, and the old keys expire.
@@ -98,6 +101,12 @@ class Strategies:
         ends[hash(key)] = time.monotonic() + decision["reset_after_ms"] / 1000
         if len(ends) > KEYS_KEPT:
             ends.popitem(last=False)
+
+    def _counter(self, limit: int, seconds: float) -> Rule:
+        return window(NAME, "expiring-counter", limit, seconds, self._accuracy)
+
+    def _moving(self, limit: int, seconds: float) -> Rule:
+        return window(NAME, "sliding-window", limit, seconds, self._accuracy)
 
     def _key(self, key: str) -> str:
         return f"{self._resets}#{self._prefix}{key}" if self._resets else self._prefix + key
@@ -144,8 +153,8 @@ class Strategies:
         def steps() -> Steps[int]:
             if amount < 0:
                 for piece in pieces(-amount):
-                    yield from self._change("refund", counter(limit, expiry), self._key(key), piece)
-            counted = yield from self._count(counter(limit, expiry), key, amount)
+                    yield from self._change("refund", self._counter(limit, expiry), self._key(key), piece)
+            counted = yield from self._count(self._counter(limit, expiry), key, amount)
             if counted.get("counted") is False:
                 return limit + 1
             if amount <= 0 or not 1 <= limit < CAPACITY_MAX:
@@ -157,13 +166,13 @@ class Strategies:
 
     def get(self, key: str) -> Steps[int]:
         def steps() -> Steps[int]:
-            return (yield from self._count(counter(*limit_of(key)), key, 0))["used"]
+            return (yield from self._count(self._counter(*limit_of(key)), key, 0))["used"]
 
         return self._decide(steps(), allow=0, deny=limit_of(key)[0] + 1)
 
     def get_expiry(self, key: str) -> Steps[float]:
         def steps() -> Steps[float]:
-            counted = yield from self._count(counter(*limit_of(key)), key, 0)
+            counted = yield from self._count(self._counter(*limit_of(key)), key, 0)
             return time.time() + counted["reset_after_ms"] / 1000
 
         return self._decide(steps(), allow=time.time(), deny=time.time() + 1)
@@ -172,7 +181,7 @@ class Strategies:
 
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int) -> Steps[bool]:
         def steps() -> Steps[bool]:
-            rule = window(NAME, "sliding-window", limit, expiry)
+            rule = self._moving(limit, expiry)
             if amount > limit:
                 return (yield from self._deny(key))
             return amount <= 0 or (yield from self._take(rule, key, amount))["allowed"]
@@ -181,7 +190,7 @@ class Strategies:
 
     def get_moving_window(self, key: str, limit: int, expiry: int) -> Steps[tuple[float, int]]:
         def steps() -> Steps[tuple[float, int]]:
-            counted = yield from self._count(window(NAME, "sliding-window", limit, expiry), key, 0)
+            counted = yield from self._count(self._moving(limit, expiry), key, 0)
             # the library reports the time of the oldest entry plus `expiry` as the reset
             wait = (counted["retry_after_ms"] or counted["reset_after_ms"]) / 1000
             return time.time() + (wait - expiry if counted["used"] else 0), counted["used"]
@@ -192,7 +201,7 @@ class Strategies:
 
     def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int) -> Steps[bool]:
         def steps() -> Steps[bool]:
-            now, rule = time.time(), counter(limit, 2 * expiry)
+            now, rule = time.time(), self._counter(limit, 2 * expiry)
             previous, previous_ttl, current, _ = yield from self._periods(rule, key, expiry, now)
             room = limit - math.floor(previous * previous_ttl / expiry)
             if amount > limit or current + amount > room:
@@ -210,11 +219,11 @@ class Strategies:
 
     def get_sliding_window(self, key: str, expiry: int) -> Steps[tuple[int, float, int, float]]:
         limit = limit_of(key)[0]
-        steps = self._periods(counter(limit, 2 * expiry), key, expiry, time.time())
+        steps = self._periods(self._counter(limit, 2 * expiry), key, expiry, time.time())
         return self._decide(steps, allow=(0, 0.0, 0, 0.0), deny=(0, 0.0, limit + 1, expiry + 1.0))
 
     def clear_sliding_window(self, key: str, expiry: int) -> Steps[None]:
-        steps = self._clear(counter(limit_of(key)[0], 2 * expiry), *period_keys(key, expiry, time.time()))
+        steps = self._clear(self._counter(limit_of(key)[0], 2 * expiry), *period_keys(key, expiry, time.time()))
         return self._decide(steps, allow=None, deny=None)
 
     def _periods(self, rule: Rule, key: str, expiry: int, now: float) -> Steps[tuple[int, float, int, float]]:
@@ -235,10 +244,6 @@ class Strategies:
 
 def call(method: str, *arguments: Any) -> Callable[[Client | AsyncClient], Any]:
     return lambda client: getattr(client, method)(*arguments)
-
-
-def counter(limit: int, seconds: float) -> Rule:
-    return window(NAME, "expiring-counter", limit, seconds)
 
 
 def limit_of(key: str) -> tuple[int, int]:

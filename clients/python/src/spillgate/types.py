@@ -13,6 +13,9 @@ BanRule = TypedDict("BanRule", {"after": int, "for": str})
 Reason = Literal["over_limit", "banned", "too_large", "unconfirmed", "partition", "unavailable"] | str
 """Why a request was denied. A later daemon may have more reasons."""
 
+Accuracy = Literal["strict", "bounded", "gossip"]
+"""How exactly the nodes of a cluster keep a limit together."""
+
 
 class Rule(TypedDict):
     """A limit that the caller defines."""

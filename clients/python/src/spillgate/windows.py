@@ -3,7 +3,7 @@
 import math
 from functools import lru_cache
 
-from .types import Decision, Rule
+from .types import Accuracy, Decision, Rule
 
 CAPACITY_MAX = 10**12
 COST_MAX = 10**9
@@ -11,11 +11,11 @@ SECONDS_MAX = 36_500 * 86_400
 
 
 @lru_cache(256)
-def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
+def window(name: str, algorithm: str, limit: float, seconds: float, accuracy: Accuracy = "bounded") -> Rule:
     """Return a rule for `limit` tokens in `seconds`. It has at least one token, so the caller denies a limit of 0."""
     capacity = int(min(max(limit, 1), CAPACITY_MAX))
     ms = max(math.ceil(min(seconds, SECONDS_MAX) * 1000), 1)
-    return {"name": name, "rate": f"{capacity}/{ms}ms", "algorithm": algorithm}
+    return {"name": name, "rate": f"{capacity}/{ms}ms", "algorithm": algorithm, "accuracy": accuracy}
 
 
 def closed(name: str) -> Rule:
