@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 import httpx2 as httpx
 import pytest
 import uvicorn
-from conftest import CONFIG, until
+from conftest import CONFIG, blocks, run_code, until
 from fastapi import BackgroundTasks, FastAPI, Request, WebSocket
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
@@ -168,14 +168,26 @@ def test_follows_unavailable(configured, unavailable, status):
     assert web.get("/").status_code == status
 
 
-def test_the_gateway_of_the_recipe(daemon, serve):
-    docs = Path(os.environ["DOCS"])
-    spillgate = daemon("--config", str(docs / "../config/llm-gateway.toml"))
-    code = (docs / "recipes/llm-gateway.md").read_text().split("```python\n")[1].split("```")[0]
-    gateway = {"__name__": __name__}
-    exec(code.replace('"http://127.0.0.1:8470", timeout=1', f"{spillgate.url!r}, timeout=20"), gateway)
-    assert gateway["spillgate"].url == spillgate.url
-    web, client = serve(gateway["app"]), Client(spillgate.url, timeout=20)
+@pytest.fixture
+def gateway(daemon, serve, monkeypatch):
+    """The node of the recipe, and a client of its gateway."""
+    spillgate = daemon("--config", str(Path(os.environ["DOCS"], "../config/llm-gateway.toml")))
+    monkeypatch.setenv("SPILLGATE_URLS", spillgate.url)
+    return spillgate, serve(run_code(blocks("recipes/llm-gateway.md")[0])["app"])
+
+
+def test_in_an_outage_the_gateway_ends_its_streams_and_begins_none(gateway):
+    spillgate, web = gateway
+    request = {"json": {"prompt": "a " * 10}, "headers": {"x-customer": "acme"}}
+    with web.stream("POST", "/chat", **request) as response:
+        spillgate.die()
+        assert response.read() == b"a\n" * 10
+    assert web.post("/chat", **request).status_code == 429
+
+
+def test_the_gateway_of_the_recipe(gateway):
+    spillgate, web = gateway
+    client = Client(spillgate.url, timeout=20)
 
     def chat(customer, words, **more):
         content = {"prompt": "a " * words, **more}

@@ -6,11 +6,10 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from conftest import until
+from conftest import blocks, run_code, until
 
 from spillgate import Client, Refused
 
@@ -20,8 +19,11 @@ USERS = {"ann@example.com": ANN, "änn@example.com": ANN}
 
 
 def block(language):
-    page = Path(os.environ["DOCS"], "recipes/common-limits.md").read_text()
-    return page.split("## Five attempts, then a ban")[1].split(f"```{language}\n")[1].split("```")[0]
+    return blocks("recipes/common-limits.md", language, "Five attempts, then a ban")[0]
+
+
+def recipe():
+    return run_code(block("python"), find_user=USERS.get, verify=verify)
 
 
 def verify(user, password):
@@ -31,8 +33,8 @@ def verify(user, password):
 
 
 def attempt(client, email, password):
-    names = {"spillgate": client, "Refused": Refused, "find_user": USERS.get, "verify": verify}
-    exec(block("python"), names)
+    names = recipe()
+    names["spillgate"] = client
     try:
         return "right" if names["log_in"](email, password) else "wrong"
     except Refused:
@@ -73,3 +75,14 @@ def test_guesses_at_once_get_five_attempts_in_all_spellings(clients, names):
 
     until("each node has the ban", lambda: all(list(client.list_bans("login")) for client in clients))
     assert attempt(clients[0], emails[0], "right") == "denied"
+
+
+def test_in_an_outage_right_logins_pass_and_guesses_stay_limited(configured, monkeypatch):
+    node = configured(block("toml"))
+    monkeypatch.setenv("SPILLGATE_URLS", node.url)
+    client = recipe()["spillgate"]
+    assert attempt(client, "ann@example.com", "right") == "right"
+
+    node.die()
+    assert [attempt(client, "ann@example.com", "right") for _ in range(6)] == ["right"] * 6
+    assert [attempt(client, "ann@example.com", "guess") for _ in range(6)] == ["wrong"] * 5 + ["denied"]

@@ -7,6 +7,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from conftest import blocks, run_code
+
+from spillgate import SpillgateError
 
 
 @pytest.fixture
@@ -15,11 +18,9 @@ def spillgate(daemon):
 
 
 @pytest.fixture
-def worker(spillgate):
-    code = (Path(os.environ["DOCS"]) / "recipes/vendor-api.md").read_text().split("```python\n")[1].split("```")[0]
-    names = {"__name__": __name__}
-    exec(code.replace('"http://127.0.0.1:8470", timeout=1', f"{spillgate.url!r}, timeout=20"), names)
-    return names
+def worker(spillgate, monkeypatch):
+    monkeypatch.setenv("SPILLGATE_URLS", spillgate.url)
+    return run_code(blocks("recipes/vendor-api.md")[0])
 
 
 @pytest.mark.parametrize("later", [None, 0, 1000])
@@ -69,3 +70,17 @@ def test_the_workers_of_the_recipe_keep_the_limits_and_pause_together(spillgate,
     # each slot's next call follows a 429
     assert begun[20] - begun[0] >= 1
     assert spillgate.leases() == []
+
+
+def test_an_outage_loses_no_result_and_begins_no_call(spillgate, worker, run):
+    calls = []
+
+    async def send():
+        calls.append(SimpleNamespace(status=200, tokens=100))
+        spillgate.die()
+        return calls[-1]
+
+    response = run(worker["call_vendor"](send, 500))
+    with pytest.raises(SpillgateError):
+        run(worker["call_vendor"](send, 500))
+    assert calls == [response]
