@@ -13,7 +13,7 @@ const TICKS = 4;
 /** How long a daemon that responds to probes may hold a request, in milliseconds. A node does that while it asks its peers. */
 const HOLD_MAX = 1000;
 /** The longest delay that a timer accepts, in milliseconds. */
-const DELAY_MAX = 2 ** 31 - 1;
+export const DELAY_MAX = 2 ** 31 - 1;
 
 export interface Request {
   text: string;

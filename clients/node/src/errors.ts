@@ -41,6 +41,11 @@ export function isUnavailable(error: unknown): boolean {
   return error instanceof SpillgateError && error.unavailable;
 }
 
+/** The text of a cause. A host with several addresses fails with an error for each. */
+export function causeText(cause: unknown): string {
+  return cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
+}
+
 export function hasStatus(error: unknown, status: number): boolean {
   return error instanceof SpillgateError && error.responseStatus === status;
 }

@@ -14,16 +14,31 @@ export function isUntaken({ status, body }: Response): boolean {
   return status === 503 && UNTAKEN.test(body);
 }
 
+/** Hears what happens to the nodes of a client with several addresses. */
+export interface NodeLog {
+  nodeLeft(name: string, cause: unknown): void;
+  nodeIsBack(name: string): void;
+  tokenRejected(name: string): void;
+}
+
 export class Node {
   readonly pool: Pool;
   /** Set from a failure until the node is ready again. */
   isDown = false;
   /** Whether it responds to nothing. A node that is only drained still serves its leases. */
   isSilent = false;
+  readonly #log: NodeLog | undefined;
   #probeAt = 0;
 
-  constructor(readonly endpoint: Endpoint, timeout: number) {
+  constructor(readonly endpoint: Endpoint, timeout: number, log: NodeLog | undefined) {
     this.pool = new Pool(endpoint, timeout);
+    this.#log = log;
+  }
+
+  setDown(cause: unknown, isSilent: boolean): void {
+    if (!this.isDown) this.#log?.nodeLeft(this.endpoint.name, cause);
+    this.isDown = true;
+    this.isSilent = isSilent;
   }
 
   /** Requests start the probes, so a client that is no longer used leaves no timer behind. */
@@ -32,10 +47,16 @@ export class Node {
 
     this.#probeAt = Infinity;
     void this.pool.isReady().then((isReady) => {
-      this.isDown = !isReady;
-      this.isSilent &&= !isReady;
+      if (isReady) this.#setReady();
+      else this.setDown('it is not ready', this.isSilent);
       this.#probeAt = performance.now() + PROBE_PAUSE;
     });
+  }
+
+  #setReady(): void {
+    if (this.isDown) this.#log?.nodeIsBack(this.endpoint.name);
+    this.isDown = false;
+    this.isSilent = false;
   }
 }
 
@@ -44,6 +65,8 @@ export interface Call {
   send(node: Node, receive: Request['receive'], fail: Request['fail']): void;
   receive(node: Node, response: Response): void;
   fail(node: Node, cause: unknown, isUnsent: boolean): void;
+  /** Gets the response of a node that has rejected the token, before the call goes to another. */
+  skip(response: Response): void;
   /** The node to ask first, unless it is silent. */
   preferred?: Node;
   /** A failure after this has aborted is not the node's. */
@@ -52,11 +75,11 @@ export interface Call {
 
 export class Nodes {
   readonly #all: Node[];
-  readonly #onDown: (name: string, cause: unknown) => void;
+  readonly #log: NodeLog | undefined;
 
-  constructor(endpoints: Endpoint[], timeout: number, onDown: (name: string, cause: unknown) => void = () => undefined) {
-    this.#all = endpoints.map((endpoint) => new Node(endpoint, timeout));
-    this.#onDown = onDown;
+  constructor(endpoints: Endpoint[], timeout: number, log?: NodeLog) {
+    this.#all = endpoints.map((endpoint) => new Node(endpoint, timeout, log));
+    this.#log = log;
   }
 
   get areSeveral(): boolean {
@@ -69,16 +92,20 @@ export class Nodes {
     let hasFailed = false;
     const passOn = (cause: unknown, isSafe: boolean, isSilent: boolean) => {
       if (hasFailed || !this.areSeveral || call.signal?.aborted) return false;
-      this.#setDown(node, cause, isSilent);
-
-      if (!isSafe || untried.length === 1) return false;
-      this.send(call, untried.filter((other) => other !== node));
-      return true;
+      node.setDown(cause, isSilent);
+      return isSafe && this.#sendToAnother(call, node, untried);
     };
 
     call.send(node, (response) => {
       // a node that is about to stop still decides, but closes its connections
       if (response.isLast && this.areSeveral) node.probeIfDue();
+
+      // The node does not count as down, because each call must learn of the rejection.
+      if (response.status === 401 && node !== this.#all[0] && !hasFailed) {
+        this.#log?.tokenRejected(node.endpoint.name);
+        call.skip(response);
+        if (this.#sendToAnother(call, node, untried)) return;
+      }
 
       const isSafe = isUntaken(response);
       if (response.status < 500 || !passOn(`status ${String(response.status)}`, isSafe, !isSafe)) call.receive(node, response);
@@ -90,7 +117,7 @@ export class Nodes {
 
   /** Takes note that a node stops, and returns the others. One that has stopped earlier may be back. */
   leave(node: Node): Node[] {
-    this.#setDown(node, 'it stops', false);
+    node.setDown('it stops', false);
     return this.#all.filter((other) => other !== node);
   }
 
@@ -99,10 +126,11 @@ export class Nodes {
     for (const { pool } of this.#all) pool.close();
   }
 
-  #setDown(node: Node, cause: unknown, isSilent: boolean): void {
-    if (!node.isDown) this.#onDown(node.endpoint.name, cause);
-    node.isDown = true;
-    node.isSilent = isSilent;
+  /** Returns whether there is another. */
+  #sendToAnother(call: Call, node: Node, untried: Node[]): boolean {
+    const others = untried.filter((other) => other !== node);
+    if (others.length > 0) this.send(call, others);
+    return others.length > 0;
   }
 }
 

@@ -1,4 +1,5 @@
-import type { SpillgateError } from './errors.js';
+import { causeText, type SpillgateError } from './errors.js';
+import type { NodeLog } from './nodes.js';
 import type { ClientOptions, Unavailable } from './types.js';
 
 /** The least time between two warnings of one kind, in milliseconds. */
@@ -14,11 +15,13 @@ const CONSEQUENCES: Record<Unavailable, [string, string]> = {
   local: ['are counted only in this process, or pass if it does not know their limit,', 'were decided in this process'],
 };
 
+type Kind = 'outage' | 'callback' | 'end' | `token ${string}`;
+
 /** Makes the calls without a response visible: by a counter, a callback and a warning. */
-export class Outages {
+export class Outages implements NodeLog {
   count = 0;
   readonly #callback: ClientOptions['onUnavailable'];
-  readonly #warnedAt = { outage: -Infinity, callback: -Infinity, end: -Infinity, node: -Infinity };
+  readonly #warnedAt: Partial<Record<Kind, number>> = {};
   readonly #consequence: [string, string];
   /** The count when the end of an outage was last reported. */
   #reported = 0;
@@ -58,22 +61,33 @@ export class Outages {
     if (this.#warn('end', `spillgate answers again; calls that ${this.#consequence[1]}: ${String(missed)}`)) this.#reported = this.count;
   }
 
-  /** Notes that one of several nodes has failed. */
-  readonly nodeFailed = (name: string, cause: unknown): void => {
-    this.#warn('node', `spillgate at ${name} has failed, so the other addresses are asked until it is ready: ${String(cause)}`);
-  };
+  nodeLeft(name: string, cause: unknown): void {
+    warn(`spillgate at ${name} has failed, so the other addresses are asked until it is ready: ${causeText(cause)}`);
+  }
+
+  nodeIsBack(name: string): void {
+    warn(`spillgate at ${name} is ready again`);
+  }
+
+  tokenRejected(name: string): void {
+    this.#warn(`token ${name}`, `spillgate at ${name} rejects the access token with status 401, so it is skipped. Calls that no other address decides fail`);
+  }
 
   get #hasRecovered(): boolean {
     return this.#hasDecided && performance.now() - this.#failedAt >= RECOVERY_TIME;
   }
 
   /** Returns whether the warning was due. */
-  #warn(kind: 'outage' | 'callback' | 'end' | 'node', text: string): boolean {
+  #warn(kind: Kind, text: string): boolean {
     const now = performance.now();
-    if (now - this.#warnedAt[kind] < WARNING_PAUSE) return false;
+    if (now - (this.#warnedAt[kind] ?? -Infinity) < WARNING_PAUSE) return false;
 
     this.#warnedAt[kind] = now;
-    process.emitWarning(text, 'SpillgateWarning');
+    warn(text);
     return true;
   }
+}
+
+function warn(text: string): void {
+  process.emitWarning(text, 'SpillgateWarning');
 }

@@ -1,5 +1,6 @@
 import { Connection, type Owner, type Request } from './connection.js';
 import type { Endpoint } from './endpoint.js';
+import { HangWatch } from './hang-watch.js';
 import { turn } from './timers.js';
 
 /** The most batches that are under way at once. With more than one, a check that waits for a store doesn't stop all later ones. */
@@ -23,6 +24,8 @@ interface Queue {
 export interface Held extends Request {
   /** The milliseconds that it may take beyond the timeout. */
   wait: number;
+  /** Whether it fails sooner if the daemon hangs. */
+  isWatched?: boolean;
   /** Tells the daemon to stop waiting, and fails the request. */
   signal?: AbortSignal;
   /** A request without a lane is sent at once. */
@@ -36,6 +39,7 @@ export interface Held extends Request {
 export class Pool implements Owner {
   readonly #endpoint: Endpoint;
   readonly #timeout: number;
+  readonly #hangs: HangWatch;
   #queue: Request[] = [];
   readonly #held = new Map<Lane | undefined, Queue>();
   #isScheduled = false;
@@ -52,6 +56,7 @@ export class Pool implements Owner {
   constructor(endpoint: Endpoint, timeout: number) {
     this.#endpoint = endpoint;
     this.#timeout = timeout;
+    this.#hangs = new HangWatch(timeout, async (ms) => await this.#probe(ms) === 'silent');
   }
 
   send(request: Request): void {
@@ -74,6 +79,7 @@ export class Pool implements Owner {
 
   idle(connection: Connection): void {
     this.#respondedAt = performance.now();
+    this.#hangs.heard();
     this.#free(connection);
     if (this.#idle.push(connection) > IDLE_MAX) this.#idle.shift()?.destroy();
   }
@@ -134,17 +140,24 @@ export class Pool implements Owner {
   };
 
   #startHeld(request: Held, queue: Queue): void {
-    const { signal, wait } = request;
+    const { signal, wait, isWatched } = request;
     if (signal?.aborted) {
       request.fail(signal.reason);
       return;
     }
     const connection = this.#start([request], this.#timeout + wait);
     if (!connection) return;
+
     const leave = () => { connection.leave(signal?.reason); };
     signal?.addEventListener('abort', leave);
+    const stopWatching = isWatched ? this.#hangs.start((cause) => {
+      this.silent(cause);
+      connection.leave(cause);
+    }) : undefined;
+
     queue.room--;
     this.#alone.set(connection, () => {
+      stopWatching?.();
       signal?.removeEventListener('abort', leave);
       queue.room++;
       if (queue.requests.length > 0) this.#schedule();

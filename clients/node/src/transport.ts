@@ -1,7 +1,7 @@
 import type { Request } from './connection.js';
 import { merged, rest, type Decided } from './cut-short.js';
 import { idempotency } from './endpoint.js';
-import { isUnavailable, SpillgateError } from './errors.js';
+import { causeText, isUnavailable, SpillgateError } from './errors.js';
 import { keyText, prefixed, prefixText, removePrefix, withPrefix } from './keys.js';
 import { Local } from './local.js';
 import { isUntaken, Nodes, type Node } from './nodes.js';
@@ -25,6 +25,7 @@ interface Waiting<T> {
   /** Gets a reply that comes after the request has failed. */
   late?: (reply: Reply<T>) => void;
   lane?: Lane;
+  isWatched?: boolean;
   idempotencyKey?: string;
   preferred?: Node;
   /** The nodes that may get the request. The default is all. */
@@ -49,6 +50,8 @@ interface Message {
   path: string;
   content: object | undefined;
   prefix: string;
+  /** The response of a node that has rejected the token, and was skipped. */
+  skipped?: Response;
 }
 
 /** The requests to the nodes, and the decisions while none responds. */
@@ -75,7 +78,7 @@ export class Transport {
     this.local = unavailable === 'local' ? new Local() : undefined;
     this.unavailable = options[THROWS] && !this.local ? 'error' : unavailable;
     this.outages = new Outages(unavailable, onUnavailable);
-    this.#own = { nodes: new Nodes(endpoints(options), ms, this.outages.nodeFailed), prefix: prefixText(options.prefix ?? '') };
+    this.#own = { nodes: new Nodes(endpoints(options), ms, this.outages), prefix: prefixText(options.prefix ?? '') };
   }
 
   get hasSeveralNodes(): boolean {
@@ -95,7 +98,7 @@ export class Transport {
   post<T>(path: string, content: object, idempotencyKey?: string): Promise<T> {
     return new Promise((resolve, reject) => {
       const { nodes, prefix } = this.#route;
-      const message = { method: 'POST', path, content, prefix };
+      const message: Message = { method: 'POST', path, content, prefix };
       const called = performance.now();
       const isCheck = DECIDING.has(path);
       const more = isCheck ? 'spillgate-hold: never\r\n' : idempotency(prefix, idempotencyKey);
@@ -109,7 +112,8 @@ export class Transport {
           node.pool.send({ text: text(node, message, more), receive: isCheck ? repeat : receive, fail });
         },
         receive: (node, response) => { this.#read(node, message, response, resolve as (content: unknown) => void, reject); },
-        fail: (node, cause, isUnsent) => { reject(silence(node, cause, isUnsent)); },
+        fail: (node, cause, isUnsent) => { reject(silence(node, message, cause, isUnsent)); },
+        skip: (response) => { message.skipped = response; },
       });
     });
   }
@@ -136,9 +140,9 @@ export class Transport {
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
   send<T>(method: string, path: string, content: object | undefined, wait: number, waiting: Waiting<T> = {}): Promise<Reply<T>> {
     return new Promise((resolve, reject) => {
-      const { signal, late, lane, idempotencyKey, preferred, among } = waiting;
+      const { signal, late, lane, isWatched, idempotencyKey, preferred, among } = waiting;
       const { nodes, prefix } = this.#route;
-      const message = { method, path, content, prefix };
+      const message: Message = { method, path, content, prefix };
       const more = idempotency(prefix, idempotencyKey);
       let deliver: Waiting<T>['late'] = resolve;
 
@@ -146,15 +150,16 @@ export class Transport {
         preferred,
         signal,
         send: (node, receive, fail) => {
-          node.pool.sendHeld({ text: text(node, message, more), wait, signal, lane, awaitsLate: late !== undefined, receive, fail });
+          node.pool.sendHeld({ text: text(node, message, more), wait, isWatched, signal, lane, awaitsLate: late !== undefined, receive, fail });
         },
         receive: (node, response) => {
           this.#read(node, message, response, (read) => deliver?.({ content: read as T, headers: headers(response), node }), reject);
         },
         fail: (node, cause, isUnsent) => {
           deliver = late;
-          reject(silence(node, cause, isUnsent));
+          reject(silence(node, message, cause, isUnsent));
         },
+        skip: (response) => { message.skipped = response; },
       }, among);
     });
   }
@@ -162,7 +167,7 @@ export class Transport {
   /** Like `send`, for a request that may wait for tokens. If its node stops meanwhile, the request goes on at another. */
   async sendWaiting<T extends Decided>(path: string, content: object, wait: number, waiting: Waiting<T> = {}): Promise<Reply<T>> {
     const called = performance.now();
-    let reply = await this.send('POST', path, content, wait, waiting);
+    let reply = await this.send('POST', path, content, wait, { ...waiting, isWatched: true });
     while (reply.node && this.hasSeveralNodes) {
       const waited = performance.now() - called;
       const left = rest(content, reply.content, waited);
@@ -170,7 +175,7 @@ export class Transport {
 
       const among = this.#route.nodes.leave(reply.node);
       try {
-        const later = await this.send('POST', path, left, Math.max(wait - waited, 0), { ...waiting, among });
+        const later = await this.send('POST', path, left, Math.max(wait - waited, 0), { ...waiting, isWatched: true, among });
         reply = { ...later, content: merged(reply.content, later.content) as T };
       } catch {
         // The denial stands, because an outage would start all queued work at once.
@@ -204,14 +209,14 @@ export class Transport {
     const { status, body } = response;
     if (status !== 200) {
       if (status === 204 && method === 'DELETE') resolve(undefined);
-      else reject(rejection(response));
+      else reject(rejection(status >= 500 ? message.skipped ?? response : response));
       return;
     }
 
     const content = parse(body);
     const isDecision = DECIDING.has(path);
     if (!content || (isDecision && typeof content.allowed !== 'boolean')) {
-      reject(silence(node, new Error(`the response to ${path} is not spillgate's, it begins with ${JSON.stringify(body.slice(0, 40))}`), false));
+      reject(silence(node, message, new Error(`the response to ${path} is not spillgate's, it begins with ${JSON.stringify(body.slice(0, 40))}`), false));
       return;
     }
 
@@ -244,10 +249,11 @@ function rejection(response: Response): SpillgateError {
   return error;
 }
 
-function silence({ endpoint }: Node, cause: unknown, isUnsent: boolean): SpillgateError {
-  // A host with several addresses fails with an error for each.
-  const reason = cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
-  const error = new SpillgateError(`no answer from spillgate at ${endpoint.name}: ${reason}`, undefined, cause);
+/** The error of a request without a response. A rejected token comes first, so that `unavailable` never hides it. */
+function silence({ endpoint }: Node, { skipped }: Message, cause: unknown, isUnsent: boolean): SpillgateError {
+  if (skipped) return rejection(skipped);
+
+  const error = new SpillgateError(`no answer from spillgate at ${endpoint.name}: ${causeText(cause)}`, undefined, cause);
   error.isUntaken = isUnsent;
   return error;
 }

@@ -2,7 +2,10 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -25,6 +28,13 @@ async function serve(t, handle) {
   t.after(() => server.close().closeAllConnections());
   await once(server, 'listening');
   return `http://127.0.0.1:${server.address().port}`;
+}
+
+function daemonWithToken(t, token) {
+  const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'token'), token);
+  return daemonWith(t, QUOTA, '--token-file', join(folder, 'token'));
 }
 
 for (const [name, fault] of Object.entries(FAULTS)) {
@@ -65,7 +75,49 @@ test('returns to a node that is ready, and leaves a lease with the node that has
   assert.deepEqual(await second.leases(), []);
 });
 
+test('logs each node that it leaves, and each return', async (t) => {
+  const warned = warnings(t);
+  const nodes = await Promise.all([1, 2, 3].map((n) => daemon(t, '--limit', `api=${n}/d`)));
+  const client = new Client({ url: nodes.map(({ url }) => url), timeout, unavailable: 'error' });
+  const untilAt = (n) => until(`node ${n} decides`, async () => (await client.check('api', 'ann')).capacity === n);
+
+  await nodes[0].drain();
+  await nodes[1].die();
+  await untilAt(3);
+  await daemon(t, '--limit', 'api=2/d', '--http', new URL(nodes[1].url).host);
+  await untilAt(2);
+  await fetch(`${nodes[0].url}/v1/drain`, { method: 'DELETE' });
+  await untilAt(1);
+
+  const lines = [`${nodes[0].url} has failed.*503`, `${nodes[1].url} has failed.*ECONNREFUSED`, `${nodes[1].url} is ready`, `${nodes[0].url} is ready`];
+  assert.match(warned.join('\n'), new RegExp(`^.*${lines.join('.*\n.*')}.*$`));
+});
+
+test('skips a later node that rejects the token, and never applies `unavailable` then', async (t) => {
+  const warned = warnings(t);
+  const nodes = await Promise.all(['right', 'other', 'right'].map((token) => daemonWithToken(t, token)));
+  const urls = nodes.map(({ url }) => url);
+  const client = new Client({ url: urls, token: 'right', timeout });
+  const calls = [
+    () => client.check('api', 'ann'), () => client.check('api', 'ann', { wait_ms: 1 }), () => client.charge('api', 'ann', 1),
+    () => client.withLease('jobs', 'ann', () => undefined), () => client.usage('api', 'ann'),
+  ];
+  await assert.rejects(new Client({ url: urls.slice(1), token: 'right', timeout }).check('api', 'ann'), { responseStatus: 401 });
+
+  await nodes[0].die();
+  for (const call of calls) await call();
+  assert.equal((await client.usage('api', 'ann')).used, 3);
+
+  await nodes[2].drain('right');
+  await assert.rejects(client.check('api', 'ann'), { responseStatus: 401, unavailable: false });
+  await nodes[2].die();
+  for (const call of calls) await assert.rejects(call(), { responseStatus: 401, unavailable: false });
+  assert.equal(client.unavailableCount, 0);
+  assert.deepEqual(warned.flatMap((text) => /at (\S+) rejects the access token/.exec(text)?.[1] ?? []), [urls[1]]);
+});
+
 test('leaves a node that is about to stop, which still gets the end of its lease', async (t) => {
+  const warned = warnings(t);
   const first = await daemonWith(t, QUOTA, '--stop-delay', '10m');
   const second = await daemon(t, '--limit', 'api=5/d');
   const client = new Client({ url: [first.url, second.url], timeout, unavailable: 'error' });
@@ -75,6 +127,7 @@ test('leaves a node that is about to stop, which still gets the end of its lease
   await until('the second node decides', async () => (await client.check('api', 'ann')).capacity === 5);
   await lease.release();
   assert.deepEqual(await first.leases(), []);
+  assert.match(warned.join(), new RegExp(`${first.url} has failed.*not ready`));
 });
 
 test('`endLeases` turns to the next node if the first hangs', async (t) => {

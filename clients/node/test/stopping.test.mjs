@@ -1,7 +1,8 @@
-// Tests the requests that wait at a node when it stops.
+// Tests the requests that wait at a node when it stops or hangs.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import http from 'node:http';
+import net from 'node:net';
 import { json } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
@@ -95,4 +96,35 @@ test('the next node gets the rest of the wait, and the idempotency key', async (
   assert.equal(request.headers['idempotency-key'], '"job-1"');
   response.writeHead(500).end();
   await assert.rejects(leased, { name: 'Refused' });
+});
+
+const WAITING = { check: (client) => client.check('api', 'k', WAIT), lease: async (client) => (await client.lease('api', 'k', WAIT)).decision };
+
+for (const [name, call] of Object.entries(WAITING)) {
+  test(`a ${name} that may wait notices a hang within the timeout, and goes to no other node`, { timeout: 20_000 }, async (t) => {
+    const warned = warnings(t);
+    const [first, second] = await Promise.all([daemonWith(t, LIMITS), daemonWith(t, LIMITS)]);
+    const client = new Client({ url: [first.url, second.url], timeout: 600 });
+    await first.hang();
+
+    assert.equal((await call(client)).reason, 'unavailable');
+    assert.match(warned[0], /has failed.*silent for 600 ms/);
+    assert.equal((await call(client)).remaining, 9);
+    await first.die();
+  });
+}
+
+test('a request stays in the queue while probes succeed, and notices a later hang', { timeout: 20_000 }, async (t) => {
+  warnings(t);
+  const node = await exhausted(t);
+  const writes = t.mock.method(net.Socket.prototype, 'write');
+  const probes = () => writes.mock.calls.filter((call) => String(call.arguments[0]).startsWith('GET /healthz')).length;
+  const client = new Client({ url: node.url, timeout: 600, unavailable: 'error' });
+  const calls = Array.from({ length: 20 }, () => assert.rejects(client.check('api', 'k', WAIT), /silent for 2000 ms/));
+
+  await until('the first probe has succeeded', () => probes() >= 2);
+  await untilWaiting(node, 'api', 20);
+  assert.ok(probes() < 10, 'the requests share their probes');
+  await node.hang();
+  await Promise.all(calls);
 });
