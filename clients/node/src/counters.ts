@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { isUnavailable } from './errors.js';
-import { Client, type ClientOptions, type Limit } from './index.js';
+import { Client, type Accuracy, type ClientOptions, type Limit } from './index.js';
 import { THROWS } from './transport.js';
 
 // the daemon's bounds
@@ -15,6 +15,8 @@ export interface Counter {
   /** The count above which the library denies requests. Undefined if the library does not tell its store. */
   limit: number | undefined;
   window: number;
+  /** Has no effect without a `limit`. */
+  accuracy?: Accuracy;
 }
 
 export interface Count {
@@ -119,9 +121,19 @@ export class Counters {
   /** Most stores ask under the same rule each time, so the last one is kept. */
   #rule(counter: Counter): Limit {
     const last = this.#last;
-    if (last?.counter.name === counter.name && last.counter.limit === counter.limit && last.counter.window === counter.window) return last.rule;
+    if (last && hasSameRule(last.counter, counter)) return last.rule;
     return (this.#last = { counter, rule: rule(counter) }).rule;
   }
+}
+
+function hasSameRule(a: Counter, b: Counter): boolean {
+  return a.name === b.name && a.limit === b.limit && a.window === b.window && a.accuracy === b.accuracy;
+}
+
+/** Throws for an accuracy that the daemon would reject at each request. */
+export function checkedAccuracy(accuracy: Accuracy | undefined): Accuracy | undefined {
+  if ([undefined, 'strict', 'bounded', 'gossip'].includes(accuracy)) return accuracy;
+  throw new TypeError(`the accuracy is ${String(accuracy)}, it must be strict, bounded or gossip`);
 }
 
 /** The lowest count that the library denies. */
@@ -140,10 +152,10 @@ export function period(window: number): number {
  * Nodes report a count at once when it has grown by a twentieth of the capacity. So the capacity for an unknown limit is
  * 1, which the nodes don't divide among them.
  */
-function rule({ name, limit, window }: Counter): Limit {
+function rule({ name, limit, window, accuracy }: Counter): Limit {
   const capacity = Number.isNaN(limit) ? CAPACITY_MAX : Math.min(Math.max(Math.floor(limit ?? 1), 1), CAPACITY_MAX);
   const rate = `${String(capacity)}/${String(period(window))}ms`;
-  return { name: fitting(name), rate, algorithm: 'expiring-counter', ...(limit === undefined && { accuracy: 'gossip' }) };
+  return { name: fitting(name), rate, algorithm: 'expiring-counter', accuracy: limit === undefined ? 'gossip' : accuracy };
 }
 
 /** Allows any text as a name. Other characters than the daemon accepts are replaced, and a hash keeps such names apart. */

@@ -1,7 +1,7 @@
 import type { ClientRateLimitInfo, Options, Store } from 'express-rate-limit';
-import { Counters, period, type Count, type Counter } from './counters.js';
+import { checkedAccuracy, Counters, period, type Count, type Counter } from './counters.js';
 import { isUnavailable } from './errors.js';
-import type { Address, ClientOptions } from './index.js';
+import type { Accuracy, Address, ClientOptions } from './index.js';
 import { optionsOf } from './options.js';
 import { Recent } from './recent.js';
 
@@ -14,14 +14,16 @@ export class SpillgateStore implements Store {
   /** The limit's name in spillgate. */
   #name: string;
   readonly #counters: Counters;
+  readonly #accuracy: Accuracy | undefined;
   #limit: number | undefined;
   #window = NaN;
   /** If the library gives denied requests back: those of each key that were never counted, and until when it may do so. */
   #uncounted: Recent<{ requests: number; until: number }> | undefined;
 
-  constructor(given: ClientOptions & { name?: string } | Address = {}) {
-    const { name = 'express', ...options } = optionsOf(given);
+  constructor(given: ClientOptions & { name?: string; accuracy?: Accuracy } | Address = {}) {
+    const { name = 'express', accuracy, ...options } = optionsOf(given);
     this.#name = name;
+    this.#accuracy = checkedAccuracy(accuracy);
     this.prefix = (options.prefix ?? '') + name;
     this.#counters = new Counters(options);
   }
@@ -39,6 +41,10 @@ export class SpillgateStore implements Store {
     this.#name += terms;
     this.prefix += terms;
     if (skipFailedRequests) this.#uncounted = new Recent();
+
+    if (this.#limit === undefined && this.#accuracy !== undefined) {
+      process.emitWarning('`accuracy` has no effect, because the `limit` is a function', 'SpillgateWarning');
+    }
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
@@ -81,7 +87,7 @@ export class SpillgateStore implements Store {
 
   /** A key generator can return anything, such as a number or a header that is missing. */
   #counter(key: unknown): Counter {
-    return { name: this.#name, key: String(key), limit: this.#limit, window: this.#window };
+    return { name: this.#name, key: String(key), limit: this.#limit, window: this.#window, accuracy: this.#accuracy };
   }
 }
 

@@ -1,12 +1,20 @@
 import type { FastifyRateLimitStore, FastifyRateLimitStoreCtor } from '@fastify/rate-limit';
-import { Counters, period, type Count, type Counter } from './counters.js';
-import type { Address, ClientOptions } from './index.js';
+import { checkedAccuracy, Counters, period, type Count, type Counter } from './counters.js';
+import type { Accuracy, Address, ClientOptions } from './index.js';
 import { optionsOf } from './options.js';
+
+declare module '@fastify/rate-limit' {
+  interface RateLimitOptions {
+    /** For a route or a limiter, in place of the accuracy of spillgate's store. */
+    accuracy?: Accuracy;
+  }
+}
 
 type Done = Parameters<FastifyRateLimitStore['incr']>[1];
 
 /** The options of the plugin, of a route, or of a limiter from `fastify.rateLimit` or `createRateLimit`. */
 interface Settings {
+  accuracy?: Accuracy;
   max?: unknown;
   timeWindow?: unknown;
   continueExceeding?: unknown;
@@ -18,14 +26,15 @@ interface Settings {
 type StoreClass = FastifyRateLimitStoreCtor & { readonly unavailableCount: number };
 
 /** A store for @fastify/rate-limit: `register(rateLimit, { max: 100, store: spillgateStore() })`. */
-export function spillgateStore(given: ClientOptions & { name?: string } | Address = {}): StoreClass {
-  const { name = 'fastify', ...options } = optionsOf(given);
+export function spillgateStore(given: ClientOptions & { name?: string; accuracy?: Accuracy } | Address = {}): StoreClass {
+  const { name = 'fastify', accuracy, ...options } = optionsOf(given);
   const counters = new Counters(options);
   const unwarned = new Set(['continueExceeding', 'exponentialBackoff'] as const);
 
   return class SpillgateStore implements FastifyRateLimitStore {
     #prefixes = new Prefixes();
     #prefix = '';
+    readonly #accuracy: Accuracy | undefined;
 
     /** How many calls got no response. */
     static get unavailableCount(): number {
@@ -33,6 +42,7 @@ export function spillgateStore(given: ClientOptions & { name?: string } | Addres
     }
 
     constructor(settings: Settings = {}) {
+      this.#accuracy = checkedAccuracy(settings.accuracy ?? accuracy);
       for (const option of unwarned) {
         if (!settings[option]) continue;
         unwarned.delete(option);
@@ -62,7 +72,7 @@ export function spillgateStore(given: ClientOptions & { name?: string } | Addres
 
     /** The functions of the app can return anything as a key, and text as a limit. */
     #decide(key: unknown, done: Done, window: number, max: unknown, cost: number, act: (counter: Counter) => Promise<Count>): void {
-      const counter = { name, key: this.#prefix + String(key), limit: Number(max), window };
+      const counter = { name, key: this.#prefix + String(key), limit: Number(max), window, accuracy: this.#accuracy };
       this.#prefixes.isServing = true;
       counters.decide(counter, cost, act(counter)).then(({ hits, ms }) => { done(null, { current: hits, ttl: ms }); }, done);
     }

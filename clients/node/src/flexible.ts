@@ -1,7 +1,7 @@
 import { RateLimiterRedis, RateLimiterRes, type RateLimiterStoreAbstract } from 'rate-limiter-flexible';
-import { Counters, WINDOW_MAX, type Count, type Counter } from './counters.js';
+import { checkedAccuracy, Counters, WINDOW_MAX, type Count, type Counter } from './counters.js';
 import { isUnavailable } from './errors.js';
-import type { ClientOptions } from './index.js';
+import type { Accuracy, ClientOptions } from './index.js';
 
 type StoreOptions = ConstructorParameters<typeof RateLimiterStoreAbstract>[0];
 type Result = Count & { isFirst?: boolean };
@@ -25,9 +25,12 @@ const Store = Object.getPrototypeOf(RateLimiterRedis) as typeof RateLimiterStore
 export class RateLimiterSpillgate extends Store {
   readonly #counters: Counters;
   readonly #name: string;
+  readonly #accuracy: Accuracy | undefined;
 
-  constructor(options: Omit<StoreOptions, 'storeClient'> & ClientOptions) {
+  constructor({ accuracy, ...options }: Omit<StoreOptions, 'storeClient'> & ClientOptions & { accuracy?: Accuracy }) {
     super({ ...options, storeClient: undefined });
+    this.#accuracy = checkedAccuracy(accuracy);
+
     const own = Object.fromEntries(Object.entries(options).filter(([name]) => !LIBRARY_OPTION.test(name)));
     // the insurance limiter takes over only after an error
     this.#counters = new Counters(options.insuranceLimiter ? { ...own, unavailable: 'error' } : own);
@@ -174,7 +177,7 @@ export class RateLimiterSpillgate extends Store {
 
   /** A duration of 0 means that points never expire. */
   #counter(key: string | number, ms = this.duration * 1000): Counter {
-    return { name: this.#name, key: String(key), limit: this.points, window: ms > 0 ? ms : WINDOW_MAX };
+    return { name: this.#name, key: String(key), limit: this.points, window: ms > 0 ? ms : WINDOW_MAX, accuracy: this.#accuracy };
   }
 }
 

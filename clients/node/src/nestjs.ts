@@ -1,14 +1,21 @@
 import type { ThrottlerStorage } from '@nestjs/throttler';
-import { Counters, type Count, type Counter } from './counters.js';
-import type { Address, ClientOptions } from './index.js';
+import { checkedAccuracy, Counters, type Count, type Counter } from './counters.js';
+import type { Accuracy, Address, ClientOptions } from './index.js';
 import { optionsOf } from './options.js';
+
+/** The accuracy of all throttlers, or that of some by their names. */
+type Accuracies = Accuracy | Record<string, Accuracy>;
 
 /** A storage for @nestjs/throttler: `ThrottlerModule.forRoot({ throttlers, storage: new SpillgateStorage() })`. */
 export class SpillgateStorage implements ThrottlerStorage {
   readonly #counters: Counters;
+  readonly #accuracy: Accuracies | undefined;
 
-  constructor(options: ClientOptions | Address = {}) {
-    this.#counters = new Counters(optionsOf(options));
+  constructor(given: ClientOptions & { accuracy?: Accuracies } | Address = {}) {
+    const { accuracy, ...options } = optionsOf(given);
+    for (const each of typeof accuracy === 'object' ? Object.values(accuracy) : [accuracy]) checkedAccuracy(each);
+    this.#accuracy = accuracy;
+    this.#counters = new Counters(options);
   }
 
   /** How many calls got no response. */
@@ -17,7 +24,8 @@ export class SpillgateStorage implements ThrottlerStorage {
   }
 
   async increment(key: string | number, ttl: number, limit: number | string, blockDuration: number, name: string) {
-    const counter = { name: `nestjs:${name}`, key: String(key), limit: Number(limit), window: ttl };
+    const accuracy = typeof this.#accuracy === 'object' ? this.#accuracy[name] : this.#accuracy;
+    const counter = { name: `nestjs:${name}`, key: String(key), limit: Number(limit), window: ttl, accuracy };
     const count = blockDuration > 0 ? this.#addOrBlock(counter, blockDuration) : this.#counters.add(counter, 1);
     const { hits, ms } = await this.#counters.decide(counter, 1, count);
     const [isBlocked, seconds] = [hits > counter.limit, Math.ceil(ms / 1000)];

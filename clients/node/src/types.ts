@@ -21,6 +21,9 @@ export interface Rule {
   ban?: { after: number; for: string };
 }
 
+/** How exactly a cluster keeps the limit of a store; `bounded` by default. */
+export type Accuracy = 'strict' | 'bounded' | 'gossip';
+
 export interface Options {
   /** How many tokens the request takes; 1 by default. 0 takes none and only shows the state. */
   cost?: number;

@@ -16,7 +16,9 @@ export const express = rateLimit({ limit: 100, store: new SpillgateStore({ name:
 export const fastify = Fastify().register(rateLimitOfFastify, { max: 100, store: spillgateStore() });
 export const consumed: number = (await new RateLimiterSpillgate({ points: 100, duration: 60 }).consume('user:42')).consumedPoints;
 export const nestjs = ThrottlerModule.forRoot({ throttlers: [{ ttl: 60_000, limit: 100 }], storage: new SpillgateStorage() });
-export const blocking = new RateLimiterSpillgate({ points: 5, duration: 60, blockDuration: 900 });
+export const blocking = new RateLimiterSpillgate({ points: 5, duration: 60, blockDuration: 900, accuracy: 'strict' });
+export const strict = [new SpillgateStore({ accuracy: 'strict' }), new SpillgateStorage({ accuracy: { login: 'strict' } })];
+Fastify().post('/login', { config: { rateLimit: { max: 5, accuracy: 'strict' } } }, () => 'ok');
 
 const client = new Client();
 export const result: string = await client.withLease('jobs', 'acme', { wait_ms: 5000 }, (lease) => lease.decision.key);
