@@ -77,6 +77,7 @@ impl Client {
     /// Creates a client of several nodes, in order of preference.
     ///
     /// It asks the next node while one is down, drains or hangs. It repeats only requests that were not taken.
+    /// It skips a later node that rejects the token. If no other decides then, the call fails with that rejection.
     pub fn with_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, Error> {
         Self::new(&Vec::from_iter(urls.into_iter().map(|url| url.as_ref().to_owned())).join(","))
     }
@@ -147,7 +148,8 @@ impl Client {
         self
     }
 
-    /// Sets how long the daemon may be silent; 100 ms by default. A check's `wait_ms` is added to this time.
+    /// Sets how long the daemon may be silent; 100 ms by default. A check's `wait_ms` is added to this time, while the
+    /// daemon responds to probes.
     ///
     /// Time in the client's queue does not count, and neither does a blocked runtime. Once the daemon has been silent
     /// for this long, requests fail at once until it responds again.
@@ -235,12 +237,14 @@ impl Client {
 
     /// The timing of a request that the daemon may hold for `wait`. If it may hold it at all, the request is sent alone.
     pub(crate) fn timing(&self, lane: Lane, wait: Duration) -> Timing {
-        Timing { lane: if wait.is_zero() { lane } else { Lane::Alone }, timeout: self.timeout, wait }
+        // any other request than a check or a lease may keep the daemon too busy for probes
+        let is_watched = matches!(lane, Lane::Checks | Lane::Leases);
+        Timing { lane: if wait.is_zero() { lane } else { Lane::Alone }, timeout: self.timeout, wait, is_watched }
     }
 
     /// The timing of a request for which the daemon may be silent for `more` than the timeout.
     pub(crate) fn extended_timing(&self, lane: Lane, more: Duration) -> Timing {
-        Timing { lane, timeout: self.timeout.saturating_add(more), wait: Duration::ZERO }
+        Timing { lane, timeout: self.timeout.saturating_add(more), wait: Duration::ZERO, is_watched: false }
     }
 
     /// Sends a request, and parses the body of a successful response.

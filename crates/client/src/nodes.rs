@@ -34,6 +34,7 @@ struct Node {
     /// Whether it responds to nothing. A node that is only drained still serves its leases.
     is_silent: AtomicBool,
     probed: Mutex<Option<Instant>>,
+    /// When the log has last said that it rejects the token.
     warned: Mutex<Option<Instant>>,
 }
 
@@ -58,6 +59,8 @@ pub(crate) struct Call {
     tried: Vec<usize>,
     /// When the request was first sent. `None` unless it waits, and could go on at another node.
     waits_since: Option<Instant>,
+    /// The response of a node that has rejected the token, and was skipped.
+    skipped: Option<Box<Response<Bytes>>>,
     /// Set once a node has stopped while the request waited.
     moved: Option<Box<Moved>>,
 }
@@ -87,7 +90,7 @@ impl Nodes {
         let node = self.choose(&[]).unwrap_or_default();
         let current = self.all[node].send(&request);
         let waits_since = (self.all.len() > 1 && !request.timing.wait.is_zero()).then(Instant::now);
-        Call { nodes: self.clone(), current, request, node, tried: Vec::new(), waits_since, moved: None }
+        Call { nodes: self.clone(), current, request, node, tried: Vec::new(), waits_since, skipped: None, moved: None }
     }
 
     /// The first node that is not down, or else the first of all. Leaves out those that were `tried`.
@@ -114,13 +117,15 @@ impl Nodes {
 
         let all = self.all.clone();
         tokio::spawn(async move {
-            let timing = Timing { lane: Lane::Alone, timeout: PROBE_INTERVAL, wait: Duration::ZERO };
+            let timing = Timing { lane: Lane::Alone, timeout: PROBE_INTERVAL, wait: Duration::ZERO, is_watched: false };
             let response =
                 all[node].pool.send(&Method::GET, "/readyz", &HeaderMap::new(), &[], timing).response().await;
             // a proxy that hides the route can't tell, so that counts as ready
-            let is_ready = response.is_ok_and(|response| !response.status().is_server_error());
-            all[node].is_down.store(!is_ready, Relaxed);
-            all[node].is_silent.fetch_and(!is_ready, Relaxed);
+            if response.is_ok_and(|response| !response.status().is_server_error()) {
+                all[node].set_ready();
+            } else {
+                all[node].set_down("it is not ready");
+            }
         });
     }
 
@@ -133,14 +138,8 @@ impl Nodes {
 
     fn note_failure(&self, node: usize, cause: &str, is_silent: bool) {
         self.all[node].is_silent.store(is_silent, Relaxed);
-
-        let Node { url, is_down, warned, .. } = &self.all[node];
-        if self.all.len() > 1 && !is_down.swap(true, Relaxed) && is_due(warned, WARNING_INTERVAL) {
-            tracing::warn!(
-                url,
-                cause,
-                "a node of spillgate has failed, so the other addresses are asked until it is ready"
-            );
+        if self.all.len() > 1 {
+            self.all[node].set_down(cause);
         }
     }
 }
@@ -148,6 +147,30 @@ impl Nodes {
 impl Node {
     fn send(&self, Request { method, path, headers, json, timing }: &Request) -> transport::Call {
         self.pool.send(method, path, headers, json, *timing)
+    }
+
+    fn set_down(&self, cause: &str) {
+        if !self.is_down.swap(true, Relaxed) {
+            tracing::warn!(
+                url = self.url,
+                cause,
+                "a node of spillgate has failed, so the other addresses are asked until it is ready"
+            );
+        }
+    }
+
+    fn set_ready(&self) {
+        self.is_silent.store(false, Relaxed);
+        if self.is_down.swap(false, Relaxed) {
+            tracing::warn!(url = self.url, "a node of spillgate is ready again");
+        }
+    }
+
+    /// The node does not count as down, because each call must learn of the rejection.
+    fn note_rejected_token(&self) {
+        if is_due(&self.warned, WARNING_INTERVAL) {
+            tracing::error!(url = self.url, "a node of spillgate rejects the access token, so it is skipped");
+        }
     }
 }
 
@@ -183,10 +206,19 @@ impl Call {
         Some(Request { json, timing, ..self.request.clone() })
     }
 
-    /// Waits for the response of the first node that may have taken the request.
+    /// Waits for the response of the first node that may have taken the request. If none responds, a rejected token
+    /// takes the place of the failure, so that `unavailable` never hides it.
     async fn reply(&mut self) -> Result<Response<Bytes>, NoResponse> {
         loop {
             let reply = match self.current.response().await {
+                Ok(response) if response.status() == StatusCode::UNAUTHORIZED && self.node > 0 => {
+                    self.nodes.all[self.node].note_rejected_token();
+                    if !self.send_to_another() {
+                        return Ok(response);
+                    }
+                    self.skipped = Some(Box::new(response));
+                    continue;
+                }
                 Ok(response) if !response.status().is_server_error() => {
                     self.nodes.note_response(self.node, &response);
                     return Ok(response);
@@ -198,15 +230,21 @@ impl Call {
                 Err(failure) => (failure.cause.to_string(), failure.is_unsent),
             };
             self.nodes.note_failure(self.node, &cause, reply.is_err() || !is_safe);
-            self.tried.push(self.node);
 
-            let next = if is_safe { self.nodes.choose(&self.tried) } else { None };
-            let Some(next) = next else {
-                return reply.map_err(|failure| failure.cause);
-            };
-            self.node = next;
-            self.current = self.nodes.all[next].send(self.moved.as_ref().map_or(&self.request, |moved| &moved.rest));
+            if !is_safe || !self.send_to_another() {
+                return self.skipped.take().map_or(reply.map_err(|failure| failure.cause), |rejection| Ok(*rejection));
+            }
         }
+    }
+
+    /// Returns whether a node is left to try.
+    fn send_to_another(&mut self) -> bool {
+        self.tried.push(self.node);
+        let Some(next) = self.nodes.choose(&self.tried) else { return false };
+
+        self.node = next;
+        self.current = self.nodes.all[next].send(self.moved.as_ref().map_or(&self.request, |moved| &moved.rest));
+        true
     }
 
     /// Cancels the request. Returns its response if there is one that [`Self::response`] has not returned.

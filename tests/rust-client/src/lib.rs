@@ -1,16 +1,18 @@
 //! Starts a real daemon for a test.
 
+mod log;
 mod relay;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use spillgate_client::{Check, Client, Unavailable};
 
+pub use log::Log;
 pub use relay::Relay;
 
 /// How long a test waits for a condition.
@@ -48,6 +50,11 @@ impl Daemon {
         Self::serve("127.0.0.1:0", &["--limit", limit])
     }
 
+    /// Starts a daemon that rejects [`TOKEN`].
+    pub fn with_other_token() -> Self {
+        Self::serve_with_token(&SECRET_FILE, "127.0.0.1:0", &[])
+    }
+
     /// Starts a daemon with the limits in `tests/limits.toml`.
     pub fn with_limits() -> Self {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
@@ -83,9 +90,13 @@ impl Daemon {
     }
 
     fn serve(address: &str, args: &[&str]) -> Self {
+        Self::serve_with_token(&TOKEN_FILE, address, args)
+    }
+
+    fn serve_with_token(token_file: &Path, address: &str, args: &[&str]) -> Self {
         let mut process = Command::new(program())
             .args(["serve", "--http", address, "--token-file"])
-            .arg(&*TOKEN_FILE)
+            .arg(token_file)
             .args(args)
             .stderr(Stdio::piped())
             .spawn()

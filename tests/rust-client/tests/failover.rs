@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use spillgate_client::{Check, Client, Leased, Unavailable};
-use spillgate_client_tests::{Daemon, Relay, TOKEN, left, until};
+use spillgate_client::{Check, Client, Error, Leased, Unavailable};
+use spillgate_client_tests::{DEADLINE, Daemon, Log, Relay, TOKEN, left, until};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 fn client_of(urls: &[&str]) -> Client {
     Client::with_urls(urls).unwrap().token(TOKEN).timeout(Duration::from_secs(2))
@@ -97,4 +99,100 @@ async fn the_token_in_a_url_is_sent_and_never_shown() {
 
     let error = Client::new("ftp://:secret@host").unwrap_err();
     assert!(!format!("{client:?} {error}").contains("secret"));
+}
+
+/// Returns a function for the lines that name the node from now on. An earlier test may have had its port.
+fn log_of(node: &Daemon) -> impl Fn() -> Vec<String> + use<> {
+    Log::collect();
+    let name = format!("url={:?}", node.url);
+    let earlier = Log::lines(&name).len();
+    move || Log::lines(&name).split_off(earlier)
+}
+
+#[tokio::test]
+async fn the_log_has_each_node_that_is_left_and_each_return() {
+    let [first, mut second, third] = ["api=1/d", "api=2/d", "api=3/d"].map(Daemon::start);
+    let logs = [(log_of(&first), "503"), (log_of(&second), "cannot connect")];
+    let client = client_of(&[&first.url, &second.url, &third.url]).unavailable(Unavailable::Error);
+
+    first.drain();
+    second.kill();
+    assert_eq!(left(&client, "api").await, 3);
+    second.restart("api=2/d");
+    until("the second node decides", async || left(&client, "api").await == 2).await;
+    first.ask("DELETE /v1/drain");
+    until("the first node decides", async || left(&client, "api").await == 1).await;
+
+    for (log, cause) in logs {
+        let lines = log();
+        assert!(
+            matches!(&lines[..], [left, back] if left.contains(cause) && back.contains("ready again")),
+            "{lines:?}"
+        );
+    }
+}
+
+/// Makes a call of each kind. Returns how many have failed with status 401.
+async fn rejected_calls(client: &Client) -> usize {
+    let check = Check::new("tokens", "k");
+    let errors = [
+        client.check(&check).await.err(),
+        client.check(&check.clone().wait_ms(1)).await.err(),
+        client.charge("tokens", "k", 1).await.err(),
+        client.lease(check).await.err(),
+    ];
+    errors.iter().filter(|error| matches!(error, Some(Error::Refused { status, .. }) if *status == 401)).count()
+}
+
+#[tokio::test]
+async fn a_later_node_that_rejects_the_token_is_skipped_and_causes_no_outage() {
+    let [mut first, second, mut third] = [Daemon::with_limits(), Daemon::with_other_token(), Daemon::with_limits()];
+    let log = log_of(&second);
+    let client = client_of(&[&first.url, &second.url, &third.url]);
+    assert_eq!(rejected_calls(&client_of(&[&second.url, &third.url])).await, 4);
+
+    first.kill();
+    assert_eq!(rejected_calls(&client).await, 0);
+    assert_eq!(left(&client, "tokens").await, 996);
+
+    third.drain();
+    assert!(matches!(client.check(&Check::new("tokens", "k")).await, Err(Error::Refused { .. })));
+    third.kill();
+    assert_eq!((rejected_calls(&client).await, client.unavailable_count()), (4, 0));
+    assert!(matches!(&log()[..], [line] if line.contains("ERROR") && line.contains("rejects the access token")));
+}
+
+#[tokio::test]
+async fn a_lease_that_may_wait_notices_a_hang_and_goes_to_no_other_node() {
+    let [first, second] = [Daemon::with_limits(), Daemon::with_limits()];
+    let log = log_of(&first);
+    let client = client_of(&[&first.url, &second.url]).timeout(Duration::from_millis(600));
+    let job = || client.lease(Check::new("jobs", "k").wait_ms(60_000));
+    first.hang();
+
+    assert!(matches!(timeout(DEADLINE, job()).await, Ok(Ok(Leased::Granted(lease))) if lease.id().is_none()));
+    assert!(log()[0].contains("timeout after 600ms"), "{:?}", log());
+    assert!(matches!(job().await, Ok(Leased::Granted(lease)) if lease.decision().remaining == 1));
+}
+
+#[tokio::test]
+async fn checks_stay_in_the_queue_while_probes_succeed_and_notice_a_later_hang() {
+    let daemon = Daemon::start("api=1/m");
+    let relay = Relay::to(&daemon, Duration::ZERO).await;
+    let client = relay.client().timeout(Duration::from_millis(600));
+    let mut checks = JoinSet::new();
+    for key in ('a'..='h').map(String::from) {
+        daemon.client().charge("api", &key, 1).await.unwrap();
+        let client = client.clone();
+        checks.spawn(async move { client.check(&Check::new("api", &key).wait_ms(60_000)).await.unwrap_err() });
+    }
+
+    let probes = || relay.requests("GET /healthz").len();
+    until("the first probe has succeeded", async || probes() >= 2).await;
+    assert!(checks.try_join_next().is_none() && probes() < 8);
+
+    daemon.hang();
+    for error in timeout(DEADLINE, checks.join_all()).await.unwrap() {
+        assert!(error.to_string().contains("timeout after 2s"), "{error}");
+    }
 }

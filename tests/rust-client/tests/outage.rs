@@ -1,35 +1,20 @@
 //! Tests a client under load while its daemon is stopped, killed and restarted. The test has the process to itself,
 //! because it collects the log.
 
-use std::io::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use spillgate_client::{Check, Client, Error, Leased, Unavailable};
-use spillgate_client_tests::{Daemon, left, until};
+use spillgate_client_tests::{Daemon, Log, left, until};
 use tokio::task::JoinSet;
 
 const LIMIT: &str = "api=1/d:1000000";
 const TIMEOUT: Duration = Duration::from_secs(3);
 const CALLERS: u64 = 32;
 
-static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
-
-struct Log;
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        LOG.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 fn warnings() -> usize {
-    String::from_utf8_lossy(&LOG.lock().unwrap()).matches("requests are decided without spillgate").count()
+    Log::lines("requests are decided without spillgate").len()
 }
 
 /// What the callers have seen.
@@ -61,7 +46,7 @@ async fn until_grown(counter: &AtomicU64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_fails_open_and_recovers_when_its_daemon_hangs_or_restarts() {
-    tracing_subscriber::fmt().with_writer(|| Log).init();
+    Log::collect();
     let (mut daemon, load) = (Daemon::start(LIMIT), Arc::new(Load::default()));
     let hearing = load.clone();
     let client = daemon.client().timeout(TIMEOUT).unavailable(Unavailable::Allow).on_unavailable(move |cause| {

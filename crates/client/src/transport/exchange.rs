@@ -53,7 +53,7 @@ pub(super) async fn exchange(
     connection.writer.unsent = jobs.iter().map(|job| &job.request[..]).collect::<Vec<_>>().concat().into();
 
     while let Some(mut job) = jobs.pop_front() {
-        match receive(&mut connection, &mut job, health).await {
+        match receive(&mut connection, &mut job, endpoint, health).await {
             Ok(Received { response, is_last }) => {
                 health.heard();
                 job.respond(response);
@@ -80,9 +80,14 @@ fn fail(jobs: &mut VecDeque<Job>, failure: &Failure) -> Outcome {
 }
 
 /// Waits for the response to `job`, which is the next one.
-async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) -> Result<Received, NoResponse> {
+async fn receive(
+    connection: &mut Connection,
+    job: &mut Job,
+    endpoint: &Endpoint,
+    health: &Health,
+) -> Result<Received, NoResponse> {
     let Connection { reader, writer } = connection;
-    let Timing { timeout, wait, .. } = job.timing;
+    let Timing { timeout, wait, is_watched, .. } = job.timing;
     let is_head = job.is_head();
 
     let overdue = async {
@@ -93,6 +98,7 @@ async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) ->
                 () = writer.keep_sending() => {}
                 () = job.cancelled() => is_cancelled = true,
                 () = sleep(wait) => {}
+                silence = health.watch(endpoint, timeout), if is_watched => return silence,
             }
         }
 
@@ -108,12 +114,13 @@ async fn receive(connection: &mut Connection, job: &mut Job, health: &Health) ->
             () = writing => {}
             () = health.overdue(timeout) => {}
         }
+        timeout.saturating_add(wait)
     };
 
     tokio::select! {
         biased;
         received = reader.receive(is_head) => received,
-        () = overdue => Err(NoResponse::Timeout(timeout.saturating_add(wait))),
+        silence = overdue => Err(NoResponse::Timeout(silence)),
     }
 }
 

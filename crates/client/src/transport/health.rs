@@ -17,12 +17,19 @@ const SLOW_REQUEST_MAX: Duration = Duration::from_secs(1);
 /// The least and the most time that a probe waits before it is repeated on a new connection.
 const PROBE_TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
+/// The least silence that ends a request in the daemon's queue. A short pause must not start all queued work at once.
+const QUEUE_SILENCE: Duration = Duration::from_secs(2);
+/// A probe with DNS and TLS needs several turns of a busy runtime, so its timeout has that many steps of [`sleep_awake`].
+const PROBE_STEPS: u32 = 4;
+
 /// What the connections of one runtime know about the daemon.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     state: Mutex<State>,
     /// Asks [`Health::monitor`] for a probe.
     probe_wanted: Notify,
+    /// Lets one of the requests that wait send a probe for all.
+    watching: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -57,15 +64,55 @@ impl Health {
             let responses = self.state().responses;
             self.probe_wanted.notify_one();
             sleep_awake(timeout / 2).await;
-            let mut state = self.state();
-            if state.responses == responses {
-                state.silent_for = state.silent_for.max(Some(timeout));
-                return self.probe_wanted.notify_one();
-            }
-            if start.elapsed() >= SLOW_REQUEST_MAX {
+            if self.note_silence(responses, timeout) || start.elapsed() >= SLOW_REQUEST_MAX {
                 return;
             }
         }
+    }
+
+    /// Completes if the daemon hangs while a request that begins now may wait. Returns for how long it was silent.
+    pub async fn watch(&self, endpoint: &Endpoint, timeout: Duration) -> Duration {
+        let mut silence = timeout;
+        while !self.stays_silent(endpoint, silence).await {
+            silence = timeout.max(QUEUE_SILENCE);
+        }
+        silence
+    }
+
+    /// Whether the daemon responds to nothing for `time`, and not to a probe in its second half. A connection that fails
+    /// shows no hang.
+    async fn stays_silent(&self, endpoint: &Endpoint, time: Duration) -> bool {
+        let responses = self.state().responses;
+        sleep_awake(time / 2).await;
+
+        let _turn = self.watching.lock().await;
+        if self.state().responses == responses && !self.hangs(time) {
+            let second_half = async {
+                for _ in 0..PROBE_STEPS {
+                    sleep_awake(time / 2 / PROBE_STEPS).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                probed = Box::pin(probe(endpoint)) => match probed {
+                    Ok(()) => self.heard(),
+                    Err(_) => return false,
+                },
+                () = second_half => {}
+            }
+        }
+        self.note_silence(responses, time)
+    }
+
+    /// Records a hang of that `time`, unless the number of `responses` has grown. Returns whether it has recorded one.
+    fn note_silence(&self, responses: u64, time: Duration) -> bool {
+        let mut state = self.state();
+        let is_silent = state.responses == responses;
+        if is_silent {
+            state.silent_for = state.silent_for.max(Some(time));
+            self.probe_wanted.notify_one();
+        }
+        is_silent
     }
 
     /// Probes the daemon whenever a probe is wanted, until it responds or the connection fails.

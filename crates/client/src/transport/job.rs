@@ -29,6 +29,8 @@ pub(crate) struct Timing {
     pub timeout: Duration,
     /// How long the daemon may hold the request before the timeout begins.
     pub wait: Duration,
+    /// Whether the request fails during its `wait` if the daemon hangs.
+    pub is_watched: bool,
 }
 
 /// Why a request has no response.
