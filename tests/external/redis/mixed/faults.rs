@@ -68,6 +68,9 @@ impl Trial {
 
     async fn restart(&mut self, node: usize) {
         self.note(&format!("{} restarts", NAMES[node]));
+        let leases = self.accounts.iter_mut().flat_map(|account| &mut account.leases);
+        leases.for_each(|lease| lease.is_before_restart |= lease.node == node);
+
         let mut daemon = self.daemons.remove(node);
         daemon.stop().await;
         self.daemons.insert(node, daemon.restart().await);

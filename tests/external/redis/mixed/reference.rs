@@ -58,6 +58,8 @@ pub struct Lease {
     pub node: usize,
     pub cost: i64,
     pub is_before_reset: bool,
+    /// Whether the node that has granted it has restarted since.
+    pub is_before_restart: bool,
 }
 
 /// A key under a limit.

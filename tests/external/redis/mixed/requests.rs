@@ -150,6 +150,12 @@ impl Trial {
         account.limit == METERED && self.layout == Layout::Fallback && self.phase == Phase::Redis
     }
 
+    /// Whether a settlement that gives back more than the key has used may wait for the report of its grant. The node
+    /// can't tell that a refund has already given those tokens back, so the settlement then cancels later grants.
+    fn may_await_grant(&self, account: &Account, lease: &Lease) -> bool {
+        self.layout != Layout::OnlyRedis && (account.limit == METERED || lease.is_before_restart)
+    }
+
     fn is_whole(&self) -> bool {
         self.layout != Layout::Fallback || self.phase == Phase::Peers
     }
@@ -206,7 +212,8 @@ impl Trial {
             let mut body = account.body(cost);
             self.allow_for_search(&mut body, cost <= account.left());
             let response = post(&self.daemons[node], "leases", body).await?;
-            let lease = |id: &str| Lease { id: id.to_owned(), node, cost, is_before_reset: false };
+            let lease =
+                |id: &str| Lease { id: id.to_owned(), node, cost, is_before_reset: false, is_before_restart: false };
             account.leases.extend(response["lease"].as_str().map(lease));
             return self.compare_check(account, cost, &response);
         }
@@ -219,7 +226,7 @@ impl Trial {
         }
         let (lease, daemon) = (account.leases.remove(0), &self.daemons[at]);
         let cost = if cost == 1 { 0 } else { cost };
-        let cost = if self.may_refund_twice(account) { cost.max(lease.cost - account.used) } else { cost };
+        let cost = if self.may_await_grant(account, &lease) { cost.max(lease.cost - account.used) } else { cost };
         account.history.push(format!("Settle {} as {cost} at {}", lease.cost, daemon.name));
         account.settle(&lease, cost);
         let response = match cost {
