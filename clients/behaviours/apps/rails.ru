@@ -1,8 +1,11 @@
-# A Rails application with Rack::Attack, for test_frameworks.py.
+# frozen_string_literal: true
+
+# A Rails application with Rack::Attack, for test_rack_attack.py.
 require "rails"
 require "action_controller/railtie"
 require "rack/attack"
-require_relative "spillgate_throttles"
+require "spillgate/rack_attack"
+require_relative "shared"
 
 class Shop < Rails::Application
   config.eager_load = false
@@ -21,10 +24,13 @@ class Rack::Attack
   end
 
   throttle("conditional", limit: 3, period: PERIOD) { |request| request.key_at("/conditional") }
-  throttle("logins:by/email", limit: 3, period: PERIOD) { |request| request.key_at("/login") }
-  throttle("flood", limit: 20, period: PERIOD) { |request| request.key_at("/flood") }
+  throttle("logins:by/email", limit: 3, period: PERIOD, accuracy: :strict) { |request| request.key_at("/login") }
+  throttle("flood", limit: 20, period: PERIOD, accuracy: :strict) { |request| request.key_at("/flood") }
   throttle("zero", limit: 0, period: PERIOD) { |request| request.key_at("/zero") }
   throttle("brief", limit: 1, period: 1) { |request| request.key_at("/brief") }
+
+  until_the_end = ->(_) { PERIOD.to_i - Time.now.to_i }
+  throttle("countdown", limit: 3, period: until_the_end) { |request| request.key_at("/countdown") }
 
   by_plan = ->(request) { request.get_header("HTTP_X_PLAN") ? 4 : 2 }
   throttle("named", limit: by_plan, period: ->(_) { PERIOD }) { |request| request.key_at("/named") }

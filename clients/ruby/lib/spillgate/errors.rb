@@ -1,0 +1,29 @@
+# frozen_string_literal: true
+
+module Spillgate
+  # What a call raises if it has no result.
+  class Error < StandardError; end
+
+  # No node has decided the call.
+  class Unavailable < Error; end
+
+  # A node has rejected the call, or the address belongs to another server.
+  class Rejected < Error; end
+
+  # An attempt without a response, or with a status of 500 or more.
+  class Failure < StandardError
+    def initialize(message, may_have_counted:, timed_out: false)
+      super(message)
+      @may_have_counted = may_have_counted
+      @timed_out = timed_out
+    end
+
+    def may_have_counted? = @may_have_counted
+    def timed_out? = @timed_out
+  end
+
+  # An attempt has reached its deadline.
+  class TimedOut < IOError; end
+
+  private_constant :Failure, :TimedOut
+end
