@@ -1,0 +1,98 @@
+package io.github.spillgate;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.net.URLDecoder;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
+
+/** Finds the addresses and their access tokens in the options and in the environment. */
+final class Addresses {
+    private static final Pattern ONE_ADDRESS = Pattern.compile("[^\\s,;]+");
+    // An access token may have slashes, so URI can't find it.
+    private static final Pattern WITH_TOKEN = Pattern.compile("(\\w+://|)(?:[^:]*:)?(.*)@(.*)");
+
+    private Addresses() {}
+
+    /** Returns the nodes in order of preference. */
+    static List<Endpoint> endpoints(String urls, String token, SSLContext tls, Map<String, String> environment) {
+        List<String> several = split(environment.getOrDefault("SPILLGATE_URLS", ""));
+        List<String> single = split(environment.getOrDefault("SPILLGATE_URL", ""));
+        List<String> local = List.of("http://127.0.0.1:8470");
+        List<String> addresses =
+                Stream.of(split(urls), several, single).filter(list -> !list.isEmpty()).findFirst().orElse(local);
+
+        String sharedToken = token.isEmpty() ? tokenIn(addresses) : token;
+        String defaultToken = sharedToken.isEmpty() ? environment.getOrDefault("SPILLGATE_TOKEN", "") : sharedToken;
+
+        var endpoints = new ArrayList<Endpoint>();
+        for (String address : addresses) {
+            boolean isDefault = several.contains(address) || single.contains(address) || local.contains(address);
+            String name = WITH_TOKEN.matcher(address).replaceFirst("$1$3");
+            validate(name, tls != null);
+            endpoints.add(new Endpoint(name, firstToken(isDefault ? defaultToken : sharedToken), tls));
+        }
+        return endpoints;
+    }
+
+    private static List<String> split(String list) {
+        return ONE_ADDRESS.matcher(list).results().map(address -> address.group().replaceAll("/+$", "")).toList();
+    }
+
+    /** Returns the access token of the first address like http://:TOKEN@host. */
+    private static String tokenIn(List<String> addresses) {
+        for (String address : addresses) {
+            Matcher parts = WITH_TOKEN.matcher(address);
+            if (parts.matches() && !parts.group(2).isEmpty()) {
+                return unescape(parts.group(2));
+            }
+        }
+        return "";
+    }
+
+    private static String unescape(String token) {
+        try {
+            return URLDecoder.decode(token.replace("+", "%2B"), UTF_8);
+        } catch (IllegalArgumentException notEscaped) {
+            return token;
+        }
+    }
+
+    /** Returns the first line of a token file's text. */
+    private static String firstToken(String text) {
+        String token = text.replace("\ufeff", "").strip().lines().findFirst().orElse("").strip();
+        if (!token.matches("[ -~]*")) {
+            throw new IllegalArgumentException("spillgate: the access token must be printable ASCII");
+        }
+        return token;
+    }
+
+    private static void validate(String name, boolean hasTls) {
+        String subject = "spillgate: the address \"" + name + "\" ";
+        if (name.startsWith("unix:")) {
+            throw new IllegalArgumentException(subject + "is a Unix socket, which Java's HTTP client can't use");
+        }
+        if (!isWeb(name)) {
+            throw new IllegalArgumentException(subject + "must be like http://host:port, with no _ in the host");
+        }
+        if (hasTls && !name.startsWith("https://")) {
+            throw new IllegalArgumentException(subject + "must begin with https://, because TLS is set");
+        }
+    }
+
+    private static boolean isWeb(String name) {
+        try {
+            var uri = new URI(name);
+            return name.matches("https?://.*") && uri.getHost() != null && uri.getPort() <= 65_535;
+        } catch (URISyntaxException malformed) {
+            return false;
+        }
+    }
+}

@@ -1,0 +1,106 @@
+package io.github.spillgate;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.io.IOException;
+import java.net.ConnectException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+
+/** The program in the environment variable SPILLGATE, as a single node on a free port. */
+final class Daemon {
+    private static final String LIMITS = """
+            [[limit]]
+            name = "api"
+            rate = "3/365d"
+            plan = [{ name = "gold", rate = "30/365d" }]
+
+            [[limit]]
+            name = "paced"
+            rate = "5/s"
+            burst = 100
+            algorithm = "leaky-bucket"
+            """;
+
+    final String url;
+    private final int port;
+    private final Path folder;
+    private Process process;
+
+    Daemon(Path folder) throws IOException {
+        try (var free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            port = free.getLocalPort();
+        }
+        this.url = "http://127.0.0.1:" + port;
+        this.folder = folder;
+    }
+
+    /** The daemon requires the access token, unless that is empty. */
+    Daemon start(String token) throws Exception {
+        String config = "[http]\nlisten = '127.0.0.1:" + port + "'\n";
+        if (!token.isEmpty()) {
+            config += "token_file = '" + write(token) + "'\n";
+        }
+
+        var command = new ProcessBuilder(System.getenv("SPILLGATE"), "serve", "--config", write(config + LIMITS));
+        command.environment().clear();
+        command.environment().put("SPILLGATE_LOG", "error");
+        process = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
+
+        Fixture.until(this::listens);
+        return this;
+    }
+
+    void kill() throws InterruptedException {
+        if (process != null) {
+            process.destroyForcibly().waitFor();
+        }
+    }
+
+    void hang() throws Exception {
+        shell("kill -STOP $0; while grep -h ^State /proc/$0/task/*/status | grep -qv stopped; do :; done");
+    }
+
+    void resume() throws Exception {
+        shell("kill -CONT $0");
+    }
+
+    void drain(String method) throws Exception {
+        var request = HttpRequest.newBuilder(URI.create(url + "/v1/drain")).version(HttpClient.Version.HTTP_1_1);
+        request.method(method, HttpRequest.BodyPublishers.noBody());
+
+        var response = HttpClient.newHttpClient().send(request.build(), HttpResponse.BodyHandlers.discarding());
+        assertEquals(200, response.statusCode());
+    }
+
+    /** How many tokens a key has used at this node, under the limit api. */
+    long used(String key) {
+        Decision decision = Fixture.options(url).build().check(Fixture.api(key).withCost(0));
+        assertEquals(3, decision.capacity());
+        return decision.capacity() - decision.remaining();
+    }
+
+    private boolean listens() throws IOException {
+        try {
+            new Socket("127.0.0.1", port).close();
+            return true;
+        } catch (ConnectException notYet) {
+            return false;
+        }
+    }
+
+    private String write(String text) throws IOException {
+        return Files.writeString(Files.createTempFile(folder, "file", ".toml"), text).toString();
+    }
+
+    private void shell(String script) throws Exception {
+        assertEquals(0, new ProcessBuilder("sh", "-ec", script, Long.toString(process.pid())).start().waitFor());
+    }
+}
