@@ -1,0 +1,68 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Internal;
+
+/** Sends HTTP requests to one address. */
+final class Endpoint
+{
+    private const WEB_ADDRESS = '~^(https?)://(([\w.-]+|\[[\da-f:.]+])(?::(\d{1,5}))?)(/[^?#]*)?$~i';
+
+    private string $socket;
+    private string $host = 'localhost';
+    private string $basePath = '';
+    private array $context = [];
+
+    /** @param string $name The address, without an access token. */
+    public function __construct(
+        public readonly string $name,
+        #[\SensitiveParameter] private readonly string $token,
+        #[\SensitiveParameter] ?array $tls,
+    ) {
+        $isSecure = stripos($name, 'https://') === 0;
+        if ($tls !== null && !$isSecure) {
+            $this->reject('must begin with https://, because TLS is set');
+        }
+
+        if (preg_match('~^unix:(?://)?(/.+)$~', $name, $parts)) {
+            $this->socket = "unix://$parts[1]";
+            return;
+        }
+
+        if (!preg_match(self::WEB_ADDRESS, $name, $parts, PREG_UNMATCHED_AS_NULL) || $parts[4] > 65535) {
+            $this->reject('must be like http://host:port or unix:/path');
+        }
+        [, , $this->host, $hostName, $port, $basePath] = $parts;
+        $this->basePath = $basePath ?? '';
+        $this->socket = $isSecure ? "tls://$hostName:" . ($port ?? 443) : "tcp://$hostName:" . ($port ?? 80);
+
+        if ($isSecure) {
+            $this->context['ssl'] = ($tls ?? []) + ['peer_name' => trim($hostName, '[]')];
+        }
+    }
+
+    /**
+     * @param int $epoch Connections from another epoch are not used again.
+     * @throws Failure if there is no response, or one with a status of 500 or more
+     */
+    public function send(string $method, string $path, string $body, float $timeout, int $epoch): Response
+    {
+        $request = "$method $this->basePath$path HTTP/1.1\r\nHost: $this->host\r\n"
+            . ($this->token === '' ? '' : "Authorization: Bearer $this->token\r\n")
+            . "Content-Type: application/json\r\nContent-Length: " . strlen($body) . "\r\n\r\n$body";
+
+        $connection = new Connection($this->socket, $this->context, $timeout, $epoch);
+        $response = $connection->exchange($request, fn () => new Response($this->name, $connection));
+
+        if ($response->status >= 500) {
+            throw new Failure($response->problem(), mayHaveCounted: ($response->json['taken'] ?? true) !== false);
+        }
+        return $response;
+    }
+
+    private function reject(string $rule): never
+    {
+        throw new \InvalidArgumentException("spillgate: the address \"$this->name\" $rule");
+    }
+}

@@ -1,0 +1,18 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Internal;
+
+/** A request without a response, or with a status of 500 or more. */
+final class Failure extends \Exception
+{
+    /** @param bool $mayHaveCounted False if the request can go to another node. */
+    public function __construct(
+        string $cause,
+        public readonly bool $mayHaveCounted,
+        public readonly bool $timedOut = false,
+    ) {
+        parent::__construct($cause);
+    }
+}

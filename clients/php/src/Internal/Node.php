@@ -1,0 +1,106 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Internal;
+
+/** An endpoint with a circuit breaker that all workers share. After a failure, only its /readyz brings it back. */
+final class Node
+{
+    public const UP = 0;
+    /** The node fails quickly, for example because it refuses connections or drains. */
+    public const DOWN = 1;
+    /** The node lets requests time out. */
+    public const SILENT = 2;
+
+    private const PROBE_INTERVAL_MS = 1000;
+    private const PROBE_WAIT = 0.1;
+    /** One of so many probes may take the whole timeout, so that a distant node can come back too. */
+    private const LONG_PROBE_EVERY = 5;
+
+    public readonly string $name;
+
+    public function __construct(
+        private readonly Endpoint $endpoint,
+        private readonly float $timeout,
+        private readonly Memory $memory,
+        private readonly OutageLog $log,
+    ) {
+        $this->name = $endpoint->name;
+    }
+
+    /** Returns the node's state. If a probe is due, it first makes one. */
+    public function probedState(): int
+    {
+        $state = $this->memory->get("state $this->name");
+        if ($state === self::UP || !$this->memory->claim("probed $this->name", self::PROBE_INTERVAL_MS)) {
+            return $state;
+        }
+
+        $earlierProbes = $this->memory->update("probes $this->name", fn ($count) => $count + 1);
+        $isLong = ($earlierProbes + 1) % self::LONG_PROBE_EVERY === 0;
+        $failure = $this->probe($isLong ? $this->timeout : self::PROBE_WAIT);
+
+        if ($failure === null) {
+            if ($this->memory->update("state $this->name", fn () => self::UP) !== self::UP) {
+                $this->log->back($this->name);
+            }
+            return self::UP;
+        }
+
+        // a short probe can't tell a hang from a distance
+        $next = $failure->timedOut && !$isLong ? $state : self::stateAfter($failure);
+        $this->memory->update("state $this->name", fn ($current) => $current === self::UP ? self::UP : $next);
+        return $next;
+    }
+
+    /** @throws Failure */
+    public function post(string $path, string $body): Response
+    {
+        try {
+            return $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch());
+        } catch (Failure $failure) {
+            // Otherwise one key that waits for far peers would let all other keys pass uncounted.
+            $wasOnlySlow = $failure->timedOut && $this->probe(self::PROBE_WAIT) === null;
+            if (!$wasOnlySlow) {
+                $this->leave($failure);
+            }
+            throw $failure;
+        }
+    }
+
+    public function reportRejection(string $rejection): void
+    {
+        $this->log->rarely("rejected $this->name", "$rejection; the next address is asked instead");
+    }
+
+    private function leave(Failure $failure): void
+    {
+        if ($this->memory->update("state $this->name", fn () => self::stateAfter($failure)) === self::UP) {
+            $this->memory->claim("probed $this->name", 0);
+            $this->memory->update("probes $this->name", fn () => 0);
+            $this->log->left($this->name, $failure->getMessage());
+        }
+    }
+
+    private function probe(float $timeout): ?Failure
+    {
+        try {
+            $this->endpoint->send('GET', '/readyz', '', $timeout, $this->epoch());
+            return null;
+        } catch (Failure $failure) {
+            return $failure;
+        }
+    }
+
+    /** Changes with each outage. If the node's machine was gone, nothing else closes the other workers' connections. */
+    private function epoch(): int
+    {
+        return $this->memory->get("probed $this->name");
+    }
+
+    private static function stateAfter(Failure $failure): int
+    {
+        return $failure->timedOut ? self::SILENT : self::DOWN;
+    }
+}

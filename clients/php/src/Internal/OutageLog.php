@@ -1,0 +1,67 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Internal;
+
+use Psr\Log\LoggerInterface;
+use Spillgate\Policy;
+
+/** Reports an outage in a few lines, however many requests and workers it affects. */
+final class OutageLog
+{
+    private const INTERVAL_MS = 60_000;
+
+    public function __construct(
+        private readonly Memory $memory,
+        private readonly ?LoggerInterface $logger,
+        private readonly Policy $policy = Policy::Allow,
+    ) {
+    }
+
+    public function left(string $address, string $cause): void
+    {
+        $this->write('error', "spillgate is unavailable at $address: $cause");
+    }
+
+    public function back(string $address): void
+    {
+        $this->report();
+        $this->write('warning', "spillgate is back at $address");
+    }
+
+    /** Counts a check that no node has decided. */
+    public function undecided(): void
+    {
+        $this->memory->update('unreported', fn ($count) => $count + 1);
+        if ($this->memory->claim('reported', self::INTERVAL_MS)) {
+            $this->report();
+        }
+    }
+
+    /** Writes at most one line a minute on a topic. */
+    public function rarely(string $topic, string $line): void
+    {
+        if ($this->memory->claim($topic, self::INTERVAL_MS)) {
+            $this->write('error', $line);
+        }
+    }
+
+    private function report(): void
+    {
+        $count = $this->memory->update('unreported', fn () => 0);
+        $outcome = match ($this->policy) {
+            Policy::Allow => 'passed uncounted',
+            Policy::Deny => 'were denied',
+            Policy::Fail => 'failed',
+        };
+        if ($count > 0) {
+            $this->write('error', "requests that $outcome, because spillgate did not decide them: $count");
+        }
+    }
+
+    private function write(string $level, string $line): void
+    {
+        $this->logger ? $this->logger->log($level, $line) : error_log($line);
+    }
+}

@@ -1,0 +1,57 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Laravel;
+
+use Illuminate\Cache\RateLimiter;
+use Illuminate\Routing\Middleware\{ThrottleRequests, ThrottleRequestsWithRedis};
+use Illuminate\Support\Facades\Facade;
+use Illuminate\Support\ServiceProvider;
+use Spillgate\{Client, Policy};
+
+/** Lets spillgate decide for the middleware `throttle`, and puts a client into the container. */
+final class SpillgateServiceProvider extends ServiceProvider
+{
+    public function register(): void
+    {
+        if (!$this->app->configurationIsCached()) {
+            $this->copyEnvironment();
+        }
+        $this->app->singleton(Client::class, fn () => self::client(config('services.spillgate') ?? []));
+
+        $this->app->extend(RateLimiter::class, fn (RateLimiter $original) => new Limiter($original));
+        Facade::clearResolvedInstance(RateLimiter::class);
+
+        $this->app->bind(ThrottleRequests::class, Throttle::class);
+        $this->app->bind(ThrottleRequestsWithRedis::class, Throttle::class);
+    }
+
+    /** `config:cache` then stores the values. After it, Laravel no longer reads the file .env. */
+    private function copyEnvironment(): void
+    {
+        $config = $this->app['config'];
+        $url = $config->get('services.spillgate.url');
+        $single = env('SPILLGATE_URL');
+
+        // A line `'url' => env('SPILLGATE_URL')` must not hide SPILLGATE_URLS.
+        if (!$url || $url === $single) {
+            $token = $config->get('services.spillgate.token') ?: env('SPILLGATE_TOKEN');
+            $config->set('services.spillgate.url', env('SPILLGATE_URLS') ?: $single);
+            $config->set('services.spillgate.token', $token);
+        }
+    }
+
+    private static function client(#[\SensitiveParameter] array $options): Client
+    {
+        return new Client(
+            url: $options['url'] ?? null,
+            token: $options['token'] ?? null,
+            timeout: (float) ($options['timeout'] ?? 1),
+            prefix: $options['prefix'] ?? '',
+            tls: $options['tls'] ?? null,
+            unavailable: Policy::from($options['unavailable'] ?? 'allow'),
+            logger: app('log'),
+        );
+    }
+}

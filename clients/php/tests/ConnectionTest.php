@@ -1,0 +1,126 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Spillgate\Tests;
+
+final class ConnectionTest extends TestCase
+{
+    private const DENIAL = '{"allowed":false,"capacity":3,"remaining":0,"retry_after_ms":1,"reset_after_ms":1,'
+        . '"delay_ms":0,"reason":"over_limit"}';
+
+    public function testAConnectionThatTheNodeHasClosedCostsNoRequest(): void
+    {
+        foreach (self::transports() as [$node, $more, $url, $tls]) {
+            $client = $this->client([$url], tls: $tls);
+
+            foreach (range(1, 2) as $run) {
+                self::start($node, $more, $url);
+                self::assertSame(3, self::allowed($client, 'ann', 4), $url);
+                $node->kill();
+            }
+        }
+        self::assertSame('', $this->log->text);
+    }
+
+    public function testAForkedWorkerHasItsOwnConnection(): void
+    {
+        foreach (self::transports() as [$node, $more, $url, $tls]) {
+            self::start($node, $more, $url);
+            $options = var_export(['url' => $url, 'tls' => $tls, 'timeout' => self::PATIENT], true);
+
+            // each process recognizes its own decisions by their capacity
+            $output = self::php(<<<PHP
+                \$client = new Spillgate\Client(...$options);
+                \$client->check('api', 'ann');
+                \$capacity = pcntl_fork() ? 10 : 20;
+                \$limit = ['name' => "own\$capacity", 'rate' => "\$capacity/h"];
+                \$own = array_filter(range(1, 300), fn () => \$client->check(\$limit, 'ann')->capacity === \$capacity);
+                echo count(\$own) . ' ';
+                \$capacity === 10 ? pcntl_wait(\$status) : exit;
+                echo \$client->check('api', 'ann')->remaining;
+                PHP);
+
+            self::assertSame('300 300 1', $output, $url);
+        }
+    }
+
+    public function testTheResponseToARequestThatHasDiedIsNotReadAsTheNextOne(): void
+    {
+        $node = self::daemon();
+
+        // `exit` skips all `finally`, as a fatal error does. The node holds the response until a token is back.
+        $output = self::php(<<<PHP
+            \$client = new Spillgate\Client('$node->url', timeout: 20);
+            register_shutdown_function(fn () => print(\$client->check('api', 'ann')->capacity));
+
+            \$limit = ['name' => 'slow', 'rate' => '1/s'];
+            \$client->check(\$limit, 'ann');
+            \$body = json_encode(['limit' => \$limit, 'key' => 'ann', 'wait_ms' => 5000]);
+            \$head = "POST /v1/check HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
+            \$request = \$head . 'Content-Length: ' . strlen(\$body) . "\r\n\r\n\$body";
+            (new Spillgate\Internal\Connection('tcp://$node->address', [], 20, 0))->exchange(\$request, fn () => exit);
+            PHP);
+
+        self::assertSame('3', $output);
+    }
+
+    public function testOtherSettingsForTlsGetAnotherConnection(): void
+    {
+        [$node, $more, $url, $tls] = self::transports()['tls'];
+        $node->start(more: $more);
+
+        self::assertNull($this->client([$url], tls: $tls)->check('api', 'ann')->reason);
+        self::assertSame('unavailable', $this->client([$url])->check('api', 'ann')->reason);
+        self::assertSame(1, $this->log->count('certificate verify failed'));
+    }
+
+    public function testANodeWithTlsThatHangsIsLeft(): void
+    {
+        [$node, $more, $url, $tls] = self::transports()['tls'];
+        $node->start(more: $more);
+        $this->client([$url], tls: $tls)->check('api', 'ann');
+        $node->hang();
+
+        // The first client waits for a response, and the second for a handshake.
+        foreach ([0.2, 0.3] as $timeout) {
+            $decision = $this->client([$url], tls: $tls, timeout: $timeout)->check('api', 'ann');
+
+            self::assertSame('unavailable', $decision->reason);
+            self::assertSame(1, $this->log->count("$url: no response within $timeout s"), $this->log->text);
+        }
+    }
+
+    public function testAProxyMaySendChunks(): void
+    {
+        $chunks = array_map(fn ($part) => dechex(strlen($part)) . "\r\n$part\r\n", str_split(self::DENIAL, 50));
+        $response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" . implode($chunks) . "0\r\n\r\n";
+
+        self::assertSame(0, self::allowed($this->client([(new Server())->mock($response, 'keep')]), 'ann', 3));
+    }
+
+    /** Returns for each a server, its lines for [http], its address, and the client's option `tls`. */
+    private static function transports(): array
+    {
+        [$plain, $secure] = [new Server(), new Server()];
+        [$certificate, $key] = [Server::file(''), Server::file('')];
+        $socket = Server::file('') . '.sock';
+        exec('openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node'
+            . " -addext subjectAltName=IP:127.0.0.1 -out $certificate -keyout $key 2>&1");
+
+        $tls = "tls = { cert = '$certificate', key = '$key' }";
+        return [
+            'tcp' => [$plain, '', $plain->url, null],
+            'unix' => [new Server(), "unix = '$socket'", "unix:$socket", null],
+            'tls' => [$secure, $tls, "https://$secure->address", ['cafile' => $certificate]],
+        ];
+    }
+
+    private static function start(Server $node, string $more, string $url): void
+    {
+        $node->start(more: $more);
+        if (str_starts_with($url, 'unix:')) {
+            self::until('the socket listens', fn () => @stream_socket_client('unix://' . substr($url, 5)));
+        }
+    }
+}
