@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require "minitest/mock"
 require "timeout"
 require_relative "helper"
 
@@ -70,6 +71,16 @@ class ConnectionsTest < Minitest::Test
     threads = Array.new(8) { |number| Thread.new { allowed(client, number, 20) } }
 
     assert_equal [3] * 8, threads.map(&:value)
+  end
+
+  def test_time_that_other_threads_take_does_not_make_a_node_seem_to_hang
+    url = serve { |socket| sleep(0.01) && socket.write("HTTP/1.1 200 OK\r\ncontent-length: #{GRANT.size}\r\n\r\n#{GRANT}") }
+    time = 0
+
+    # On a busy machine, the server itself can miss the short wait.
+    wait_until("a decision, although each step has lost the whole timeout") do
+      Process.stub(:clock_gettime, ->(_clock) { time += PATIENT }) { client_of(url).check("api", "ann").remaining }
+    end
   end
 
   def test_a_fork_leaves_the_parents_tls_connection_alone

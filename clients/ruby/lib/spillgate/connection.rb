@@ -1,10 +1,8 @@
 # frozen_string_literal: true
 
-require "io/wait"
 require "openssl"
 require "strscan"
 require_relative "clock"
-require_relative "errors"
 
 module Spillgate
   # HTTP/1.1 on one socket. Net::HTTP has no deadline for a whole request, and does not say whether it has written one.
@@ -15,7 +13,6 @@ module Spillgate
 
     def initialize(socket)
       @socket = socket
-      @piece = "".b
     end
 
     # Sends a request, and returns the response's status, headers and body.
@@ -45,7 +42,7 @@ module Spillgate
 
     def write(text)
       until text.empty?
-        written = when_ready { @socket.write_nonblock(text, exception: false) }
+        written = @deadline.when_ready(@socket) { @socket.write_nonblock(text, exception: false) }
         text = text.byteslice(written..)
       end
     end
@@ -100,16 +97,8 @@ module Spillgate
     def receive
       raise IOError, "the response is too long" if @input.string.bytesize > LONGEST_RESPONSE
 
-      when_ready { @socket.read_nonblock(16_384, @piece, exception: false) } && (@input << @piece)
-    end
-
-    # Repeats the block while it returns :wait_readable or :wait_writable.
-    def when_ready
-      while (result = yield).is_a?(Symbol)
-        left = Clock.left_until(@deadline)
-        raise TimedOut unless left.positive? && @socket.to_io.public_send(result, left)
-      end
-      result
+      piece = @deadline.when_ready(@socket) { @socket.read_nonblock(16_384, exception: false) }
+      @input << piece if piece
     end
   end
 

@@ -3,7 +3,6 @@
 require "openssl"
 require "socket"
 require "uri"
-require_relative "clock"
 require_relative "errors"
 
 module Spillgate
@@ -23,19 +22,12 @@ module Spillgate
     # What stands before the path of each request.
     def base_path = unix? ? "" : @uri.path
 
-    # It takes a thread, because nothing else bounds the lookup of a host's name before Ruby 3.3.
     def open(deadline)
-      thread = Thread.new do
-        connect
-      rescue StandardError => e
-        e
-      end
-      raise TimedOut unless thread.join(Clock.left_until(deadline))
-      raise thread.value if thread.value.is_a?(StandardError)
+      return Addrinfo.unix(@uri.path).connect(timeout: deadline.next_wait) if unix?
 
-      thread.value
-    ensure
-      thread&.kill
+      socket = connect(look_up(deadline), deadline)
+      socket.setsockopt(:TCP, :NODELAY, true)
+      secure? ? shake_hands(socket, deadline) : socket
     end
 
     private
@@ -59,18 +51,31 @@ module Spillgate
       raise ArgumentError, "the option tls is wrong: #{e.message}"
     end
 
-    def connect
-      return Socket.unix(@uri.path) if unix?
+    # It takes a thread, because nothing else bounds a lookup before Ruby 3.3.
+    def look_up(deadline)
+      begun = Queue.new
+      thread = Thread.new do
+        begun.close
+        Addrinfo.getaddrinfo(@uri.hostname, @uri.port, nil, :STREAM)
+      rescue StandardError => e
+        e
+      end
 
-      socket = Socket.tcp(@uri.hostname, @uri.port)
-      socket.setsockopt(:TCP, :NODELAY, true)
-      secure? ? shake_hands(socket) : socket
+      begun.pop
+      thread.join(deadline.next_wait) or raise TimedOut
+      thread.value.is_a?(Array) ? thread.value : raise(thread.value)
     end
 
-    def shake_hands(socket)
+    def connect(targets, deadline)
+      targets.first.connect(timeout: deadline.next_wait)
+    rescue SystemCallError
+      targets.one? ? raise : connect(targets.drop(1), deadline)
+    end
+
+    def shake_hands(socket, deadline)
       session = OpenSSL::SSL::SSLSocket.new(socket, @context)
       session.hostname = @uri.hostname
-      connected = session.connect
+      connected = deadline.when_ready(session) { session.connect_nonblock(exception: false) }
     ensure
       socket.close unless connected
     end

@@ -1,13 +1,16 @@
 # frozen_string_literal: true
 
-require_relative "clock"
 require_relative "connection"
+require_relative "deadline"
 require_relative "errors"
 require_relative "response"
 
 module Spillgate
   # Sends HTTP requests to one address, over connections that it keeps open.
   class Endpoint
+    # Ruby 3.1 has no IO::TimeoutError.
+    TIMEOUTS = [TimedOut, Errno::ETIMEDOUT, (IO::TimeoutError if defined?(IO::TimeoutError))].compact.freeze
+
     # The address for messages. It has no access token.
     attr_reader :name
 
@@ -39,13 +42,13 @@ module Spillgate
     private
 
     def exchange(text, timeout)
-      deadline = Clock.now + timeout
+      deadline = Deadline.new(timeout)
       connection = idle_connection || Connection.new(@dialer.open(deadline))
 
       response = Response.new(name, *connection.exchange(text, deadline))
       with_idle { |idle| idle.push(connection) }
       response
-    rescue TimedOut
+    rescue *TIMEOUTS
       raise Failure.new("no response within #{timeout} s", may_have_counted: !connection.nil?, timed_out: true)
     rescue *Connection::ERRORS => e
       raise Failure.new(e.message, may_have_counted: !connection.nil?)
