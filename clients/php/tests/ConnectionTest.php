@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Spillgate\Tests;
 
+use Spillgate\Internal\{Connection, Response};
+
 final class ConnectionTest extends TestCase
 {
     private const DENIAL = '{"allowed":false,"capacity":3,"remaining":0,"retry_after_ms":1,"reset_after_ms":1,'
@@ -29,7 +31,8 @@ final class ConnectionTest extends TestCase
             self::start($node, $more, $url);
             $options = var_export(['url' => $url, 'tls' => $tls, 'timeout' => self::PATIENT], true);
 
-            // each process recognizes its own decisions by their capacity
+            // Each process recognizes its own decisions by their capacity. The child ends without PHP's cleanup,
+            // which would close the parent's TLS session at a moment that the test can't choose.
             $output = self::php(<<<PHP
                 \$client = new Spillgate\Client(...$options);
                 \$client->check('api', 'ann');
@@ -37,7 +40,7 @@ final class ConnectionTest extends TestCase
                 \$limit = ['name' => "own\$capacity", 'rate' => "\$capacity/h"];
                 \$own = array_filter(range(1, 300), fn () => \$client->check(\$limit, 'ann')->capacity === \$capacity);
                 echo count(\$own) . ' ';
-                \$capacity === 10 ? pcntl_wait(\$status) : exit;
+                \$capacity === 10 ? pcntl_wait(\$status) : pcntl_exec('/bin/true');
                 echo \$client->check('api', 'ann')->remaining;
                 PHP);
 
@@ -63,6 +66,27 @@ final class ConnectionTest extends TestCase
             PHP);
 
         self::assertSame('3', $output);
+    }
+
+    public function testAConnectionIsReplacedAfterAnOutageAndAfterAResponseThatNobodyAskedFor(): void
+    {
+        $address = 'tcp://' . (new Server())->address;
+        $server = stream_socket_server($address);
+        $accepted = [];
+        $connectionsAfterExchange = function (int $epoch) use ($address, $server, &$accepted): int {
+            $connection = new Connection($address, [], self::PATIENT, $epoch);
+            $connection->exchange('request', function () use ($server, &$accepted, $connection): Response {
+                $accepted = array_filter([...$accepted, @stream_socket_accept($server, 0.1)]);
+                fwrite(end($accepted), "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
+                return new Response('mock', $connection);
+            });
+            return count($accepted);
+        };
+
+        self::assertSame([1, 1, 2], array_map($connectionsAfterExchange, [0, 0, 1]));
+
+        fwrite(end($accepted), "HTTP/1.1 408 Request Timeout\r\n\r\n");
+        self::assertSame(3, $connectionsAfterExchange(1));
     }
 
     public function testOtherSettingsForTlsGetAnotherConnection(): void
