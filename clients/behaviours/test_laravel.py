@@ -1,0 +1,148 @@
+"""Tests the package for PHP in Laravel, against Laravel's own store."""
+
+import hashlib
+import json
+import shlex
+import unittest
+from contextlib import ExitStack
+from dataclasses import replace
+
+import in_php
+from application import Application, on_page
+from frameworks import PASSWORD, Framework, get, statuses
+from servers import TOKEN, daemon, request, until
+from test_packages import logged
+
+LARAVEL = in_php.laravel("laravel-throttles.php")
+OLD_SETTINGS = "'url' => env('SPILLGATE_URL'), 'token' => env('SPILLGATE_TOKEN'),"
+LOST_RESET = "RateLimiter::clear has not reset the count of throttle: "
+
+
+def ask(app, path, body=None):
+    response = request(app.daemon_ports["http"], path, "POST" if body else "GET", body and json.dumps(body))
+    return json.loads(response.body)
+
+
+def with_settings(lines):
+    return {"'spillgate' => [": f"'spillgate' => [{lines}"}
+
+
+class Laravel(Framework, unittest.TestCase):
+    integration = LARAVEL
+    without_spillgate = {'"extra": {}': '"extra": {"laravel": {"dont-discover": ["spillgate/spillgate"]}}'}
+    limit = "laravel:conditional"
+
+    def start(self, *variations, edits=None, **changes):
+        stack = self.enterContext(ExitStack())
+        return Application(replace(LARAVEL, **changes), stack, "long timeout", *variations, edits=edits)
+
+    def test_a_throttle_with_numbers(self):
+        self.assert_as_with_own_store("/numbers", "ann", [200, 200, 429])
+        self.assert_at_all_nodes("/numbers", "ann", 429)
+
+    def test_the_middleware_for_redis_asks_spillgate_too(self):
+        self.assertEqual(statuses(self.apps[0], "/redis", 3), [200, 200, 429])
+
+    def test_a_denied_request_counts_under_none_of_several_limits(self):
+        self.assert_as_with_own_store("/several", "ann", [200, 200, 429])
+        self.assertEqual(statuses(self.apps[0], "/several", 2, "bob"), [200, 429])
+
+    def test_two_limits_with_one_key_share_a_count(self):
+        self.assert_as_with_own_store("/twice", "ann", [200, 200, 429])
+        self.assert_as_with_own_store("/backwards", "ann", [200, 200, 429])
+
+    def test_a_minute_and_a_day_with_one_key_allow_a_first_request(self):
+        own, ours = (get(app, "/sms") for app in (self.own, self.apps[0]))
+        self.assertEqual([(one.status, one.headers["x-ratelimit-limit"]) for one in (own, ours)], [(200, "1")] * 2)
+        # this version's own store shows -1
+        self.assertEqual(ours.headers["x-ratelimit-remaining"], "0")
+
+        self.assert_as_with_own_store("/sms", "someone", [429, 429])
+
+    def test_a_limit_can_count_by_the_response(self):
+        with daemon(self.single.daemon_ports, token=TOKEN):
+            for key in ("o'neil & zoë", "x" * 2000, b"\xff"):
+                self.assertEqual(statuses(self.single, "/failures", 3, key, PASSWORD), [200] * 3)
+                self.assertEqual(statuses(self.single, "/failures", 3, key), [401, 401, 429])
+
+                get(self.single, "/forgive", key)
+                self.assertEqual(statuses(self.single, "/failures", 3, key), [401, 401, 429])
+
+        self.assertEqual(statuses(self.single, "/failures", 3), [401] * 3)
+
+    def test_clear_finds_the_limiter_of_a_key_that_is_not_hashed(self):
+        app = self.apps[0]
+        self.assertEqual(statuses(app, "/unhashed", 2, "zoë"), [200, 429])
+
+        get(app, "/forgive", "named:zoë")
+        until("the reset has counted", lambda: get(app, "/unhashed", "zoë").status == 200)
+
+    def test_clear_fails_no_job_and_logs_one_line(self):
+        for settings in ({"token": f"not-{TOKEN}"}, None):
+            with self.subTest(settings), ExitStack() as stack:
+                app = self.start("token")
+                if settings:
+                    stack.enter_context(daemon(app.daemon_ports, **settings))
+
+                self.assertEqual([get(app, "/job").body for _ in range(8)], ["ran"] * 8)
+                self.assertEqual(statuses(app, "/forgive", 2), [200] * 2)
+                self.assertEqual(logged(app, LOST_RESET), 1)
+
+    def test_denials_name_the_limiter_and_each_throttle_has_its_accuracy(self):
+        app = self.single
+        with daemon(app.daemon_ports, token=TOKEN):
+            for path in ("/odd-name", "/resend"):
+                self.assertEqual(statuses(app, path, 2), [200, 429])
+            get(app, "/flood")
+
+            denials = json.dumps(ask(app, "/v1/denials"))
+            accuracies = {limit["name"]: limit["accuracy"] for limit in ask(app, "/v1/inline-limits")["limits"]}
+
+        self.assertIn('"laravel:sign_up___"', denials)
+        self.assertIn('"shop:resend', denials)
+        self.assertEqual(accuracies, {"laravel": "strict", "laravel:flood": "strict", "laravel:sign_up___": "bounded"})
+
+    def test_a_throttle_with_numbers_keeps_the_count_of_the_copied_file(self):
+        app = self.single
+        limit = {"name": "laravel", "rate": "2/3600000ms", "algorithm": "expiring-counter", "accuracy": "strict"}
+        key = "shop:" + hashlib.sha1(b"|127.0.0.1").hexdigest()
+        with daemon(app.daemon_ports, token=TOKEN):
+            ask(app, "/v1/check", {"limit": limit, "key": key})
+            self.assertEqual(statuses(app, "/numbers", 2), [200, 429])
+
+    def test_a_cached_configuration_keeps_the_values_of_the_file_env(self):
+        php = shlex.join(["php", "-n", *in_php.LARAVEL_SETTINGS, "index.php"])
+        variables = f"SPILLGATE_URLS=http://127.0.0.1:8470\nSPILLGATE_TOKEN={TOKEN}\nSPILLGATE_TIMEOUT=20000\n"
+        app = self.start(
+            edits={"clear_env = no": "clear_env = yes"},
+            files=LARAVEL.files | {".env": variables},
+            build=("sh", "-ec", f"{in_php.BUILD} && {php} && rm .env"),
+        )
+        with daemon(app.daemon_ports, token=TOKEN):
+            self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
+
+    def test_the_old_line_in_services_does_not_hide_further_addresses(self):
+        app = self.start("token", "second", edits=with_settings(OLD_SETTINGS))
+        with daemon({"http": app.ports["8480"], "resp": app.ports["8472"]}, token=TOKEN):
+            self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
+
+    def test_an_address_in_services_gets_only_its_own_token(self):
+        address = "'url' => 'http://127.0.0.1:8480',"
+        for lines, expected in ((address, [500] * 3), (f"{address} 'token' => '{TOKEN}',", [200, 200, 429])):
+            app = self.start("token", edits=with_settings(lines))
+            with self.subTest(lines), daemon({"http": app.ports["8480"], "resp": app.ports["8472"]}, token=TOKEN):
+                self.assertEqual(statuses(app, "/numbers", 3), expected)
+
+    def test_a_limit_of_spillgate_counts_by_address_or_by_user(self):
+        app = self.single
+        on_page("php", "RateLimit::class . ':exports,user'")
+        with daemon(app.daemon_ports, "api=2/h", TOKEN, ("--limit", "daily=9/d")):
+            self.assertEqual(statuses(app, "/by-address", 3), [200, 200, 429])
+            self.assertEqual(statuses(app, "/by-user", 3, headers={"x-user": "yes"}), [200, 200, 429])
+            self.assertRegex(get(app, "/by-user").headers["ratelimit"], '^"api";a=0')
+
+            self.assertEqual(statuses(app, "/subclass", 3, "health"), [200] * 3)
+            self.assertEqual(statuses(app, "/subclass", 3), [200, 200, 429])
+
+            for key in ("127.0.0.1", "42"):
+                self.assertFalse(ask(app, "/v1/check", {"limit": "api", "key": key})["allowed"])
