@@ -3,20 +3,18 @@ package io.github.spillgate;
 import com.fasterxml.jackson.core.JsonProcessingException;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.UncheckedIOException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 
 /** Sends each request to the first node that takes it. */
 record Failover(List<Node> nodes, OutageLog log) {
     static final ObjectMapper JSON = new ObjectMapper();
-    private static final Duration WARM_UP_WAIT = Duration.ofSeconds(2);
 
     /** Loads the classes for HTTP and TLS, which could otherwise take up the timeout of the first checks. */
     void warmUp() {
         try {
             for (Node node : nodes) {
-                if (node.readiness(WARM_UP_WAIT) == Node.State.UP) {
+                if (node.warmUp()) {
                     return;
                 }
             }

@@ -7,6 +7,7 @@ final class Node {
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
     /** How long a call waits for /readyz. */
     private static final Duration PROBE_WAIT = Duration.ofMillis(100);
+    private static final Duration WARM_UP_WAIT = Duration.ofSeconds(2);
 
     /** A node that is DOWN fails quickly, for example because it drains. A SILENT one lets requests time out. */
     enum State { UP, DOWN, SILENT }
@@ -47,7 +48,15 @@ final class Node {
         return state;
     }
 
-    State readiness(Duration wait) throws InterruptedException {
+    /** Returns whether the node is ready, without changing its state. */
+    boolean warmUp() throws InterruptedException {
+        State found = readiness(WARM_UP_WAIT);
+        // A node serves checks more slowly on a connection that has asked for /readyz.
+        endpoint.dropConnections();
+        return found == State.UP;
+    }
+
+    private State readiness(Duration wait) throws InterruptedException {
         try {
             endpoint.requireReady(wait);
             return State.UP;
