@@ -89,7 +89,7 @@ pub enum ClientError {
     #[error("address {0:?} is not like {ADDRESS_DEFAULT} or unix:/run/spillgate.sock")]
     Address(String),
     /// The connection could not be opened.
-    #[error("cannot connect to {address}: {cause}; {}", advice(cause))]
+    #[error("cannot connect to {address}: {cause}; {}{}", advice(cause), variable_hint(address))]
     Connect {
         /// The daemon's address.
         address: Address,
@@ -97,7 +97,7 @@ pub enum ClientError {
         cause: String,
     },
     /// The daemon did not respond in time.
-    #[error("{address} did not respond within {} s; is it overloaded, or not spillgate?", within.as_secs())]
+    #[error("{address} did not respond within {} s; is it overloaded, or not spillgate?{}", within.as_secs(), variable_hint(address))]
     Timeout {
         /// The daemon's address.
         address: Address,
@@ -105,7 +105,7 @@ pub enum ClientError {
         within: Duration,
     },
     /// The connection broke, or the response is not one of spillgate's.
-    #[error("{address} does not respond as spillgate does: {reason}")]
+    #[error("{address} does not respond as spillgate does: {reason}{}", variable_hint(address))]
     Exchange {
         /// The daemon's address.
         address: Address,
@@ -146,6 +146,19 @@ fn advice(cause: &str) -> &'static str {
         "a node without [http.tls] has an address with http://"
     } else {
         "is `spillgate serve` running?"
+    }
+}
+
+/// A remark for an error about the default address, if the environment names another address for the client libraries.
+///
+/// The variable's value is left out, because it may have an access token.
+fn variable_hint(address: &Address) -> String {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let variable = ["SPILLGATE_URLS", "SPILLGATE_URL"].into_iter().find(is_set);
+
+    match variable.filter(|_| address.to_string() == ADDRESS_DEFAULT) {
+        Some(name) => format!(" ({name} is set, but the commands ignore it: set SPILLGATE_ADDR, or use --addr)"),
+        None => String::new(),
     }
 }
 
@@ -271,7 +284,7 @@ impl Client {
         {
             return rejection.into();
         }
-        anyhow::Error::from(error).context(self.address.to_string())
+        anyhow::Error::from(error).context(format!("{}{}", self.address, variable_hint(&self.address)))
     }
 
     /// Sends a request with a body of JSON, which may be empty.
