@@ -96,11 +96,11 @@ class Memory(unittest.TestCase):
 
         with daemon(app.daemon_ports) as first:
             stop(first)
-            self.assertEqual([app.get("ann").status for _ in range(2)], [200] * 2)
-            self.assertEqual(logged(app, "no response within 1 s"), 2)
+            self.assertEqual([app.get("bob").status for _ in FIVE_OF_SEVEN], FIVE_OF_SEVEN)
+            self.assertEqual(logged(app, "no response within 0.1 s"), len(FIVE_OF_SEVEN))
 
             first.send_signal(signal.SIGCONT)
-            until("the first node decides", lambda: app.get("ann").headers["ratelimit"])
+            until("the first node decides", lambda: app.get("bob").status == 200)
 
     def test_a_distant_node_with_tls_comes_back(self):
         app = self.start(variations=("long timeout", "tls"))

@@ -53,7 +53,11 @@ final class Failover
     private function candidates(): \Generator
     {
         $down = [];
-        foreach ($this->nodes as $node) {
+        foreach ($this->nodes as $index => $node) {
+            if ($index < count($this->nodes) - 1) {
+                $node->probeIfUnknown();
+            }
+
             $state = $node->probedState();
             if ($state === Node::UP) {
                 yield $node;

@@ -20,6 +20,12 @@ final class Memory
         $this->files = function_exists('apcu_enabled') && apcu_enabled() ? null : new PrivateFiles();
     }
 
+    /** Whether the numbers outlast PHP's request. */
+    public function isShared(): bool
+    {
+        return $this->files?->areUsable() ?? true;
+    }
+
     /** A number is 0 at first. */
     public function get(string $name): int
     {

@@ -29,6 +29,21 @@ final class Node
         $this->name = $endpoint->name;
     }
 
+    /**
+     * Without shared memory, each request begins with no knowledge of a hang. So it first asks /readyz.
+     * A node that fails this probe may only be distant, so it remains the last resort.
+     */
+    public function probeIfUnknown(): void
+    {
+        if ($this->memory->isShared() || $this->memory->update("known $this->name", fn () => 1) === 1) {
+            return;
+        }
+
+        if ($failure = $this->probe(self::PROBE_WAIT)) {
+            $this->leave(new Failure($failure->getMessage(), mayHaveCounted: false));
+        }
+    }
+
     /** Returns the node's state. If a probe is due, it first makes one. */
     public function probedState(): int
     {

@@ -24,6 +24,13 @@ final class PrivateFiles
         $this->folder = sys_get_temp_dir() . "/spillgate-php-$this->user";
     }
 
+    public function areUsable(): bool
+    {
+        return (bool) self::quietly(fn () => (int) (file_exists($this->folder)
+            ? $this->isPrivate() && is_writable($this->folder)
+            : is_writable(dirname($this->folder))));
+    }
+
     public function get(string $key): int
     {
         $path = "$this->folder/" . md5($key);
