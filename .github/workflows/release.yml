@@ -96,6 +96,14 @@ jobs:
           (cd clients/node && npm ci --ignore-scripts && npm pack --pack-destination "$RUNNER_TEMP/packages")
           pipx run build==1.6.1 --outdir "$RUNNER_TEMP/packages" clients/python
           pipx run twine==7.0.0 check --strict "$RUNNER_TEMP"/packages/*.{whl,tar.gz}
+      - name: Pack the clients for Go, Java, Ruby and PHP
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          clients/go-archive "$RUNNER_TEMP/packages/spillgate-go-$version.zip"
+          mvn --batch-mode --file clients/java package -Dmaven.test.skip
+          cp "clients/java/target/spillgate-$version.jar" "$RUNNER_TEMP/packages"
+          gem build -C clients/ruby --output "$RUNNER_TEMP/packages/spillgate-$version.gem" spillgate.gemspec
+          composer archive --working-dir clients/php --format zip --dir "$RUNNER_TEMP/packages" --file "spillgate-php-$version"
       - name: Check that each crate builds from its package
         run: |
           rustup toolchain install stable --profile minimal --no-self-update
@@ -124,7 +132,7 @@ jobs:
         run: |
           sha256sum --check ./*.sha256
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "spillgate ${GITHUB_REF_NAME#v}" \
-            --notes "" ./*.tar.gz ./*.sha256 ./*.tgz ./*.whl
+            --notes "" ./*.tar.gz ./*.sha256 ./*.tgz ./*.whl ./*.zip ./*.jar ./*.gem
 
   # A job's condition can't read secrets, so this job passes on whether the image's exists.
   registries:

@@ -3,6 +3,7 @@
 go_module=github.com/spillgate/spillgate/clients/go
 
 install_go() {
+    bash ../tests/setup/packages
     # a folder that serves as a module proxy, so that `go get` checks the archive
     local versions=$APPLICATIONS/go/proxy/$go_module/@v
     mkdir -p "$versions"

@@ -19,6 +19,7 @@ END
 }
 
 install_java() {
+    bash ../tests/setup/packages
     copy java
     cd "$work/java"
     rm -rf target

@@ -11,6 +11,7 @@ composer() {
 }
 
 install_php() {
+    bash ../tests/setup/packages
     mkdir -p "$APPLICATIONS/php/packages" "$APPLICATIONS/php/bootstrap/cache"
     composer archive --working-dir php --format zip --dir "$APPLICATIONS/php/packages" --file "spillgate-php-$version"
 

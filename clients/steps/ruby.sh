@@ -1,6 +1,7 @@
 # The steps of clients/test for Ruby.
 
 install_ruby() {
+    bash ../tests/setup/packages
     local gem=$APPLICATIONS/ruby/spillgate-$version.gem
     mkdir -p "$APPLICATIONS/ruby"
     gem build -C ruby --quiet --output "$gem" spillgate.gemspec

@@ -185,11 +185,19 @@ def publishers() -> None:
     hold(trusted == {"npm", "pypi", "crates"}, f"the jobs {trusted} may publish packages")
 
 
+def first_match(path: str, pattern: str) -> str:
+    return str(re.findall(pattern, (ROOT / path).read_text())[0])
+
+
 def versions() -> None:
     """Checks that all that a release publishes has the program's version. No registry lets an upload be replaced."""
     found = {
         "clients/node": json.loads((ROOT / "clients/node/package.json").read_text())["version"],
         "clients/python": tomllib.loads((ROOT / "clients/python/pyproject.toml").read_text())["project"]["version"],
+        "clients/java": first_match("clients/java/pom.xml", "<version>(.*?)<"),
+        "docs/integrations/java.md": first_match("docs/integrations/java.md", "<version>(.*?)<"),
+        "clients/ruby": first_match("clients/ruby/lib/spillgate/version.rb", 'VERSION = "(.*?)"'),
+        "clients/php": json.loads((ROOT / "clients/php/composer.json").read_text())["version"],
         "config/deploy/helm": read_yaml((DEPLOY / "helm/Chart.yaml").read_text())["appVersion"],
     }
     others = {name: version for name, version in found.items() if version != VERSION}
