@@ -111,7 +111,8 @@ func newEndpoint(address string, options Options) (endpoint, error) {
 	}
 
 	base := name
-	dialer := &net.Dialer{Timeout: options.Timeout}
+	// The request's timeout comes first. This one ends the attempts that newer versions of Go continue after it.
+	dialer := &net.Dialer{Timeout: options.Timeout + time.Minute}
 	// Unlike the default transport, this one ignores HTTP_PROXY.
 	transport := &http.Transport{
 		DialContext:         dialer.DialContext,

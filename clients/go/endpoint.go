@@ -43,12 +43,11 @@ func (e endpoint) send(method, path string, body []byte, timeout time.Duration) 
 		GetConn: func(string) { wasConnected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) },
 	}
-	deadline := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(httptrace.WithClientTrace(context.Background(), trace), deadline)
+	ctx, cancel := withTimeout(httptrace.WithClientTrace(context.Background(), trace), timeout)
 	defer cancel()
 
 	got, err := e.exchange(ctx, method, path, body)
-	if err != nil && !time.Now().Before(deadline) {
+	if err != nil && ctx.Err() != nil {
 		return got, &failure{fmt.Errorf("no response within %v", timeout), wasConnected.Load(), true}
 	}
 	if err != nil {

@@ -7,7 +7,9 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -92,6 +94,24 @@ func TestOneSlowCheckDoesNotSwitchOtherKeysOff(t *testing.T) {
 		equal(t, must(client.Checks(spillgate.All, api("slow"))).Results[0].Reason, "unavailable")
 		return allowed(client, "ann", 4) <= 3 && lines.count("is unavailable at") == 0
 	})
+}
+
+func TestABusyApplicationKeepsItsLimits(t *testing.T) {
+	client, lines := newClient(t, spillgate.Options{Timeout: time.Second / 10}, unstarted(t).start(""))
+
+	// Each goroutine computes for at least 10 ms at a time, so a turn on the processor takes longer than the timeout.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	var isOver atomic.Bool
+	defer isOver.Store(true)
+	for worker := 0; worker < 15; worker++ {
+		go func() {
+			for !isOver.Load() {
+			}
+		}()
+	}
+
+	equal(t, allowed(client, "ann", 5), 3)
+	equal(t, lines.count("\n"), 0)
 }
 
 func TestARequestThatMayHaveCountedIsNotSentAgain(t *testing.T) {
