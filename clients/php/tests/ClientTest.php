@@ -114,6 +114,9 @@ final class ClientTest extends TestCase
             '"http://a:port" must be like' => ['url' => 'http://:secret@a:port'],
             '"http://a:84700" must be like' => ['url' => 'http://a:84700'],
             'must begin with https://' => ['url' => 'http://a:8470', 'tls' => []],
+            'cafile "missing.pem" is not' => ['url' => 'https://a', 'tls' => ['cafile' => 'missing.pem']],
+            'local_cert "missing.pem" is not' => ['url' => 'https://a', 'tls' => ['local_cert' => 'missing.pem']],
+            'local_pk "missing.key" is not' => ['url' => 'https://a', 'tls' => ['local_pk' => 'missing.key']],
             'has a control character' => ['token' => "a\rb"],
             'the timeout must be at least' => ['timeout' => 0],
         ];
@@ -121,5 +124,12 @@ final class ClientTest extends TestCase
         foreach ($cases as $text => $options) {
             self::assertFails(\InvalidArgumentException::class, $text, fn () => new Client(...$options));
         }
+    }
+
+    public function testAFileForTlsMayBeOutsideOpenBasedir(): void
+    {
+        $code = 'new Spillgate\Client("https://a", tls: ["cafile" => PHP_BINARY]); echo "accepted";';
+
+        self::assertSame('accepted', self::php($code, '-dopen_basedir=' . getenv('APPLICATIONS')));
     }
 }

@@ -38,6 +38,7 @@ final class Endpoint
         $this->socket = $isSecure ? "tls://$hostName:" . ($port ?? 443) : "tcp://$hostName:" . ($port ?? 80);
 
         if ($isSecure) {
+            self::checkFiles($tls ?? []);
             $this->context['ssl'] = ($tls ?? []) + ['peer_name' => trim($hostName, '[]')];
         }
     }
@@ -59,6 +60,21 @@ final class Endpoint
             throw new Failure($response->problem(), mayHaveCounted: ($response->json['taken'] ?? true) !== false);
         }
         return $response;
+    }
+
+    /** PHP reads them only for a handshake. A wrong path would look like an outage, and switch the limits off. */
+    private static function checkFiles(#[\SensitiveParameter] array $tls): void
+    {
+        // OpenSSL can read files that open_basedir hides from PHP
+        if (ini_get('open_basedir')) {
+            return;
+        }
+
+        foreach (['cafile', 'local_cert', 'local_pk'] as $name) {
+            if (isset($tls[$name]) && !is_readable($tls[$name])) {
+                throw new \InvalidArgumentException("spillgate: the $name \"$tls[$name]\" is not readable");
+            }
+        }
     }
 
     private function reject(string $rule): never
