@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Spillgate\Tests;
 
+use Psr\Log\LoggerInterface;
 use Spillgate\{Client, Policy, RejectedException, UnavailableException};
 
 final class FailoverTest extends TestCase
@@ -131,6 +132,16 @@ final class FailoverTest extends TestCase
         $client = $this->client([self::daemon('not-' . self::TOKEN), self::daemon(self::TOKEN)], token: self::TOKEN);
 
         self::assertFails(RejectedException::class, 'status 401', fn () => $client->check('api', 'ann'));
+    }
+
+    public function testALogThatFailsDoesNotFailTheCall(): void
+    {
+        $logger = $this->createStub(LoggerInterface::class);
+        $logger->method('log')->willThrowException(new \UnexpectedValueException('the log can not be opened'));
+        $this->iniSet('error_log', $file = tempnam(sys_get_temp_dir(), 'log'));
+
+        self::assertSame(3, self::allowed($this->client([new Server(), self::daemon()], logger: $logger), 'ann', 4));
+        self::assertStringContainsString('is unavailable at', file_get_contents($file));
     }
 
     private function awaitReturn(Client $client, Server $node): void

@@ -62,6 +62,11 @@ final class OutageLog
 
     private function write(string $level, string $line): void
     {
-        $this->logger ? $this->logger->log($level, $line) : error_log($line);
+        try {
+            $this->logger ? $this->logger->log($level, $line) : error_log($line);
+        } catch (\Exception) {
+            // a failing log must not fail the request
+            error_log($line);
+        }
     }
 }
