@@ -40,6 +40,9 @@ class Laravel(Framework, unittest.TestCase):
         self.assert_as_with_own_store("/numbers", "ann", [200, 200, 429])
         self.assert_at_all_nodes("/numbers", "ann", 429)
 
+    def test_a_period_may_be_longer_than_a_node_allows(self):
+        self.assertEqual(statuses(self.apps[0], "/forever", 3), [200, 200, 429])
+
     def test_the_middleware_for_redis_asks_spillgate_too(self):
         self.assertEqual(statuses(self.apps[0], "/redis", 3), [200, 200, 429])
 
@@ -113,13 +116,14 @@ class Laravel(Framework, unittest.TestCase):
     def test_a_cached_configuration_keeps_the_values_of_the_file_env(self):
         php = shlex.join(["php", "-n", *in_php.LARAVEL_SETTINGS, "index.php"])
         variables = f"SPILLGATE_URLS=http://127.0.0.1:8470\nSPILLGATE_TOKEN={TOKEN}\nSPILLGATE_TIMEOUT=20000\n"
-        app = self.start(
-            edits={"clear_env = no": "clear_env = yes"},
-            files=LARAVEL.files | {".env": variables},
-            build=("sh", "-ec", f"{in_php.BUILD} && {php} && rm .env"),
-        )
-        with daemon(app.daemon_ports, token=TOKEN):
-            self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
+        for lines in ("", "'url' => env('SPILLGATE_URLS'),", "'url' => explode(',', env('SPILLGATE_URLS')),"):
+            app = self.start(
+                edits={"clear_env = no": "clear_env = yes"} | with_settings(lines),
+                files=LARAVEL.files | {".env": variables},
+                build=("sh", "-ec", f"{in_php.BUILD} && {php} && rm .env"),
+            )
+            with self.subTest(lines), daemon(app.daemon_ports, token=TOKEN):
+                self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
 
     def test_the_old_line_in_services_does_not_hide_further_addresses(self):
         app = self.start("token", "second", edits=with_settings(OLD_SETTINGS))

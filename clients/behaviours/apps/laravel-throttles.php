@@ -29,6 +29,7 @@ Route::get('odd-name', $hello)->middleware('throttle:sign up/é');
 Route::get('numbers', $hello)->middleware('throttle:2,60');
 Route::get('resend', $hello)->middleware('throttle:1,60,resend');
 Route::get('brief', $hello)->middleware('throttle:1,0.02,brief');
+Route::get('forever', $hello)->middleware('throttle:2,99999999,forever');
 Route::get('redis', $hello)->middleware(ThrottleRequestsWithRedis::class . ':2,60,redis');
 Route::get('probe', fn (Request $request) => RateLimiter::attempt($request->key, 2, $hello, 3600) ?: abort(403));
 

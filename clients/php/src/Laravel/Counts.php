@@ -14,6 +14,7 @@ use Spillgate\{Client, Decision, UnavailableException};
 final class Counts
 {
     private const LARGEST_CAPACITY = 10 ** 12;
+    private const LONGEST_PERIOD = 36_500 * 86_400;
 
     private readonly Client $client;
     private readonly string $name;
@@ -122,7 +123,8 @@ final class Counts
 
     private function definition(int|float $capacity, float $seconds): array
     {
-        $rate = sprintf('%d/%dms', min($capacity, self::LARGEST_CAPACITY), max(round($seconds * 1000), 1));
+        $milliseconds = max(round(min($seconds, self::LONGEST_PERIOD) * 1000), 1);
+        $rate = sprintf('%d/%dms', min($capacity, self::LARGEST_CAPACITY), $milliseconds);
         return [
             'name' => $this->name,
             'rate' => $rate,

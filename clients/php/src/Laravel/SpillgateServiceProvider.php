@@ -31,13 +31,14 @@ final class SpillgateServiceProvider extends ServiceProvider
     private function copyEnvironment(): void
     {
         $config = $this->app['config'];
-        $url = $config->get('services.spillgate.url');
+        $url = implode(',', (array) $config->get('services.spillgate.url'));
         $single = env('SPILLGATE_URL');
+        $several = env('SPILLGATE_URLS');
 
         // A line `'url' => env('SPILLGATE_URL')` must not hide SPILLGATE_URLS.
-        if (!$url || $url === $single) {
+        if (!$url || $url === $single || $url === $several) {
             $token = $config->get('services.spillgate.token') ?: env('SPILLGATE_TOKEN');
-            $config->set('services.spillgate.url', env('SPILLGATE_URLS') ?: $single);
+            $config->set('services.spillgate.url', $several ?: $single);
             $config->set('services.spillgate.token', $token);
         }
     }
