@@ -65,6 +65,12 @@ class RackAttackTest < Minitest::Test
     assert_equal 1, passed(1)
   end
 
+  def test_a_period_may_be_longer_than_a_node_allows
+    throttle(period: PERIOD * 10)
+
+    assert_equal 3, passed(5)
+  end
+
   def test_a_reset_in_an_outage_never_raises
     throttle(period: PERIOD)
     Spillgate.client = client_of(unstarted, unavailable: :error)

@@ -8,6 +8,7 @@ module Spillgate
     # The counts of one throttle.
     class Counter
       LARGEST_CAPACITY = 10**12
+      LONGEST_PERIOD = 36_500 * 86_400
       ACCURACIES = %w[strict bounded gossip].freeze
 
       def initialize(throttle, accuracy)
@@ -49,7 +50,7 @@ module Spillgate
 
         {
           name: valid_name("#{Rack::Attack.cache.prefix}:#{@throttle.name}:#{suffix}"),
-          rate: "#{limit.clamp(1, LARGEST_CAPACITY).floor}/#{seconds}s",
+          rate: "#{limit.clamp(1, LARGEST_CAPACITY).floor}/#{[seconds, LONGEST_PERIOD].min}s",
           algorithm:,
           accuracy: @accuracy
         }
