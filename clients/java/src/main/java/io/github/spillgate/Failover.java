@@ -5,10 +5,20 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Semaphore;
 
 /** Sends each request to the first node that takes it. */
-record Failover(List<Node> nodes, OutageLog log) {
+record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
     static final ObjectMapper JSON = new ObjectMapper();
+    /**
+     * One thread serves all connections to a node. With thousands, its own delay would use up the timeout, and switch
+     * the limits off. So further calls wait for their turn, before their timeout begins.
+     */
+    private static final int MOST_CALLS = 256;
+
+    Failover(List<Node> nodes, OutageLog log) {
+        this(nodes, log, new Semaphore(MOST_CALLS, true));
+    }
 
     /** Loads the classes for HTTP and TLS, which could otherwise take up the timeout of the first checks. */
     void warmUp() {
@@ -27,7 +37,12 @@ record Failover(List<Node> nodes, OutageLog log) {
     Response post(String path, Object body) {
         boolean isInterrupted = Thread.interrupted();
         try {
-            return firstResponse(path, JSON.writeValueAsBytes(body));
+            turns.acquire();
+            try {
+                return firstResponse(path, JSON.writeValueAsBytes(body));
+            } finally {
+                turns.release();
+            }
         } catch (JsonProcessingException impossible) {
             throw new UncheckedIOException(impossible);
         } catch (InterruptedException interrupt) {

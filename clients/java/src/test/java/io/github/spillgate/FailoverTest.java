@@ -74,6 +74,25 @@ class FailoverTest extends Fixture {
     }
 
     @Test
+    void aCrowdOfCallsWaitsBeforeItsTimeoutBegins() throws Exception {
+        Daemon first = started();
+        Spillgate client = options(first.url, started().url).timeout(Duration.ofSeconds(2)).build();
+        var reasons = new CopyOnWriteArrayList<String>();
+        Runnable call = () -> reasons.add(client.check(api("ann")).reason());
+
+        first.hang();
+        List<Thread> callers = Stream.generate(() -> new Thread(call)).limit(300).toList();
+        callers.forEach(Thread::start);
+        for (Thread caller : callers) {
+            caller.join();
+        }
+
+        long undecided = reasons.stream().filter("unavailable"::equals).count();
+        assertEquals(300, reasons.size());
+        assertTrue(undecided <= 256, undecided + " calls were under way");
+    }
+
+    @Test
     void oneSlowCheckDoesNotSwitchOtherKeysOff() throws Exception {
         String denial = RawServer.response(200, "{\"allowed\":false}");
         String url = serve(request -> request.contains("/v1/checks") ? RawServer.SILENCE : denial);
