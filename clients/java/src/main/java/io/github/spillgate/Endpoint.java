@@ -42,11 +42,13 @@ final class Endpoint {
         http = settings.build();
     }
 
-    Response post(String path, byte[] body, Duration timeout) throws Failure, InterruptedException {
+    Response post(String path, byte[] body, Duration timeout, Runnable onConnected)
+            throws Failure, InterruptedException {
         // An exception may not show that a handshake has failed. But the body is read only after one has succeeded.
         var wasRead = new AtomicBoolean();
         BodyPublisher watched = BodyPublishers.fromPublisher(reader -> {
             wasRead.set(true);
+            onConnected.run();
             BodyPublishers.ofByteArray(body).subscribe(reader);
         }, body.length);
 

@@ -1,6 +1,8 @@
 package io.github.spillgate;
 
 import java.time.Duration;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** An endpoint with a circuit breaker. After a failure, only its /readyz brings it back. */
 final class Node {
@@ -8,6 +10,8 @@ final class Node {
     /** How long a call waits for /readyz. */
     private static final Duration PROBE_WAIT = Duration.ofMillis(100);
     private static final Duration WARM_UP_WAIT = Duration.ofSeconds(2);
+    /** One thread makes all handshakes. If it had many at once, none would end within the timeout. */
+    private static final int MOST_HANDSHAKES = 4;
 
     /** A node that is DOWN fails quickly, for example because it drains. A SILENT one lets requests time out. */
     enum State { UP, DOWN, SILENT }
@@ -15,6 +19,7 @@ final class Node {
     private final Endpoint endpoint;
     private final Duration timeout;
     private final OutageLog log;
+    private final Semaphore connecting;
 
     private volatile State state = State.UP;
     private Thread prober;
@@ -24,11 +29,32 @@ final class Node {
         this.endpoint = endpoint;
         this.timeout = timeout;
         this.log = log;
+        connecting = new Semaphore(endpoint.name.startsWith("https:") ? MOST_HANDSHAKES : Integer.MAX_VALUE, true);
     }
 
     Response post(String path, byte[] body) throws Failure, InterruptedException {
+        connecting.acquire();
+        var hasTurn = new AtomicBoolean(true);
+        Runnable endTurn = () -> {
+            if (hasTurn.getAndSet(false)) {
+                connecting.release();
+            }
+        };
+
         try {
-            return endpoint.post(path, body, timeout);
+            // An earlier call may have left the node while this one waited.
+            if (state == State.SILENT) {
+                throw new Failure("no response within " + timeout.toMillis() + " ms", false, true);
+            }
+            return send(path, body, endTurn);
+        } finally {
+            endTurn.run();
+        }
+    }
+
+    private Response send(String path, byte[] body, Runnable onConnected) throws Failure, InterruptedException {
+        try {
+            return endpoint.post(path, body, timeout, onConnected);
         } catch (Failure failure) {
             // If the node were left after one key has waited for far peers, all other keys would pass uncounted.
             boolean wasOnlySlow = failure.timedOut && readiness(PROBE_WAIT) == State.UP;

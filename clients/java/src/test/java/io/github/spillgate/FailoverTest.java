@@ -5,6 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -90,6 +93,30 @@ class FailoverTest extends Fixture {
         long undecided = reasons.stream().filter("unavailable"::equals).count();
         assertEquals(300, reasons.size());
         assertTrue(undecided <= 256, undecided + " calls were under way");
+    }
+
+    @Test
+    void aCrowdOfCallsBeginsFewHandshakesAtOnce() throws Exception {
+        try (var silent = new ServerSocket(0, 200, InetAddress.getByName("127.0.0.1"))) {
+            Daemon second = started();
+            String first = "https://127.0.0.1:" + silent.getLocalPort();
+            Spillgate client = options(first, second.url).timeout(Duration.ofSeconds(2)).build();
+
+            var callers = Stream.generate(() -> new Thread(() -> allowed(client, "ann", 1))).limit(50).toList();
+            callers.forEach(Thread::start);
+            for (Thread caller : callers) {
+                caller.join();
+            }
+            assertEquals(3, second.used("ann"));
+
+            // The warm-up and the probes have connected too.
+            silent.setSoTimeout(100);
+            assertThrows(SocketTimeoutException.class, () -> {
+                for (int connection = 0; connection < 25; connection++) {
+                    silent.accept().close();
+                }
+            });
+        }
     }
 
     @Test
