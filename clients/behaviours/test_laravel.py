@@ -130,6 +130,12 @@ class Laravel(Framework, unittest.TestCase):
         with daemon({"http": app.ports["8480"], "resp": app.ports["8472"]}, token=TOKEN):
             self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
 
+    def test_one_accuracy_can_apply_to_all_throttles(self):
+        app = self.start("token", edits={"['flood' => 'strict', 'resend' => 'strict']": "'strict'"})
+        with daemon(app.daemon_ports, token=TOKEN):
+            statuses(app, "/numbers", 1)
+            self.assertEqual([limit["accuracy"] for limit in ask(app, "/v1/inline-limits")["limits"]], ["strict"])
+
     def test_an_address_in_services_gets_only_its_own_token(self):
         address = "'url' => 'http://127.0.0.1:8480',"
         for lines, expected in ((address, [500] * 3), (f"{address} 'token' => '{TOKEN}',", [200, 200, 429])):

@@ -25,7 +25,9 @@ final class Counts
     {
         $this->client = app(Client::class);
         $this->name = $limiterName === null ? 'laravel' : 'laravel:' . self::validName($limiterName);
-        $this->accuracy = config('services.spillgate.accuracy')[$limiterName ?? $prefix] ?? 'bounded';
+
+        $accuracy = config('services.spillgate.accuracy');
+        $this->accuracy = is_string($accuracy) ? $accuracy : $accuracy[$limiterName ?? $prefix] ?? 'bounded';
     }
 
     /**

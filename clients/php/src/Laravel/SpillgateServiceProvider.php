@@ -35,8 +35,8 @@ final class SpillgateServiceProvider extends ServiceProvider
         $single = env('SPILLGATE_URL');
         $several = env('SPILLGATE_URLS');
 
-        // A line `'url' => env('SPILLGATE_URL')` must not hide SPILLGATE_URLS.
-        if (!$url || $url === $single || $url === $several) {
+        // A line `'url' => env('SPILLGATE_URL')` must not hide SPILLGATE_URLS, even with a default.
+        if (!$url || $url === ($single ?: 'http://127.0.0.1:8470') || $url === $several) {
             $token = $config->get('services.spillgate.token') ?: env('SPILLGATE_TOKEN');
             $config->set('services.spillgate.url', $several ?: $single);
             $config->set('services.spillgate.token', $token);
