@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 
+use super::forwarded_header;
 use super::networks::{Networks, ipv4_within};
 
 /// How a rule finds a client's address.
@@ -34,7 +35,7 @@ impl Addressing {
         if let Some(value) = headers.get("x-real-ip") {
             return self.follow([value.as_bytes()].into_iter(), parse_bytes, headers);
         }
-        self.follow(entries(headers, "forwarded"), parse_forwarded, headers)
+        self.follow(forwarded_header::entries(headers), forwarded_header::address_in, headers)
     }
 
     /// Follows a chain of `hops`, the nearest first, to the first address that is no trusted proxy.
@@ -65,12 +66,12 @@ impl Addressing {
     /// The address in the last entry of the `client_header`.
     fn named_client(&self, headers: &HeaderMap) -> Option<IpAddr> {
         let name = self.client_header.as_ref()?.as_str();
-        let entry = entries(headers, name).next()?;
+        let last = || entries(headers, name).next();
         match name {
-            "forwarded" => parse_forwarded(entry),
+            "forwarded" => forwarded_header::address_in(forwarded_header::entries(headers).next()?),
             // it always has a port, although `2001:db8::1:5000` is an address too
-            "cloudfront-viewer-address" => parse_before_port(entry).or_else(|| parse_bytes(entry)),
-            _ => parse_bytes(entry),
+            "cloudfront-viewer-address" => parse_before_port(last()?).or_else(|| parse_bytes(last()?)),
+            _ => parse_bytes(last()?),
         }
     }
 
@@ -82,12 +83,6 @@ impl Addressing {
 /// The entries of a header that is a list, the last first.
 pub(super) fn entries<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> + use<'h> {
     headers.get_all(name).into_iter().rev().flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','))
-}
-
-/// Parses an entry of the header `Forwarded`, like `for=192.0.2.7;proto=https`.
-fn parse_forwarded(entry: &[u8]) -> Option<IpAddr> {
-    let mut pairs = str::from_utf8(entry).ok()?.split(';').filter_map(|pair| pair.split_once('='));
-    parse(pairs.rfind(|(name, _)| name.trim().eq_ignore_ascii_case("for"))?.1)
 }
 
 pub(super) fn parse_bytes(text: &[u8]) -> Option<IpAddr> {

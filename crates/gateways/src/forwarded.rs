@@ -11,9 +11,10 @@ use std::sync::OnceLock;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::address::{self, Addressing, Prefixes};
-use super::parameters;
+use super::part::Part;
 use super::path::{Path, split_uri, text_of};
 use super::proxies::Sender;
+use super::{bearer, parameters};
 
 /// A client's request, as the gateway's request to spillgate describes it.
 #[derive(Debug)]
@@ -61,15 +62,10 @@ impl<'r> Forwarded<'r> {
         self.headers.get_all(name).into_iter().map(|value| text_of(value.as_bytes()))
     }
 
-    /// The bearer tokens in `Authorization`. Many servers ignore any words after the token. Rails also ignores a
-    /// semicolon, quotes, and `token=` before it.
-    pub fn bearer_tokens(&self) -> impl Iterator<Item = Cow<'r, str>> + use<'r> {
-        address::entries(self.headers, "authorization").filter_map(|entry| {
-            let mut words = entry.split(|byte| b" \t;\"".contains(byte)).filter(|word| !word.is_empty());
-            let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
-            let token = words.map(|word| word.strip_prefix(b"token=").unwrap_or(word)).find(|word| !word.is_empty());
-            token.filter(|_| is_bearer).map(text_of)
-        })
+    /// The readings of the bearer token in `Authorization`, like [`Self::parameter`].
+    #[must_use]
+    pub fn bearer_tokens(&self) -> Vec<Cow<'r, str>> {
+        bearer::readings(self.headers)
     }
 
     /// The readings of a parameter in the query. The empty text means that a server may find no value.
@@ -87,6 +83,18 @@ impl<'r> Forwarded<'r> {
     #[must_use]
     pub fn cookie(&self, name: &str) -> Vec<String> {
         distinct(parameters::in_cookies(self.headers.get_all("cookie").iter().map(HeaderValue::as_bytes), name))
+    }
+
+    /// The request's headers, parameters or cookies, whichever `part` is.
+    pub(super) fn parts_like(&self, part: &Part) -> Vec<Part> {
+        let headers = self.headers.iter().filter(|(_, value)| !value.is_empty());
+        let cookies = self.headers.get_all("cookie").iter().map(HeaderValue::as_bytes);
+        match part {
+            Part::Header(_) => headers.map(|(name, _)| Part::Header(name.clone())).collect(),
+            Part::Query(_) => self.uris().flat_map(parameters::names_in_query).map(Part::Query).collect(),
+            Part::Cookie(_) => cookies.flat_map(parameters::names_in_cookies).map(Part::Cookie).collect(),
+            _ => Vec::new(),
+        }
     }
 
     fn bytes(&self, name: &str) -> Option<&'r [u8]> {

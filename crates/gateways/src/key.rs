@@ -140,7 +140,7 @@ fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
             key.push_str(&text);
         }
     }
-    fit(key)
+    shortened_key(key)
 }
 
 fn is_address_key(text: &str, form: KeyForm) -> bool {
@@ -150,7 +150,8 @@ fn is_address_key(text: &str, form: KeyForm) -> bool {
 }
 
 /// Shortens a key that is too long: replaces its end by the hash of the whole key.
-fn fit(mut key: String) -> String {
+#[must_use]
+pub fn shortened_key(mut key: String) -> String {
     const HASH_DIGITS: usize = 64;
     if key.len() > KEY_BYTES_MAX {
         let hash = digest::digest(&digest::SHA256, key.as_bytes());

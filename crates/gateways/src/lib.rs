@@ -1,10 +1,12 @@
 //! The rules that gateways refer to by name, and how they apply to a client's request.
 
 mod address;
+mod bearer;
 mod condition;
 mod denial;
 mod describe;
 mod forwarded;
+mod forwarded_header;
 mod key;
 mod lists;
 mod named_address;
@@ -18,6 +20,7 @@ mod proxies;
 pub mod ratelimit;
 mod rule;
 mod rule_counts;
+mod typos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -29,7 +32,7 @@ pub use condition::{Clause, Condition};
 pub use denial::{Denial, Origin};
 pub use forwarded::Forwarded;
 pub use ipnet::IpNet;
-pub use key::{Key, KeyForm, TooManyKeys, UNKNOWN_ADDRESS, key_of};
+pub use key::{Key, KeyForm, TooManyKeys, UNKNOWN_ADDRESS, key_of, shortened_key};
 pub use lists::{AddressLists, Listed};
 pub use named_address::{canonical_address, canonical_network, is_mistyped_network, network_in};
 pub use networks::{ListError, Networks};
@@ -39,6 +42,7 @@ pub use pattern::Pattern;
 pub use proxies::{Sender, Senders, is_private};
 pub use rule::{GatewayRule, RuleLimit, Unavailable, conflict};
 pub use rule_counts::{Effect, ListedTally, RuleCounts, RuleTally};
+pub use typos::{Typo, Typos};
 
 /// All rules for gateways.
 #[derive(Clone, Debug, Default, PartialEq)]

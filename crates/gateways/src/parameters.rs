@@ -29,6 +29,16 @@ pub(super) fn in_cookies<'a>(lines: impl Iterator<Item = &'a [u8]>, name: &str) 
     readings(name, standard, lenient)
 }
 
+/// The names of the parameters that have a value in the query of `uri`.
+pub(super) fn names_in_query(uri: &[u8]) -> impl Iterator<Item = String> {
+    pairs(split_at(uri, b'?').1, b"&").filter(|(_, value)| !value.is_empty()).map(|(name, _)| decode_form(name))
+}
+
+/// The names of the cookies that have a value in a line of the header `Cookie`.
+pub(super) fn names_in_cookies(line: &[u8]) -> impl Iterator<Item = String> {
+    pairs(line, b";").filter(|(_, value)| !value.is_empty()).map(|(name, _)| decode(name.trim_ascii()))
+}
+
 /// The cookies that Python's `SimpleCookie` finds in one. It also ends a value at a space, as in `sid=a x=1`.
 fn split_at_spaces<'a>(mut name: &'a [u8], mut text: &'a [u8]) -> Vec<(&'a [u8], &'a [u8])> {
     let mut cookies = Vec::new();

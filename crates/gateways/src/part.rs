@@ -96,7 +96,7 @@ impl Part {
             Self::Header(name) => client.header_lines(name).collect(),
             Self::Query(name) => owned(client.parameter(name)),
             Self::Cookie(name) => owned(client.cookie(name)),
-            Self::Bearer => client.bearer_tokens().collect(),
+            Self::Bearer => client.bearer_tokens(),
             Self::Address => client.address_key(Prefixes::default()).into_iter().map(Cow::Owned).collect(),
             Self::Path => client.paths().iter().map(|path| path.as_str().into()).collect(),
             Self::Method => {
@@ -104,6 +104,15 @@ impl Part {
             }
             Self::Host => owned(client.hosts()),
             Self::Text(text) => vec![text.into()],
+        }
+    }
+
+    /// The name of a header, a parameter or a cookie.
+    pub(super) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Header(name) => Some(name.as_str()),
+            Self::Query(name) | Self::Cookie(name) => Some(name),
+            _ => None,
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
+use http::header::AUTHORIZATION;
 use spillgate_core::limit::Limit;
+use spillgate_toml::nearest;
 
 use super::address::Addressing;
 use super::condition::{Clause, Condition};
@@ -11,6 +13,11 @@ use super::forwarded::Forwarded;
 use super::key::{Key, KeyForm, TooManyKeys};
 use super::lists::{AddressLists, Listed};
 use super::part::Part;
+
+/// The methods of HTTP, of WebDAV and of caches.
+const METHODS: &str = "get head post put patch delete options connect trace query purge ban refresh acl bind checkin \
+    checkout copy label link lock merge mkactivity mkcalendar mkcol move notify propfind proppatch rebind report search \
+    subscribe unbind unlink unlock unsubscribe update";
 
 /// One `[[rule]]` of the configuration.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +53,13 @@ impl GatewayRule {
         self.limits.iter().flat_map(|entry| {
             entry.key.0.iter().flatten().chain(&entry.plan).chain(&entry.priority).chain(entry.tested_parts())
         })
+    }
+
+    /// Whether the rule reads the header in which a gateway also sends the node's access token.
+    #[must_use]
+    pub fn reads_authorization(&self) -> bool {
+        self.parts()
+            .any(|part| matches!(part, Part::Bearer) || matches!(part, Part::Header(name) if name == AUTHORIZATION))
     }
 
     /// Whether the client's address can matter for this request.
@@ -182,6 +196,18 @@ impl RuleLimit {
         } else {
             None
         }
+    }
+
+    /// Warns of a method that is not known. An application may have its own, so that is no error.
+    #[must_use]
+    pub fn method_warning(text: &str) -> Option<String> {
+        if METHODS.split(' ').any(|known| known.eq_ignore_ascii_case(text)) {
+            return None;
+        }
+
+        let similar =
+            nearest(text, METHODS.split(' ')).map(|known| format!("; did you mean {:?}?", known.to_uppercase()));
+        Some(format!("method {text:?} is no standard method{}", similar.unwrap_or_default()))
     }
 }
 

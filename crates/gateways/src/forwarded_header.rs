@@ -1,0 +1,138 @@
+//! The header `Forwarded` of RFC 7239, like `for=192.0.2.7;host="a.example", for=10.0.0.1`.
+//!
+//! It is read from the right. The left part comes from the visitor, and can end in an open quote. Read from the left,
+//! that quote would swallow the entry that the proxy has appended.
+
+use std::net::IpAddr;
+
+use http::HeaderMap;
+
+use super::address::parse;
+
+/// The entries of all lines, the last first.
+pub(super) fn entries(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    headers.get_all("forwarded").into_iter().rev().flat_map(|line| rsplit_outside_quotes(line.as_bytes(), b','))
+}
+
+/// The address in an entry's `for`. An entry with several has none, because the visitor may have written any of them.
+pub(super) fn address_in(entry: &[u8]) -> Option<IpAddr> {
+    let mut values = rsplit_outside_quotes(entry, b';').filter_map(|pair| {
+        let (name, value) = pair.split_at(pair.iter().position(|byte| *byte == b'=')?);
+        name.trim_ascii().eq_ignore_ascii_case(b"for").then_some(&value[1..])
+    });
+    let value = values.next().filter(|_| values.next().is_none())?;
+
+    let node = str::from_utf8(value).ok()?;
+    // a port can be obfuscated, like `:_p1`
+    parse(node.split_once(":_").map_or(node, |(address, _)| address))
+}
+
+/// Splits `text` at each `separator` that is in no quoted string. The last piece comes first.
+fn rsplit_outside_quotes(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let found = last_outside_quotes(text, separator);
+        rest = found.map(|at| &text[..at]);
+        Some(found.map_or(text, |at| &text[at + 1..]))
+    })
+}
+
+fn last_outside_quotes(text: &[u8], separator: u8) -> Option<usize> {
+    let is_escaped = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
+
+    let mut is_quoted = false;
+    (0..text.len()).rev().find(|at| {
+        // A string's last quote counts even after a backslash, which a proxy may have copied without escaping it.
+        if text[*at] == b'"' && !(is_quoted && is_escaped(*at)) {
+            is_quoted = !is_quoted;
+        }
+        !is_quoted && text[*at] == separator
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    fn addresses(lines: &[Vec<u8>]) -> Vec<Option<IpAddr>> {
+        let mut headers = HeaderMap::new();
+        for line in lines {
+            headers.append("forwarded", HeaderValue::from_bytes(line).unwrap());
+        }
+        entries(&headers).map(address_in).collect()
+    }
+
+    /// Any bytes that a header can have, with many pieces of the header's own syntax.
+    fn hostile_text() -> impl Strategy<Value = Vec<u8>> {
+        let syntax =
+            select(&["\"", "\\", ";", ",", "=", " ", "for=", "for=203.0.113.66", "for=\"[2001:db8::66]\""][..]);
+        let piece = prop_oneof![4 => syntax.prop_map(Vec::from), 1 => vec(prop_oneof![0x20..0x7f_u8, 0x80_u8..], 1..3)];
+        vec(piece, 0..8).prop_map(|pieces| pieces.concat())
+    }
+
+    fn quoted(text: &[u8]) -> Vec<u8> {
+        let escaped = text.iter().flat_map(|byte| b"\"\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]));
+        [b'"'].into_iter().chain(escaped).chain([b'"']).collect()
+    }
+
+    prop_compose! {
+        /// An address, and an entry that a proxy writes for it.
+        fn entry()(
+            address in any::<IpAddr>(),
+            port in select(&["", ":4711", ":_p1.a-b"][..]),
+            name in select(&["for", "For", " for"][..]),
+            others in vec(hostile_text(), 0..3),
+            position in 0..3_usize,
+        ) -> (IpAddr, Vec<u8>) {
+            let node = match address {
+                IpAddr::V4(_) if port.is_empty() => address.to_string(),
+                IpAddr::V4(_) => format!("\"{address}{port}\""),
+                IpAddr::V6(_) => format!("\"[{address}]{port}\""),
+            };
+
+            let mut pairs = Vec::from_iter(others.iter().map(|value| [b"host=".to_vec(), quoted(value)].concat()));
+            pairs.insert(position.min(pairs.len()), format!("{name}={node}").into_bytes());
+            (address, pairs.join(&b';'))
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_proxies_entries_give_their_addresses_whatever_the_visitor_sends(
+            visitors_part in hostile_text(),
+            hops in vec((entry(), any::<bool>()), 1..4),
+        ) {
+            let mut lines = vec![visitors_part];
+            for ((_, entry), has_own_line) in &hops {
+                if *has_own_line {
+                    lines.push(entry.clone());
+                } else {
+                    lines.last_mut().unwrap().extend([b", ", &entry[..]].concat());
+                }
+            }
+
+            let expected = Vec::from_iter(hops.iter().rev().map(|((address, _), _)| Some(*address)));
+            prop_assert_eq!(&addresses(&lines)[..hops.len()], expected);
+        }
+    }
+
+    #[test]
+    fn a_host_that_is_copied_as_it_is_forges_no_address_without_a_quote() {
+        for (line, expected) in [
+            (r#"for=192.0.2.1;host="a;for=203.0.113.66;x=""#, Some("192.0.2.1")),
+            (r#"for=203.0.113.66;x=", for=192.0.2.1;host="a\""#, Some("192.0.2.1")),
+            ("for=192.0.2.1;host=a;for=203.0.113.66", None),
+            ("for=_hidden", None),
+        ] {
+            assert_eq!(addresses(&[line.into()])[0], expected.map(|text| text.parse().unwrap()), "{line}");
+        }
+    }
+}
