@@ -63,6 +63,13 @@ impl Lineage {
         }
     }
 
+    /// Whether neither cluster descends from the other, and they have no common ancestor. Their totals then don't show
+    /// whether they have counted the same tokens.
+    pub(crate) fn is_unrelated_to(&self, other: &Self) -> bool {
+        let has_common_ancestor = other.ancestors().any(|theirs| self.included(theirs.cluster).is_some());
+        self.addition(other, 0) == Addition::Both && !has_common_ancestor
+    }
+
     /// Whether this cluster and the `other` began apart from snapshots of one cluster, and this one from the later
     /// state. It then lacks only what the other has counted itself.
     pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {

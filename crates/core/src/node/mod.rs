@@ -61,6 +61,8 @@ pub use self::suspension::Suspension;
 pub use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::cluster::view::ReplicaId;
 pub use crate::cluster::wire::Forgotten;
+#[doc(hidden)]
+pub use crate::gossip::replication::metering::HiddenUsage;
 use crate::model::decision::LimitRef;
 use crate::model::key::KeyId;
 use crate::model::limit::Limits;

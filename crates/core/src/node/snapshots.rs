@@ -13,6 +13,7 @@ use crate::cluster::wire::saved::{self, KEYS_MAX, PartBuilder, SavedLease};
 use crate::crdt::Lineage;
 use crate::crdt::lease_state::{LeaseId, REMEMBERED};
 use crate::gossip::replication::Replication;
+use crate::gossip::replication::metering::HiddenUsage;
 use crate::model::key::KeyHash;
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Nanos, Now};
@@ -145,6 +146,13 @@ impl SavedParts<'_> {
 }
 
 impl Node {
+    /// The metered usage that this node's joins may have lost.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn hidden_usage(&self) -> HiddenUsage {
+        self.lock().replication.hidden_usage()
+    }
+
     /// The origin of the table. `None` while the node is joining: its table is incomplete then, and must not be saved.
     /// A snapshot is valid if the origin has the same run before its first part and after its last.
     #[must_use]

@@ -27,6 +27,7 @@ mod tests;
 mod unsent;
 
 use self::joining::Joining;
+use self::metering::HiddenUsage;
 use self::metering::finality::Finality;
 pub use self::report::has_announcement;
 use crate::cluster::membership::List;
@@ -62,6 +63,7 @@ pub struct Replication {
     /// How long each measured report took until all members had confirmed it.
     converged: Vec<Nanos>,
     finality: Finality,
+    hidden_usage: HiddenUsage,
 }
 
 /// The length of each stage in which a node forgets a reset, see [`crate::crdt::reset`]. A stage is long enough for
@@ -87,7 +89,13 @@ impl Replication {
             measured: None,
             converged: Vec::new(),
             finality: Finality::default(),
+            hidden_usage: HiddenUsage::default(),
         }
+    }
+
+    /// The metered usage that this node's joins may have lost.
+    pub const fn hidden_usage(&self) -> HiddenUsage {
+        self.hidden_usage
     }
 
     /// The runs whose counts this node knows.

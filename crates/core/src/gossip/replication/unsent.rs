@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::metering::ended_counts;
+use super::metering::hidden::Totals;
 use super::metering::saved_cells::{DroppedCells, MeteredAddition};
 use super::report::has_announcement;
 use super::{Replication, reset_stage};
@@ -118,13 +119,21 @@ impl Replication {
         }
 
         let key = *key;
+        let own_counts = own_counts(&entry, is_raised, &dropped);
+        if metered.is_unrelated
+            && entry.is_billed()
+            && let Some(own) = table.lock(key).find(key, now)
+        {
+            self.hidden_usage.add(own, &entry, Totals { running: &bases, others: &own_counts, has_import }, now);
+        }
+
         let reset = entry.reset().last();
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
 
         let mut shard = table.lock(key);
         let mut redirected = 0;
-        for (of, own) in own_counts(&entry, is_raised, &dropped) {
+        for (of, own) in own_counts {
             let stay = Numbered { rule: &of, part: own.part };
             // a charge or a refund at a joining node counts as made now, after all resets
             let of = if own.is_restored { of } else { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) };

@@ -1,6 +1,6 @@
 //! Named limits with their overrides and plans.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::error::LimitError;
@@ -55,6 +55,8 @@ pub struct Limit {
     /// The second uses a separate count, and applies if the plan's windows have another length than those of the main
     /// count.
     plans: BTreeMap<String, [Arc<Rule>; 2]>,
+    /// The names of the plans that have neither a rate nor a burst.
+    plans_without_rate: BTreeSet<String>,
     /// Whether an override has another period than the limit.
     has_other_periods: bool,
     /// See [`Self::count_tags`].
@@ -109,6 +111,7 @@ impl Limit {
             prefixes,
             patterns,
             plans: BTreeMap::new(),
+            plans_without_rate: BTreeSet::new(),
             count_tags: Vec::new(),
             has_secret_keys: false,
             protects_usage: false,
@@ -170,8 +173,18 @@ impl Limit {
         if may_need_own_count && !self.count_tags.contains(&tag) {
             self.count_tags.push(tag);
         }
+        if plan.rate.is_none() && plan.burst.is_none() {
+            self.plans_without_rate.insert(plan.name.clone());
+        }
         self.plans.insert(name, [rule.with_count_tag(0), rule.with_count_tag(tag)].map(Arc::new));
         Ok(())
+    }
+
+    /// Whether a plan of [`Self::plans`] has only a name, and so stands for the limit's own rate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn plan_inherits_rate(&self, name: &str) -> bool {
+        self.plans_without_rate.contains(name)
     }
 
     /// The [tags](Rule::count_tag) of the counts that a key can have beside its main count.

@@ -87,6 +87,12 @@ impl Entry {
             .collect()
     }
 
+    /// The base usage in the row of `stay`.
+    pub fn base_of_row(&mut self, stay: Numbered<'_>, now: Now) -> Amount {
+        let row = self.periods().row_of(stay).period();
+        if self.runs_in(row) { self.base(self.part(), now) } else { self.periods().base(row) }
+    }
+
     /// Raises the base usage (from snapshots, imports and dropped cells) to `tokens`, and queues an update so that all
     /// members do the same. `part` is a part of the window under the rule `of`.
     pub(super) fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {

@@ -54,6 +54,8 @@ pub(crate) struct MeteredAddition {
     /// Usage that an administrator has imported into the previous table may then already include the usage on that
     /// disk.
     pub is_replaced: bool,
+    /// See [`Lineage::is_unrelated_to`]. That is so for a backup that joins a cluster which began on empty disks.
+    pub is_unrelated: bool,
 }
 
 /// For each row of a key, the tokens whose cells a previous table has dropped, while the cluster still has those cells.
@@ -228,6 +230,7 @@ impl Replication {
         });
 
         let highest = runs().map(|(run, of)| (run, of.highest)).collect();
-        MeteredAddition { addition, comparable, highest, is_superseded, is_replaced }
+        let is_unrelated = self.lineage.is_unrelated_to(lineage);
+        MeteredAddition { addition, comparable, highest, is_superseded, is_replaced, is_unrelated }
     }
 }
