@@ -199,7 +199,10 @@ pub trait RequestObserver {
     /// Records that `rule` has counted a request without the client's address. Returns whether it is time to log it.
     fn note_unknown_address(&self, rule: &str) -> bool;
 
-    /// Gets each request for a rule, to notice a proxy that is taken for a client.
+    /// Records that `rule` has got the node's access token where it expects that of a client.
+    fn note_own_token(&self, rule: &str);
+
+    /// Gets each request for a rule, to notice a typo, or a proxy that is taken for a client.
     fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>);
 
     /// Records that a request has named a limit that the node does not have.

@@ -7,11 +7,11 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
 use super::client::{Client, ClientError, parse, with_user};
-use super::output::{Output, warn};
+use super::output::{Output, note, warn};
 use super::paging::{PageArgs, escape, more};
 use super::reach::{warn_if_other_key, warn_if_unshared};
 use super::terminal_text::{format_millis, printable, table};
-use super::{ClientArgs, Exit, duration};
+use super::{ClientArgs, Exit, duration, key_argument};
 use crate::responses::{Ban, BansPage, Key, Warning};
 
 const EXAMPLES: &str = "\
@@ -65,7 +65,7 @@ pub struct BannedKey {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub limit: String,
     /// The key that is counted, or a network like 203.0.113.0/24.
-    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "handle")]
+    #[arg(value_parser = key_argument::not_empty(), required_unless_present = "handle")]
     pub key: Option<String>,
     /// In place of a secret key, the handle that `spillgate denials` or `spillgate ban list` shows.
     #[arg(long, conflicts_with = "key")]
@@ -102,7 +102,12 @@ async fn set(client: &Client, which: &BannedKey, length: Nanos, output: &mut Out
         let kind = if ban.network { "the network " } else { "" };
         format!("{kind}{} is banned until {}", printable(&ban.key), printable(&ban.until))
     })?;
-    warn(&parse::<Ban>(&ban)?.warnings);
+
+    let ban = parse::<Ban>(&ban)?;
+    if let Some(key) = which.key.as_ref().filter(|key| ban.network && key.contains(char::is_whitespace)) {
+        note(&format!("{key:?} has a space, but was read as the whole network {}", ban.key));
+    }
+    warn(&ban.warnings);
     Ok(Exit::Ok)
 }
 

@@ -10,17 +10,20 @@ use spillgate_gateways::ratelimit::Import;
 
 use super::Exit;
 use super::explain::{ExplainArgs, explain};
+use super::output::note;
 use crate::config::{Config, Overrides, json_schema, read_ratelimit_file};
 
 const CHECK_EXAMPLES: &str = "\
-Example:
+Examples:
   spillgate config check /etc/spillgate/spillgate.toml && systemctl reload spillgate
+  spillgate config check --strict --no-secrets spillgate.toml    in CI
 
 Every problem is shown with its line. Files that the configuration names must be readable.
-Exits with 0 if the file is valid, and with 2 if not.";
+Exits with 0 if the file is valid, and with 2 if not. With --strict, it exits with 1 if there is a warning.";
 const EXPLAIN_EXAMPLES: &str = "\
-Example:
+Examples:
   spillgate config explain spillgate.toml https://shop.example/login -X POST --address 2001:db8::7 -H 'x-user: ann'
+  spillgate config explain spillgate.toml /login -X POST --json | jq -e '.rules[0].entries[0].counted'
 
 No node is asked, and nothing is counted.";
 const SCHEMA_EXAMPLES: &str = "\
@@ -52,6 +55,12 @@ pub enum ConfigCommand {
     Check {
         /// The configuration file.
         file: PathBuf,
+        /// Fail if there is a warning.
+        #[arg(long)]
+        strict: bool,
+        /// Don't read the files with secrets, access tokens and certificates.
+        #[arg(long)]
+        no_secrets: bool,
     },
     /// Show which entries of the rules count a request, under which keys, and why the others don't.
     #[command(after_help = EXPLAIN_EXAMPLES)]
@@ -69,10 +78,17 @@ pub enum ConfigCommand {
 }
 
 pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
+    let mut exit = Exit::Ok;
     let text = match &args.command {
-        ConfigCommand::Check { file } => {
-            let config = Config::check(Some(file), &Overrides::default())?;
+        ConfigCommand::Check { file, strict, no_secrets } => {
+            let read = if *no_secrets { Config::load } else { Config::check };
+            let config = read(Some(file), &Overrides::default())?;
             anyhow::ensure!(config.gateways.dead_patterns.is_empty(), config.gateways.dead_patterns.join("\n"));
+
+            if *strict && !config.warnings_of_check().is_empty() {
+                note("the file has a warning, which --strict does not allow");
+                exit = Exit::Negative;
+            }
             config.to_string()
         }
         ConfigCommand::Explain(args) => explain(args)?,
@@ -88,7 +104,7 @@ pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exi
         }
     };
     out.write_all(text.as_bytes()).context("cannot print")?;
-    Ok(Exit::Ok)
+    Ok(exit)
 }
 
 #[cfg(test)]
@@ -99,7 +115,7 @@ mod tests {
 
     fn check(file: PathBuf) -> anyhow::Result<String> {
         let mut out = Vec::new();
-        let args = ConfigArgs { command: ConfigCommand::Check { file } };
+        let args = ConfigArgs { command: ConfigCommand::Check { file, strict: false, no_secrets: false } };
         assert_eq!(run(&args, &mut out)?, Exit::Ok);
         Ok(String::from_utf8(out)?)
     }

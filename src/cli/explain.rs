@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use clap::Args;
+use serde::Serialize;
+use serde_json::json;
 use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, network_in};
 
 use super::terminal_text::{counted, escaped};
@@ -33,6 +35,32 @@ pub struct ExplainArgs {
     /// Show only the rule with this name.
     #[arg(long, value_name = "NAME")]
     pub rule: Option<String>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// What a rule does with the request.
+#[derive(Serialize)]
+struct RuleResult<'a> {
+    name: &'a str,
+    /// `deny`, `exempt` or `preflight`, if that decides the request. There are no entries then.
+    listed: Option<&'static str>,
+    entries: Vec<EntryResult<'a>>,
+}
+
+/// What one of a rule's entries does with the request.
+#[derive(Default, Serialize)]
+struct EntryResult<'a> {
+    limit: &'a str,
+    counted: bool,
+    keys: Vec<String>,
+    cost: u64,
+    plan: Option<String>,
+    priority: Option<&'a str>,
+    dry_run: bool,
+    /// The same for people.
+    detail: String,
 }
 
 fn address(text: &str) -> Result<IpAddr, &'static str> {
@@ -75,46 +103,82 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
     }
 
     let headers = args.headers()?;
-    let mut lines = Vec::new();
-    for (name, rule) in rules.iter().filter(|(name, _)| args.rule.as_ref().is_none_or(|only| only == *name)) {
+    let chosen = rules.iter().filter(|(name, _)| args.rule.as_ref().is_none_or(|only| only == *name));
+    let results = Vec::from_iter(chosen.map(|(name, rule)| {
         let client = Forwarded::new(&args.method, &headers, None, b"", &rule.addressing);
-        lines.push(format!("rule {name}"));
-        if let Some(reason) = why_listed(rule, &client) {
-            lines.push(format!("  {reason}"));
-            continue;
-        }
-        for (number, entry) in (1..).zip(&rule.limits) {
-            let result = match why_not(&config, entry, &client) {
-                Some(reason) => format!("not counted: {reason}"),
-                None => how_counted(&config, rule, entry, &client),
-            };
-            lines.push(format!("  {number}. {}: {result}", entry.limit));
-        }
-    }
+        let listed = list_of(rule, &client);
+        let entries = rule.limits.iter().filter(|_| listed.is_none());
+        RuleResult { name, listed, entries: entries.map(|entry| entry_result(&config, rule, entry, &client)).collect() }
+    }));
 
-    Ok(lines.iter().map(|line| escaped(line) + "\n").collect())
+    if args.json {
+        return Ok(format!("{}\n", json!({ "rules": results })));
+    }
+    Ok(results.iter().flat_map(lines_of).map(|line| escaped(&line) + "\n").collect())
 }
 
-fn why_listed(rule: &GatewayRule, client: &Forwarded<'_>) -> Option<&'static str> {
+fn lines_of(rule: &RuleResult<'_>) -> Vec<String> {
+    let mut lines = vec![format!("rule {}", rule.name)];
+    lines.extend(rule.listed.map(|list| match list {
+        "deny" => "  denied: the address is in deny".to_owned(),
+        "exempt" => "  not counted: the address is in exempt".to_owned(),
+        _ => "  not counted: the request is a preflight".to_owned(),
+    }));
+    lines.extend(
+        (1..).zip(&rule.entries).map(|(number, entry)| format!("  {number}. {}: {}", entry.limit, entry.detail)),
+    );
+    lines
+}
+
+fn list_of(rule: &GatewayRule, client: &Forwarded<'_>) -> Option<&'static str> {
     Some(match rule.listed(client)? {
-        Listed::Denied => "denied: the address is in deny",
-        Listed::Exempt if rule.addresses.find(client.address()).is_some() => "not counted: the address is in exempt",
-        Listed::Exempt => "not counted: the request is a preflight",
+        Listed::Denied => "deny",
+        Listed::Exempt if rule.addresses.find(client.address()).is_some() => "exempt",
+        Listed::Exempt => "preflight",
     })
 }
 
-fn why_not(config: &Config, entry: &RuleLimit, client: &Forwarded<'_>) -> Option<String> {
-    if entry.applies(client) {
-        return config.limits.find(&entry.limit).is_none().then(|| "the file has no such limit".to_owned());
+fn entry_result<'a>(
+    config: &'a Config,
+    rule: &GatewayRule,
+    entry: &'a RuleLimit,
+    client: &Forwarded<'_>,
+) -> EntryResult<'a> {
+    let uncounted = |detail| EntryResult { limit: &entry.limit, detail, ..EntryResult::default() };
+    if !entry.applies(client) {
+        return uncounted(format!("not counted: {}", why_not(entry, client)));
     }
+    let Some(limit) = config.limits.find(&entry.limit) else {
+        return uncounted("not counted: the file has no such limit".to_owned());
+    };
+    let keys = match rule.keys(entry, client, |_| false) {
+        Ok(keys) => keys,
+        Err(error) => return uncounted(format!("denied: {error}")),
+    };
+
+    let spec = limit.rule().spec();
+    let result = EntryResult {
+        limit: &entry.limit,
+        counted: true,
+        keys,
+        cost: entry.cost,
+        plan: entry.plan_of(limit, client),
+        priority: entry.priority_of(limit, client).map(|index| &*spec.reserve[index].priority),
+        dry_run: !spec.enforce,
+        detail: String::new(),
+    };
+    EntryResult { detail: how_counted(&result, entry, client), ..result }
+}
+
+fn why_not(entry: &RuleLimit, client: &Forwarded<'_>) -> String {
     if let Some(clause) = entry.scope.mismatch(client) {
-        return Some(lack(clause, client));
+        return lack(clause, client);
     }
     if let Some(excuse) = entry.unless.iter().find(|condition| condition.surely_matches(client)) {
-        return Some(format!("unless has {excuse}"));
+        return format!("unless has {excuse}");
     }
     let clauses = entry.when.iter().filter_map(|condition| condition.mismatch(client));
-    Some(clauses.map(|clause| format!("when {}", lack(clause, client))).collect::<Vec<_>>().join("; "))
+    clauses.map(|clause| format!("when {}", lack(clause, client))).collect::<Vec<_>>().join("; ")
 }
 
 /// Says what a clause needs, and what the request has instead.
@@ -127,23 +191,16 @@ fn lack(clause: &Clause, client: &Forwarded<'_>) -> String {
     format!("needs {clause}, but the request has {found}")
 }
 
-fn how_counted(config: &Config, rule: &GatewayRule, entry: &RuleLimit, client: &Forwarded<'_>) -> String {
-    let keys = match rule.keys(entry, client, |_| false) {
-        Ok(keys) => keys.join(" and from the key "),
-        Err(error) => return format!("denied: {error}"),
-    };
-    let tokens = counted(usize::try_from(entry.cost).unwrap_or(usize::MAX), "token");
-    let mut text = format!("takes {tokens} from the key {keys}");
-    let limit = config.limits.find(&entry.limit);
-    if let Some(plan) = limit.and_then(|limit| entry.plan_of(limit, client)) {
+fn how_counted(result: &EntryResult<'_>, entry: &RuleLimit, client: &Forwarded<'_>) -> String {
+    let tokens = counted(usize::try_from(result.cost).unwrap_or(usize::MAX), "token");
+    let mut text = format!("takes {tokens} from the key {}", result.keys.join(" and from the key "));
+    if let Some(plan) = &result.plan {
         text += &format!(", with the plan {plan}");
     }
-    if let Some(limit) = limit
-        && let Some(index) = entry.priority_of(limit, client)
-    {
-        text += &format!(", with the priority {}", limit.rule().spec().reserve[index].priority);
+    if let Some(priority) = result.priority {
+        text += &format!(", with the priority {priority}");
     }
-    if limit.is_some_and(|limit| !limit.rule().spec().enforce) {
+    if result.dry_run {
         text += ", as a dry run";
     }
     if let Some(excuse) = entry.unless.iter().find(|condition| condition.mismatch(client).is_none()) {

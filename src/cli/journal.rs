@@ -1,12 +1,17 @@
 //! `spillgate denials` and `spillgate changes`: the journals of all nodes.
 
-use super::paging::escape;
+use std::collections::BTreeSet;
+
 use clap::Args;
+use spillgate_core::limit::parse_instant;
+use spillgate_gateways::network_in;
 
 use super::ban::handle_note;
 use super::check::args::ClientArgs;
 use super::client::ClientError;
 use super::exit::Exit;
+use super::key_argument;
+use super::paging::escape;
 use super::terminal_text::{counted, escaped, printable, printable_or_dash, table};
 use crate::journal::only_in;
 use crate::responses::{ChangeRow, Changes, Coverage, DenialRow, Denials};
@@ -18,12 +23,17 @@ Examples:
   spillgate denials 203.0.113.9 --since 20m    also finds keys that contain the address";
 const CHANGES_EXAMPLES: &str = "Example:\n  spillgate changes";
 const KEYS_SHOWN: usize = 10;
+/// Nodes that reload the same change within this time have one row.
+const RELOAD_SPREAD_MS: u64 = 600_000;
+/// A row with more nodes has only their number.
+const NODES_SHOWN: usize = 5;
 
 /// Arguments of `spillgate denials`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = DENIALS_EXAMPLES)]
 pub struct DenialsArgs {
     /// A whole key, an address or a network [default: all keys].
+    #[arg(value_parser = key_argument::any)]
     pub key: Option<String>,
     /// The limit's name [default: all limits].
     #[arg(long, value_name = "NAME")]
@@ -85,6 +95,11 @@ fn denials_text(all: &Denials, args: &DenialsArgs) -> String {
     if all.denials.is_empty() && key.is_some_and(|key| key.contains('*')) {
         lines.push("A * is no pattern. Give a whole key, a network like 203.0.113.0/24, or only --limit.".to_owned());
     }
+    if all.denials.is_empty() && key.is_some_and(|key| network_in(key).is_none()) {
+        let hint =
+            "A rule may have denied this client under another key, such as its address. Give that address, or no key.";
+        lines.push(hint.to_owned());
+    }
     if all.denials.is_empty() && args.limit.is_some() {
         lines.push("The limit's name must match exactly. `spillgate limit list` shows the names.".to_owned());
     }
@@ -115,22 +130,41 @@ fn denial_row(row: &DenialRow) -> Vec<String> {
 }
 
 fn changes_text(all: &Changes) -> String {
-    let rows = table(&["TIME", "NODE", "BY", "CHANGE"], all.changes.iter().map(change_row).collect());
+    let rows = merge_reloads(&all.changes).into_iter().map(|(row, nodes)| change_row(row, &nodes));
+    let rows = table(&["TIME", "NODE", "BY", "CHANGE"], rows.collect());
     format!("{rows}\n\n{}", coverage_lines(&all.coverage, all.truncated).join("\n"))
 }
 
-fn change_row(row: &ChangeRow) -> Vec<String> {
+/// Each change once, with the nodes that have made it.
+fn merge_reloads(rows: &[ChangeRow]) -> Vec<(&ChangeRow, BTreeSet<&str>)> {
+    let mut merged: Vec<(&ChangeRow, BTreeSet<&str>)> = Vec::new();
+    for row in rows {
+        let mut same = merged.iter_mut().filter(|(first, _)| is_same_reload(first, row));
+        match same.find(|(_, nodes)| !nodes.contains(&*row.node)) {
+            Some((_, nodes)) => _ = nodes.insert(&row.node),
+            None => merged.push((row, BTreeSet::from([&*row.node]))),
+        }
+    }
+    merged
+}
+
+fn is_same_reload(one: &ChangeRow, other: &ChangeRow) -> bool {
+    let is_reload = one.action == "reload" && other.action == "reload";
+    let is_same = (&one.limit, &one.before, &one.after) == (&other.limit, &other.before, &other.after);
+    let times = || parse_instant(&one.at).ok().zip(parse_instant(&other.at).ok());
+    is_reload && is_same && times().is_some_and(|(one, other)| one.abs_diff(other) <= RELOAD_SPREAD_MS)
+}
+
+fn change_row(row: &ChangeRow, nodes: &BTreeSet<&str>) -> Vec<String> {
+    let names = Vec::from_iter(nodes.iter().copied().map(printable));
+    let nodes = if names.len() > NODES_SHOWN { counted(names.len(), "node") } else { names.join(",") };
+
     let subject: Vec<_> = [&row.action].into_iter().chain(&row.limit).chain(&row.key).map(String::as_str).collect();
     let values = match row.keys {
         Some(keys) => counted(keys, "key"),
         None => difference(row.before.as_deref().unwrap_or("none"), row.after.as_deref().unwrap_or("none")),
     };
-    vec![
-        to_seconds(&row.at),
-        printable(&row.node),
-        escaped(&row.by),
-        escaped(&format!("{}: {values}", subject.join(" "))),
-    ]
+    vec![to_seconds(&row.at), nodes, escaped(&row.by), escaped(&format!("{}: {values}", subject.join(" ")))]
 }
 
 /// Shows two values without the settings that both have, except for the first.

@@ -6,7 +6,7 @@ use super::client::{Client, ClientError};
 use super::output::Output;
 use super::paging::{PAGE_MAX, escape};
 use super::terminal_text::{format_millis, printable, printable_or_dash, table};
-use super::{ClientArgs, Exit};
+use super::{ClientArgs, Exit, key_argument};
 use crate::responses::{Lease, Leases};
 
 const EXAMPLES: &str = "\
@@ -31,6 +31,7 @@ pub enum LeaseCommand {
         /// The limit's name [default: all limits].
         limit: Option<String>,
         /// The key [default: all keys].
+        #[arg(value_parser = key_argument::any)]
         key: Option<String>,
         /// How many to show.
         #[arg(short, value_name = "N", default_value_t = 1000, value_parser = 1..=i64::from(PAGE_MAX))]

@@ -12,6 +12,7 @@ mod exit;
 mod explain;
 mod journal;
 mod key;
+mod key_argument;
 mod lease;
 mod limit;
 mod log;

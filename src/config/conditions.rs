@@ -95,6 +95,9 @@ impl Reader<'_, '_> {
             _ if is_expression() => Some("it is not a regular expression; write * for any text"),
             _ => None,
         };
+        if error.is_none() && *part == Part::Method {
+            self.notes.warnings.extend(RuleLimit::method_warning(text).map(|warning| Problem::new(place, warning)));
+        }
         if error.is_none() && !matches!(part, Part::Path | Part::Address) && may_be_expression(text) {
             let advice = "it is not a regular expression; write * for any text, and a list like [\"*a*\", \"*b*\"]";
             self.notes.warnings.push(Problem::new(place, format!("{part} {text:?} is matched literally: {advice}")));

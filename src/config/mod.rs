@@ -86,7 +86,7 @@ pub struct Config {
     pub limits: Limits,
     /// The rules for gateways.
     pub gateways: Gateways,
-    /// What may be an error in the limits, each with its file and line. It doesn't stop a node.
+    /// What may be an error in the limits or in their protection, each with its file and line. It doesn't stop a node.
     pub limit_warnings: Vec<String>,
 }
 
@@ -173,7 +173,9 @@ impl Config {
     /// # Errors
     /// [`ConfigError`], which reports a bad file at the line that names it.
     pub fn check(path: Option<&Path>, overrides: &Overrides) -> Result<Self, ConfigError> {
-        Self::read(path, overrides, NamedFile::probe)
+        let mut config = Self::read(path, overrides, NamedFile::probe)?;
+        config.limit_warnings.extend(node::common_token_warning(&config.http));
+        Ok(config)
     }
 
     /// All that may be an error, but doesn't stop a node.
@@ -219,6 +221,7 @@ impl Config {
         if http.admin_token_file.is_none() {
             limits::warn_of_unprotected(&root, &limits, &mut warnings);
         }
+        node::warn_of_one_token_file(&root, &http, &mut warnings);
         if redis.is_some() && cluster.is_none() {
             limits::report_unshared(&root, &limits);
         }

@@ -1,18 +1,23 @@
 //! Reads `[node]`, `[http]` and `[resp]`, the settings of a single node.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use spillgate_core::lease::IDEMPOTENCY_KEYS_DEFAULT;
 use spillgate_core::time::Nanos;
 
+use super::keys::known;
 use super::overrides::{HTTP_FLAG, NODE_ID_FLAG, Overrides, RESP_FLAG, TOKEN_FILE_FLAG};
 use super::placed::Placed;
 use super::section::Section;
 use super::values::is_name;
 use super::{HttpConfig, HttpTls, NamedFile, NodeConfig, RespConfig};
-use spillgate_toml::Place;
+use spillgate_toml::{Place, Problem, decode};
 
+/// The end of a warning about an access token of two kinds.
+const ALL_RIGHTS: &str =
+    "so applications may do everything, and protect_usage has no effect: give each kind its own token";
 /// The default address of the HTTP API.
 pub const HTTP_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8470);
 /// The default address of the Redis protocol, if it is on.
@@ -167,4 +172,24 @@ fn check_unix_path(section: &Section<'_>, unix: &Placed<PathBuf>) {
         let text = format!("unix has {bytes} bytes, the path of a socket must have at most {UNIX_PATH_BYTES_MAX}");
         section.report(unix.place, &text);
     }
+}
+
+/// Warns if the applications' tokens and the administrators' come from one file.
+pub(super) fn warn_of_one_token_file(root: &Section<'_>, http: &HttpConfig, warnings: &mut Vec<Problem>) {
+    if http.token_file.is_some() && http.token_file == http.admin_token_file {
+        let text = format!("token_file and admin_token_file are the same file, {ALL_RIGHTS}");
+        warnings.push(Problem::new(root.place(known!("http")), text));
+    }
+}
+
+/// Reads the two files of applications and administrators, and warns if they have a token in common.
+pub(super) fn common_token_warning(http: &HttpConfig) -> Option<String> {
+    let files = http.token_file.as_ref().zip(http.admin_token_file.as_ref()).filter(|(one, other)| one != other)?;
+    let text_of = |path| Some(decode(&std::fs::read(path).ok()?).ok()?.into_owned());
+    let of_applications = text_of(files.0)?;
+    let of_administrators = text_of(files.1)?;
+
+    let known = BTreeSet::from_iter(of_administrators.split_whitespace());
+    let has_common = of_applications.split_whitespace().any(|token| known.contains(token));
+    has_common.then(|| format!("token_file and admin_token_file have a token in common, {ALL_RIGHTS}"))
 }

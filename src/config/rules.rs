@@ -135,10 +135,9 @@ fn whole_authorization(entry: &RuleLimit) -> Option<String> {
 
 /// Warns of rules that read a client's token from the header in which the gateway must send its own.
 pub(super) fn hidden_client_tokens(gateways: &Gateways) -> impl Iterator<Item = String> {
-    let reads_token = |part: &Part| [Part::Bearer, Part::Header(AUTHORIZATION)].contains(part);
-    let rules = gateways.rules.iter().filter(move |(_, rule)| !rule.public && rule.parts().any(reads_token));
+    let rules = gateways.rules.iter().filter(|(_, rule)| !rule.public && rule.reads_authorization());
     rules.map(|(name, _)| {
-        format!("rule {name:?} would take the gateway's access token for that of each client: give it public = true")
+        format!("rule {name:?} would get the gateway's access token in place of each client's: give it public = true")
     })
 }
 

@@ -5,11 +5,29 @@ use std::fmt;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, OnPartition};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{GatewayRule, Listed};
-use spillgate_toml::nearest;
+use spillgate_toml::suggestion;
 
 use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
 
 const DAY: Nanos = Nanos::from_secs(86_400);
+
+impl Config {
+    /// All warnings that the summary has.
+    #[must_use]
+    pub fn warnings_of_check(&self) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.warnings().cloned());
+        if self.redis.as_ref().is_some_and(|redis| redis.url.has_sentinel_port()) {
+            let text = "redis.url has a Sentinel's port; a Sentinel needs \"redis+sentinel://HOST:PORT/NAME\"";
+            warnings.push(text.to_owned());
+        }
+
+        for (rule, limit) in self.gateways.missing_limits(&self.limits) {
+            let hint = suggestion(limit, self.limits.iter().map(|(name, _)| name));
+            warnings.push(format!("the rule {rule} names the limit {limit:?}, which is not in this file{hint}"));
+        }
+        warnings
+    }
+}
 
 impl fmt::Display for Config {
     /// Writes a line for the node, each listener, the cluster and each limit.
@@ -31,12 +49,6 @@ impl fmt::Display for Config {
         }
         if let Some(redis) = &self.redis {
             writeln!(f, "redis    {}", RedisLine(redis))?;
-            if redis.url.has_sentinel_port() {
-                writeln!(
-                    f,
-                    "warning  redis.url has a Sentinel's port; a Sentinel needs \"redis+sentinel://HOST:PORT/NAME\""
-                )?;
-            }
         }
         if let Some(memcached) = &self.memcached {
             let tls = if memcached.tls.is_some() { ", TLS" } else { "" };
@@ -56,13 +68,8 @@ impl fmt::Display for Config {
             writeln!(f, "envoy    shadow mode: all requests are allowed")?;
         }
 
-        for warning in self.warnings() {
+        for warning in self.warnings_of_check() {
             writeln!(f, "warning  {warning}")?;
-        }
-        for (rule, limit) in self.gateways.missing_limits(&self.limits) {
-            let similar = nearest(limit, self.limits.iter().map(|(name, _)| name));
-            let hint = similar.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
-            writeln!(f, "warning  the rule {rule} names the limit {limit:?}, which is not in this file{hint}")?;
         }
 
         for (name, rule) in &self.gateways.rules {

@@ -22,8 +22,10 @@ use super::file_reader::FileReader;
 use super::live_config::LiveConfig;
 use super::proxy_watch::ProxyWatch;
 use super::records::LiveRecords;
+use super::request_sampler::RequestSampler;
 use super::store::Store;
 use super::traffic::Traffic;
+use super::typo_watch::TypoWatch;
 use crate::api::{Access, RespCounts};
 use crate::config::{Config, CredentialFiles};
 use crate::driver::Driver;
@@ -60,7 +62,11 @@ pub(super) struct DaemonControl {
     config: LiveConfig,
     /// The rules that have needed a client's address, and did not get it.
     unknown_addresses: RecentErrors,
+    /// The rules that have got the node's access token in place of a client's.
+    own_tokens: RecentErrors,
+    sampler: RequestSampler,
     proxies: ProxyWatch,
+    typos: TypoWatch,
     /// The routes that have got an `Idempotency-Key`, and ignore it.
     ignored_idempotency_keys: RecentErrors,
     /// The limits and rules that requests have named, and that the node did not have.
@@ -98,7 +104,10 @@ impl DaemonControl {
             absences: Mutex::default(),
             lost_after: Nanos(config.cluster.as_ref().map_or(0, |c| c.forget_after.0 / 4)),
             is_drained: AtomicBool::new(false),
-            proxies: ProxyWatch::new(),
+            own_tokens: RecentErrors::default(),
+            sampler: RequestSampler::new(),
+            proxies: ProxyWatch::default(),
+            typos: TypoWatch::default(),
             unknown_addresses: RecentErrors::default(),
             ignored_idempotency_keys: RecentErrors::default(),
             unknown_limits: RecentErrors::default(),

@@ -1,6 +1,6 @@
 //! Describes a reload for the journal of changes: one row for each limit and each rule that it has changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use spillgate_gateways::GatewayRule;
@@ -35,27 +35,49 @@ fn row(limit: String, [before, after]: [Option<String>; 2]) -> ChangeRow {
 
 /// The settings of `rule` that the `other` one lacks. Of a list, those are only the items that it lacks.
 fn settings_only_in(rule: Option<&GatewayRule>, other: Option<&GatewayRule>) -> Option<String> {
-    let own = rule?.describe(|_| true);
-    let other = other.map(|rule| rule.describe(|_| true)).unwrap_or_default();
+    let other = other.map(settings).unwrap_or_default();
 
-    let mut settings = Vec::new();
-    for (name, value) in own.as_object()? {
-        let known: BTreeSet<_> = items(&other[name]).collect();
-        let only_own: Vec<_> = items(value).filter(|item| !known.contains(item)).collect();
+    let mut differing = Vec::new();
+    for (name, items) in settings(rule?) {
+        let known = BTreeSet::from_iter(other.get(&name).into_iter().flatten());
+        let only_own = Vec::from_iter(items.into_iter().filter(|item| !known.contains(item)));
         if !only_own.is_empty() {
-            settings.push(format!("{name} {}", only_own.join(" ")));
+            differing.push(format!("{name} {}", only_own.join(" ")));
         }
     }
-    (!settings.is_empty()).then(|| settings.join(", "))
+    (!differing.is_empty()).then(|| differing.join(", "))
 }
 
-fn items(value: &Value) -> impl Iterator<Item = String> {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().cloned().map(|mut item| {
-        if let Value::Object(fields) = &mut item {
-            fields.retain(|_, field| {
-                !field.is_null() && field != false && field.as_array().is_none_or(|list| !list.is_empty())
-            });
+/// The items of each setting. An entry's setting is named like `login.cost`, or `login#2.cost` for a limit's second entry.
+fn settings(rule: &GatewayRule) -> BTreeMap<String, Vec<String>> {
+    let mut described = rule.describe(|_| true);
+    let entries = described["limits"].take();
+    let mut all = BTreeMap::from_iter(fields(&described).map(|(name, value)| (name.clone(), items(value))));
+
+    let mut seen = BTreeMap::new();
+    for (entry, described) in rule.limits.iter().zip(entries.as_array().into_iter().flatten()) {
+        let number = *seen.entry(&entry.limit).and_modify(|number| *number += 1).or_insert(1);
+        let label = if number == 1 { entry.limit.clone() } else { format!("{}#{number}", entry.limit) };
+
+        for (name, value) in fields(described).filter(|(name, value)| *name != "limit" && **value != false) {
+            // the order of a key's parts matters
+            let items = if name == "key" { vec![key_text(value)] } else { items(value) };
+            all.insert(format!("{label}.{name}"), items);
         }
-        item.to_string()
-    })
+    }
+    all
+}
+
+fn fields(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null())
+}
+
+fn items(value: &Value) -> Vec<String> {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().map(Value::to_string).collect()
+}
+
+/// Like `"header:x-api-key" or "address"`.
+fn key_text(ways: &Value) -> String {
+    let ways = ways.as_array().into_iter().flatten();
+    Vec::from_iter(ways.map(|parts| items(parts).join("+"))).join(" or ")
 }

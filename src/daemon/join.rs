@@ -56,11 +56,13 @@ impl Join {
         let mut hash_key = self.restored_key;
         let mut is_out = false;
         let mut cluster = None;
+        let mut hidden_tokens = 0;
         loop {
             self.hold_beside_outdated(&mut is_held);
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             self.log_other_cluster(&mut cluster);
+            self.log_hidden_usage(&mut hidden_tokens);
 
             sleep(if self.driver.node().summary().has_share { POLL_WHEN_IDLE } else { POLL_LATER }).await;
             if self.driver.node().summary().members > 1 || self.cluster.others() == SeedReach::None {
@@ -115,6 +117,18 @@ impl Join {
             tracing::warn!(
                 "this node has joined again and added its counts, because it has met a larger cluster, or a node with later usage \
                 on its disk"
+            );
+        }
+    }
+
+    /// Warns if a join may have lost more than the `logged` metered tokens.
+    fn log_hidden_usage(&self, logged: &mut u64) {
+        let hidden = self.driver.node().hidden_usage();
+        if std::mem::replace(logged, hidden.tokens) != hidden.tokens {
+            tracing::warn!(
+                keys = hidden.keys,
+                tokens = hidden.tokens,
+                "usage may be missing: a backup or another cluster has joined, and only the higher of two totals was kept"
             );
         }
     }

@@ -23,12 +23,14 @@ mod orphans;
 mod proxy_watch;
 mod records;
 mod reload;
+mod request_sampler;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
 mod store;
 mod systemd;
 mod traffic;
+mod typo_watch;
 mod usage;
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,8 +1,7 @@
-//! Samples the requests of gateways, so that `spillgate doctor` can name a proxy that a rule takes for a client.
+//! Watches a sample of the requests of gateways, so that `spillgate doctor` can name a proxy that a rule takes for a client.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -10,17 +9,15 @@ use spillgate_gateways::{Forwarded, GatewayRule, Senders, is_private};
 
 use crate::responses::SharedAddress;
 
-/// The requests of one rule that are evaluated together. It is also the most requests that are sampled in a second.
+/// The requests of one rule that are evaluated together.
 const SAMPLE_REQUESTS: u64 = 100;
 /// Public addresses are reported only if they forward this part of a sample, because any client can pose as a proxy.
 const PUBLIC_PERCENT: u64 = 90;
 /// How long a finding lasts.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
 
+#[derive(Default)]
 pub(super) struct ProxyWatch {
-    started: Instant,
-    /// The number of the next request to sample. Each second since the start has [`SAMPLE_REQUESTS`] numbers.
-    next: AtomicU64,
     rules: Mutex<BTreeMap<String, WatchedRule>>,
 }
 
@@ -32,12 +29,8 @@ struct WatchedRule {
 }
 
 impl ProxyWatch {
-    pub(super) fn new() -> Self {
-        Self { started: Instant::now(), next: AtomicU64::new(0), rules: Mutex::default() }
-    }
-
     pub(super) fn observe(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
-        if !self.takes_sample() || !rule.uses_address(client) {
+        if !rule.uses_address(client) {
             return;
         }
         let Some(sender) = client.sender() else { return };
@@ -57,12 +50,6 @@ impl ProxyWatch {
                 watched.proxy = sample.busiest().map(|(address, _)| (address, Instant::now()));
             }
         }
-    }
-
-    fn takes_sample(&self) -> bool {
-        let first = self.started.elapsed().as_secs() * SAMPLE_REQUESTS;
-        let advance = |next: u64| (next < first + SAMPLE_REQUESTS).then(|| next.max(first) + 1);
-        self.next.fetch_update(Relaxed, Relaxed, advance).is_ok()
     }
 
     /// The recent findings, at most one for each rule.

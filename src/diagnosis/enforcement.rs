@@ -1,7 +1,7 @@
-//! The checks for a limit that is off, or that locks everybody out. They appear only if they find something.
+//! The checks for a limit that is off, that locks everybody out, or that lacks usage. They appear only if they find something.
 
 use super::{Check, Facts, Finding};
-use crate::responses::{Enforcement, Health, HidingLimit, LimitHistory, OffLimit, Rates};
+use crate::responses::{Enforcement, Health, HiddenUsage, HidingLimit, LimitHistory, OffLimit, Rates};
 use crate::text::{escaped, printable};
 
 /// The intervals of the history that count: one minute.
@@ -22,14 +22,34 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 }
 
 /// The checks of what only this node can see.
-pub(super) fn of_node(health: &Health) -> [Check; 4] {
+pub(super) fn of_node(health: &Health) -> [Check; 5] {
     let rejected = health.enforcement.rejected_tokens.iter().map(|why| rejected(why));
+    let shared = health.application_is_administrator.then(token_of_both_kinds);
     [
-        Check::new("access", "", rejected),
+        Check::new("access", "", rejected.chain(shared)),
         Check::new("rules", "", rules(&health.enforcement)),
         Check::new("overrides", "", health.enforcement.hiding_limits.iter().map(hiding)),
         Check::new("bans", "", health.enforcement.unsent_banned_limits.iter().map(|limit| unsent(limit))),
+        Check::new("backups", "", health.hidden_usage.as_ref().map(hidden_usage)),
     ]
+}
+
+fn hidden_usage(HiddenUsage { keys, tokens }: &HiddenUsage) -> Finding {
+    Finding::new(
+        format!(
+            "a backup or another cluster's usage has joined, and only the higher of two totals was kept (keys: {keys}, \
+             tokens that may be missing: {tokens})"
+        ),
+        "None is missing if one total was imported from the other. Otherwise see \"Backups\" in the manual. A restart of the \
+         node ends this finding.",
+    )
+}
+
+fn token_of_both_kinds() -> Finding {
+    Finding::new(
+        "an access token is in both `token_file` and `admin_token_file`, so applications may do everything",
+        "Give administrators a token of their own. Until then, `protect_usage` has no effect.",
+    )
 }
 
 fn switched_off(off: &OffLimit) -> Finding {

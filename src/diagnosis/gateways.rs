@@ -3,13 +3,15 @@
 use spillgate_gateways::is_private;
 
 use super::{Check, Finding};
-use crate::responses::{Health, SharedAddress};
-use crate::text::printable;
+use crate::responses::{Health, RuleTypo, SharedAddress};
+use crate::text::{escaped, printable};
 
 /// `None` if the node is too old to report these facts.
 pub(super) fn check(health: &Health) -> Option<Check> {
     let mut findings: Vec<_> = health.rules_without_address.as_ref()?.iter().map(|rule| no_address(rule)).collect();
     findings.extend(health.shared_addresses.iter().map(shared_address));
+    findings.extend(health.rule_typos.iter().map(typo));
+    findings.extend(health.rules_with_own_token.iter().map(|rule| own_token(rule)));
     findings.extend(health.rules_denying_with_5xx.iter().map(|rule| status_of_outage(rule)));
     Some(Check::new("gateways", "no request lacked a client's address", findings))
 }
@@ -46,6 +48,22 @@ fn shared_address(shared: &SharedAddress) -> Finding {
             "{remedy} See \"Behind a load balancer or a CDN\" in the manual. This finding ends five minutes after the \
              last such request."
         ),
+    )
+}
+
+fn typo(typo: &RuleTypo) -> Finding {
+    let [rule, written, meant] = [&typo.rule, &typo.written, &typo.meant].map(|text| escaped(text));
+    Finding::new(
+        format!("the rule {rule} has \"{written}\", which matches no request, but \"{meant}\" would match many"),
+        "If that is a typo, correct it and reload. Otherwise this finding ends with the first request that matches.",
+    )
+}
+
+fn own_token(rule: &str) -> Finding {
+    Finding::new(
+        format!("requests for the rule {} came with the node's access token in place of the client's", printable(rule)),
+        "They count as requests without a token. Give the rule `public = true`, and let the gateway pass the client's \
+         Authorization on.",
     )
 }
 

@@ -1,5 +1,6 @@
 //! Checks of the node's cluster: peers that can't be reached, and what keeps the nodes from enforcing limits together.
 
+use spillgate_core::limit::OnPartition;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -65,10 +66,8 @@ fn unreachable_peer(peer: &Member, facts: &Facts, health: &Health) -> Option<Fin
     let is_long_silent = peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS);
     if is_long_silent && !health.broken_links.iter().any(is_cut_off) {
         let cause = format!("{node} at {address} has been silent for {}{reason}", format_millis(peer.news_age_ms));
-        let remedy = format!(
-            "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \
-             back or forgotten."
-        );
+        let remedy =
+            format!("Start it, or let UDP port {port} through between the nodes. {}", silent_share(facts, health));
         return Some(Finding::new(cause, remedy));
     }
 
@@ -81,6 +80,21 @@ fn unreachable_peer(peer: &Member, facts: &Facts, health: &Health) -> Option<Fin
         return Some(Finding::new(cause, remedy));
     }
     None
+}
+
+/// Says what becomes of a silent peer's share.
+fn silent_share(facts: &Facts, health: &Health) -> &'static str {
+    let limits = &facts.limits.limits;
+    let continuing = limits.iter().filter(|limit| limit.on_partition == OnPartition::Continue.as_str()).count();
+
+    if continuing == 0 && !health.continues_by_default {
+        "Its share of every limit is unused until it is back or forgotten."
+    } else if continuing == limits.len() {
+        "Meanwhile the other nodes grant its share of the limits with `on_partition = \"continue\"`."
+    } else {
+        "Meanwhile the other nodes grant its share of the limits with `on_partition = \"continue\"`. Its share of the \
+         others is unused until it is back or forgotten."
+    }
 }
 
 fn vanished_peer(node: &str) -> Finding {

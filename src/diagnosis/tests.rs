@@ -151,6 +151,26 @@ fn unreachable_peers_are_reported() {
 }
 
 #[test]
+fn a_silent_peers_share_is_called_unused_only_where_it_is() {
+    for (by_default, choices, expected) in [
+        (false, &["share"][..], [false, true]),
+        (false, &[], [false, true]),
+        (true, &["continue"], [true, false]),
+        (true, &[], [true, false]),
+        (false, &["continue", "share"], [true, true]),
+    ] {
+        let mut facts = well();
+        facts.cluster["members"][1]["state"] = json!("silent");
+        facts.cluster["members"][1]["news_age_ms"] = json!(12_000.0);
+        facts.cluster["health"]["continues_by_default"] = json!(by_default);
+        facts.limits["limits"] = choices.iter().map(|choice| json!({"name": choice, "on_partition": choice})).collect();
+
+        let text = &found(&facts)[0].1;
+        assert_eq!(["grant its share", "unused"].map(|words| text.contains(words)), expected, "{text}");
+    }
+}
+
+#[test]
 fn a_node_without_peers_and_seeds_is_reported() {
     let mut alone = well();
     alone.cluster["members"].as_array_mut().unwrap().truncate(1);

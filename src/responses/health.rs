@@ -70,6 +70,22 @@ pub struct Health {
     /// if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_addresses: Vec<SharedAddress>,
+    /// Paths and names in rules that no request has had, although many nearly had them. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rule_typos: Vec<RuleTypo>,
+    /// Rules that have got the node's access token in place of a client's in the last five minutes. It is absent if there
+    /// are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rules_with_own_token: Vec<String>,
+    /// `true` if `token_file` and `admin_token_file` have a token in common. Otherwise it is absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub application_is_administrator: bool,
+    /// `true` if the cluster's `on_partition` is `continue`. Otherwise it is absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues_by_default: bool,
+    /// The metered usage that this node's joins may have lost since it started. It is absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden_usage: Option<HiddenUsage>,
     /// Rules with a `deny_status` of 500 or more. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules_denying_with_5xx: Vec<String>,
@@ -151,6 +167,28 @@ pub struct SharedAddress {
     pub address: String,
     /// Whether the rule has `trusted_proxies` already.
     pub has_trusted_proxies: bool,
+}
+
+/// Usage of which only the higher of two totals was kept, as after the restore of a backup into a new cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct HiddenUsage {
+    /// The keys that may lack tokens.
+    pub keys: u64,
+    /// The most tokens that they lack together.
+    pub tokens: u64,
+}
+
+/// A setting of a rule that is probably mistyped.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct RuleTypo {
+    /// The rule's name.
+    pub rule: String,
+    /// What the rule has, like `header:x-apikey` or `/api/`.
+    pub written: String,
+    /// What would match the requests, like `header:x-api-key` or `/api/*`.
+    pub meant: String,
 }
 
 /// A configured address through which the node joins the cluster.

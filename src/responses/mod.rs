@@ -19,7 +19,9 @@ use spillgate_core::time::Nanos;
 
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, MemcachedServer, Redis};
-pub use health::{CertificateHealth, Enforcement, Health, HidingLimit, LinkHealth, SeedHealth, SharedAddress};
+pub use health::{
+    CertificateHealth, Enforcement, Health, HiddenUsage, HidingLimit, LinkHealth, RuleTypo, SeedHealth, SharedAddress,
+};
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use journal::{
     BusyClient, ChangeRow, Changes, Coverage, CoveredNode, DenialRow, Denials, DeniedKey, InlineLimit, InlineLimits,

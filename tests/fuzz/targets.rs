@@ -486,6 +486,8 @@ impl RequestObserver for Alone {
         false
     }
 
+    fn note_own_token(&self, _rule: &str) {}
+
     fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
 
     fn note_unknown_limit(&self, _name: &str) {}

@@ -223,6 +223,16 @@ fn drop_inherited(fields: &mut Map<String, Value>) {
     }
 }
 
+/// Removes the rate that a plan has only inherited, unless the client has changed it or the plan's size.
+fn drop_inherited_rate(plan: &mut Map<String, Value>) {
+    let Some(inherited) = plan.remove("inherited_rate") else { return };
+    let is_unchanged = |field| plan.get(field).is_none_or(|size| size.is_null() || Some(size) == plan.get("capacity"));
+
+    if plan.get("rate") == Some(&inherited) && is_unchanged("burst") && is_unchanged("concurrency") {
+        plan.retain(|field, _| !["rate", "burst", "concurrency"].contains(&field.as_str()));
+    }
+}
+
 /// Removes what `GET /v1/limits` derives from a concurrency.
 fn drop_implied(fields: &mut Map<String, Value>) {
     let has_concurrency = fields.get("concurrency").is_some_and(|concurrency| !concurrency.is_null());
@@ -236,6 +246,7 @@ fn drop_implied(fields: &mut Map<String, Value>) {
 
 fn without_read_only(mut one: Value) -> Value {
     if let Some(fields) = one.as_object_mut() {
+        drop_inherited_rate(fields);
         fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
         drop_implied(fields);
     }

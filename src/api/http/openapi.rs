@@ -16,7 +16,7 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 25] = [
+const OPTIONAL: [(&str, &str); 31] = [
     ("Ban", "handle"),
     ("Ban", "network"),
     ("DenialRow", "handle"),
@@ -40,6 +40,12 @@ const OPTIONAL: [(&str, &str); 25] = [
     ("Health", "missing_rule_limits"),
     ("Health", "rules_denying_with_5xx"),
     ("Health", "shared_addresses"),
+    ("Health", "rule_typos"),
+    ("Health", "hidden_usage"),
+    ("Health", "continues_by_default"),
+    ("Plan", "inherited_rate"),
+    ("Health", "rules_with_own_token"),
+    ("Health", "application_is_administrator"),
     ("SetLimit", "warnings"),
     ("DeletedLimit", "warnings"),
 ];

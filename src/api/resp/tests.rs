@@ -125,6 +125,8 @@ impl RequestObserver for FixedControl {
         false
     }
 
+    fn note_own_token(&self, _rule: &str) {}
+
     fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
 
     fn note_unknown_limit(&self, _name: &str) {}

@@ -114,6 +114,12 @@ impl Access {
         self.has_administrators
     }
 
+    /// Whether an application's token is also an administrator's.
+    #[must_use]
+    pub fn has_token_of_both_kinds(&self) -> bool {
+        self.tokens.as_ref().is_some_and(|tokens| tokens.is_any_in_both(Rights::APPLICATION, Rights::ADMIN))
+    }
+
     /// See [`AccessSettings::hosts`].
     pub(in crate::api) fn hosts(&self) -> &[String] {
         &self.hosts
@@ -146,6 +152,18 @@ impl Access {
     /// The rights of a request with these headers.
     pub(in crate::api) fn of_request(&self, remote: Remote, headers: &HeaderMap) -> Rights {
         self.of_header(remote, headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
+    }
+
+    /// These headers without the lines of `Authorization` that have one of the node's tokens. `None` if no line has one.
+    pub(in crate::api) fn without_own_token(&self, headers: &HeaderMap) -> Option<HeaderMap> {
+        let tokens = self.tokens.as_ref()?;
+        let is_own = |line: &HeaderValue| {
+            bearer(line.as_bytes()).is_some_and(|text| tokens.rights(&tokens.digest(text)).is_known())
+        };
+        headers.get_all(AUTHORIZATION).iter().any(is_own).then(|| {
+            let others = headers.iter().filter(|(name, line)| *name != AUTHORIZATION || !is_own(line));
+            others.map(|(name, line)| (name.clone(), line.clone())).collect()
+        })
     }
 
     /// Checks that a gateway's request with these headers has the right that it needs.

@@ -98,6 +98,12 @@ impl Tokens {
         Digest(hmac::sign(&self.key, text).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
+    /// Whether the two files with exactly these rights have a token in common.
+    pub(super) fn is_any_in_both(&self, one: Rights, other: Rights) -> bool {
+        let of = |rights| self.files.iter().find(|file| file.rights == rights).map(|file| file.tokens.read().clone());
+        of(one).zip(of(other)).is_some_and(|(one, other)| one.iter().any(|token| other.contains(token)))
+    }
+
     /// The rights of a token: those of all files that have it.
     #[must_use]
     pub fn rights(&self, token: &Digest) -> Rights {

@@ -10,7 +10,7 @@ use super::Whose;
 use crate::cli::CredentialArgs;
 use crate::cli::client::Client;
 use crate::cli::output::Output;
-use crate::cli::{Exit, duration};
+use crate::cli::{Exit, duration, key_argument};
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
@@ -62,6 +62,7 @@ pub struct CheckArgs {
     /// The limit's name.
     pub limit: String,
     /// The key that is counted, for example a user or an address.
+    #[arg(value_parser = key_argument::any)]
     pub key: String,
     /// Tokens to take; 0 takes none, like peek.
     #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = tokens(0..=COST_MAX))]
@@ -87,6 +88,7 @@ pub struct PeekArgs {
     /// The limit's name.
     pub limit: String,
     /// The key that is counted, for example a user or an address.
+    #[arg(value_parser = key_argument::any)]
     pub key: String,
     /// One of the limit's plans.
     #[arg(long, value_name = "NAME")]
@@ -114,6 +116,7 @@ pub struct RefundArgs {
     /// The limit's name.
     pub limit: String,
     /// The key that is counted, for example a user or an address.
+    #[arg(value_parser = key_argument::any)]
     pub key: String,
     /// Tokens to give back. A key never gets more than its capacity.
     #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = tokens(1..=CAPACITY_MAX))]
@@ -130,6 +133,7 @@ pub struct ResetArgs {
     /// The limit's name.
     pub limit: String,
     /// The key that is counted, for example a user or an address.
+    #[arg(value_parser = key_argument::any)]
     pub key: String,
     /// How to reach the node.
     #[command(flatten)]

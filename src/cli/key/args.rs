@@ -10,7 +10,7 @@ use spillgate_core::time::Nanos;
 use super::settings::SETTINGS;
 use crate::cli::paging::PageArgs;
 use crate::cli::sheet::SheetArgs;
-use crate::cli::{ClientArgs, duration};
+use crate::cli::{ClientArgs, duration, key_argument};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,7 +54,7 @@ pub struct OneKey {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub limit: String,
     /// The key that is counted, for example a user or an address.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = key_argument::not_empty())]
     pub key: String,
     /// How to reach the node.
     #[command(flatten)]

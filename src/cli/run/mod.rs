@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::child::Child;
 use super::client::Client;
-use super::{ClientArgs, Exit, duration};
+use super::{ClientArgs, Exit, duration, key_argument};
 
 /// The exit code after a lost lease: `EX_TEMPFAIL` of sysexits.h.
 const LOST: u8 = 75;
@@ -48,7 +48,7 @@ pub struct RunArgs {
     /// The limit's name.
     pub limit: String,
     /// The key that is counted, for example a customer or the name of a job.
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(value_parser = key_argument::not_empty())]
     pub key: String,
     /// The command and its arguments.
     #[arg(last = true, required = true)]

@@ -72,7 +72,7 @@ fn status_text(status: &Status) -> String {
         format!("node {node}, {name}, {state}, up {uptime}, version {version}{}", store_text(cluster)),
         members_text(&cluster.members),
         limits_text(limits, &status.inline_limits, &status.off),
-        keys_text("BUSIEST KEYS", granted),
+        keys_text("BUSIEST KEYS OF THIS NODE", granted),
         denied_text(denied),
     ];
     if cluster.state == NodeState::Joining && granted.is_empty() {
@@ -153,7 +153,7 @@ fn keys_text<'a>(title: &str, keys: impl IntoIterator<Item = &'a TopKey>) -> Str
 
 /// The most denied keys. The daemon fills up its list with keys that were never denied, which are left out.
 fn denied_text(keys: &[TopKey]) -> String {
-    keys_text("MOST DENIED KEYS", keys.iter().filter(|key| key.denied > 0))
+    keys_text("MOST DENIED KEYS OF THIS NODE", keys.iter().filter(|key| key.denied > 0))
 }
 
 #[cfg(test)]

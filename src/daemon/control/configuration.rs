@@ -23,6 +23,7 @@ impl Configuration for DaemonControl {
             self.journal.clients.forget_outcomes();
         });
         self.journal.rules.follow_reload(&rules, &self.gateways());
+        self.typos.follow_reload(&rules, &self.gateways());
 
         match reloaded {
             Ok(changes) => Ok(changes + &renewed),

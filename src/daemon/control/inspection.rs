@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use spillgate_cluster::{Cluster, MemberState};
 use spillgate_core::internals::wire::Revision;
+use spillgate_core::limit::OnPartition;
 use spillgate_core::view::{PeerState, ReplicaId};
 
 use super::DaemonControl;
@@ -24,6 +25,11 @@ use crate::telemetry::metrics::Sample;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl DaemonControl {
+    fn hidden_usage(&self) -> Option<responses::HiddenUsage> {
+        let hidden = self.driver.node().hidden_usage();
+        (hidden.keys > 0).then_some(responses::HiddenUsage { keys: hidden.keys, tokens: hidden.tokens })
+    }
+
     fn forgotten_tokens(&self) -> BTreeMap<String, u64> {
         self.driver.node().table().forgotten(self.driver.now()).into_iter().map(|of| (of.limit, of.tokens)).collect()
     }
@@ -183,6 +189,11 @@ impl Inspection for DaemonControl {
             restart_needed,
             rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
             shared_addresses: self.proxies.findings(),
+            rule_typos: self.typos.findings(&gateways, &self.journal.rules),
+            rules_with_own_token: self.own_tokens.names(Instant::now()),
+            application_is_administrator: self.access.has_token_of_both_kinds(),
+            continues_by_default: self.driver.on_partition() == OnPartition::Continue,
+            hidden_usage: self.hidden_usage(),
             rules_denying_with_5xx: gateways.rules_denying_with_5xx(),
             unsupported_commands: Some(self.resp.data_commands()),
             unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),

@@ -12,8 +12,15 @@ impl RequestObserver for DaemonControl {
         self.unknown_addresses.note(rule, Instant::now())
     }
 
+    fn note_own_token(&self, rule: &str) {
+        self.own_tokens.note(rule, Instant::now());
+    }
+
     fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
-        self.proxies.observe(name, rule, client);
+        if self.sampler.takes_next() {
+            self.proxies.observe(name, rule, client);
+            self.typos.observe(name, rule, client);
+        }
     }
 
     fn note_unknown_limit(&self, name: &str) {

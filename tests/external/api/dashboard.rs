@@ -64,6 +64,18 @@ async fn go(browser: &mut Browser, view: &str) {
     wait(browser, &shows(view)).await;
 }
 
+#[tokio::test]
+async fn a_slow_limit_and_a_fast_one_show_the_same_traffic_in_one_unit() {
+    let daemons = start_cluster(1, LIMITS).await;
+    for limit in ["api", "per-user"] {
+        daemons[0].post("/v1/check", json!({"limit": limit, "key": "ann"})).await.unwrap();
+    }
+
+    let mut browser = open(&daemons[0], "#limits").await;
+    let tops = "[...document.querySelectorAll('#limit-list .now span')].map((one) => one.innerText.split(' ')[0])";
+    wait(&mut browser, &format!("{tops}.join() === '1/min,1/min'")).await;
+}
+
 /// Checks that each view can be read in windows of these widths, light and dark.
 async fn all_views_are_readable(browser: &mut Browser, widths: &[u32]) {
     for view in VIEWS {

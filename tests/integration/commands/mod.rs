@@ -2,6 +2,7 @@
 
 mod basics;
 mod billing_files;
+mod config;
 mod demo;
 mod doctor;
 mod key;

@@ -1,5 +1,6 @@
-//! A disk that is full, read-only, gone or hangs, and a process without file descriptors.
+//! A disk that is full, read-only, gone or hangs, a process without file descriptors, and backups.
 
+mod backups;
 mod descriptors;
 mod running;
 mod starting;

@@ -60,7 +60,7 @@ async fn a_client_header_is_an_address_and_counts_only_from_a_trusted_proxy() {
 
 /// The rows of the manual's table, each with the headers that a gateway passes on. `FORGED` stands for the entries that
 /// the visitor has sent, `IP` for its address, and `SOCKET` for that with brackets and a port.
-const CLOUDS: [(&str, &[(&str, &str)]); 10] = [
+const CLOUDS: [(&str, &[(&str, &str)]); 11] = [
     ("Cloudflare", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("cf-connecting-ip", "IP")]),
     ("CloudFront", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("cloudfront-viewer-address", "IP:46532")]),
     ("CloudFront", &[(CHAIN, "198.51.100.9"), ("cloudfront-viewer-address", "IP:5000")]),
@@ -72,6 +72,7 @@ const CLOUDS: [(&str, &[(&str, &str)]); 10] = [
         &[(CHAIN, "10.0.0.7, 10.0.0.5"), ("forwarded", "for=203.0.113.66,by=198.51.100.9;for=IP;host=a;proto=https")],
     ),
     ("Google's", &[(CHAIN, "FORGEDIP,198.51.100.7, 35.191.3.4")]),
+    ("Google's", &[(CHAIN, "FORGEDIP,2001:db8:7::5, 2600:2d00:1:b029::3")]),
     ("Azure Application Gateway", &[(CHAIN, "FORGEDIP:46532, 10.0.0.5")]),
     ("Azure Front Door", &[(CHAIN, "FORGEDIP, 198.51.100.9"), ("x-azure-clientip", "203.0.113.66")]),
 ];
@@ -98,6 +99,50 @@ async fn the_manuals_lines_for_each_cloud_find_the_client_despite_forged_headers
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_visitor_cannot_choose_the_address_in_forwarded() {
+    let daemon = start("", &format!("{TRUSTED}client_header = 'forwarded'")).await;
+    for value in [
+        r#"for=192.0.2.1;host="a;for=203.0.113.66;x=""#,
+        r#"for=192.0.2.1;host="a, for=203.0.113.66;x=""#,
+        r#"for=203.0.113.66;host=", for=192.0.2.1;host="a""#,
+        r#"for="192.0.2.1:_p1""#,
+    ] {
+        assert_counts_under(&daemon, &[(CHAIN, "10.0.0.7"), ("forwarded", value)], "192.0.2.1").await;
+    }
+}
+
+#[tokio::test]
+async fn a_bearer_token_counts_under_each_reading_and_a_placeholder_under_none() {
+    let daemon = start(", key = ['bearer']", "").await;
+    for (value, key) in [
+        ("Bearer r1 Bearer k1", "k1"),
+        ("Token k1, Bearer r2", "k1"),
+        ("Token k1", "k1"),
+        ("Token r3", "192.0.2.1"),
+        ("Bearer null", "192.0.2.1"),
+    ] {
+        assert_counts_under(&daemon, &[(CHAIN, "192.0.2.1"), ("authorization", value)], key).await;
+    }
+}
+
+#[tokio::test]
+async fn the_commands_reach_a_bearer_token_that_is_longer_than_a_key() {
+    let daemon = start(", key = ['bearer'], cost = 10", "").await;
+    let token = format!("eyJ{}.signature", "a".repeat(1500));
+    let value = format!("Bearer {token}");
+    let visit = async || daemon.allowed("web", &[(CHAIN, "192.0.2.1"), ("authorization", &value)]).await;
+    assert_eq!([visit().await, visit().await], [200, 429]);
+
+    assert!(daemon.command(&format!("denials {token}")).await.out.contains("over_limit"));
+    daemon.command(&format!("reset api {token}")).await.assert_fails(0, &["shortened as a rule"]);
+    daemon.command(&format!("ban set api {token} --for 1h")).await.assert_fails(0, &[]);
+    assert_eq!(visit().await, 429);
+
+    daemon.command(&format!("ban delete api {token}")).await.assert_fails(0, &[]);
+    assert_eq!(visit().await, 200);
 }
 
 #[tokio::test]

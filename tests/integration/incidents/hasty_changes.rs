@@ -1,6 +1,7 @@
 //! A change of a limit does what it says, or somebody is told.
 
 use serde_json::json;
+use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
 
 use super::{API, WEB, reconfigure, start, visit};
@@ -97,4 +98,46 @@ async fn a_change_is_recorded_with_its_user_and_all_its_details() {
     assert!(changes.contains("override acme 5/h burst 5 -> token-bucket 100/h, override acme 7/h"), "{changes}");
     assert!(changes.contains("alice"), "{changes}");
     until("the log has the user", async || daemon.logged("alice") == 1).await;
+}
+
+#[tokio::test]
+async fn a_plan_with_only_a_name_follows_each_new_rate() {
+    for (size, larger) in [("rate = '3/h'", "7/h"), ("rate = '3/month'", "7/month"), ("concurrency = 3", "7 at once")] {
+        let limit =
+            format!("[[limit]]\nname = 'api'\n{size}\nplan = [{{ name = 'Free' }}, {{ name = 'same', {size} }}]");
+        let daemon = start("", &limit).await;
+
+        for (rate, capacity) in [(larger.to_owned(), 7), (larger.replace('7', "9"), 9)] {
+            let said = run(&["limit", "set", "api", &rate, "--addr", &daemon.http.to_string()]).await.out;
+            assert!(said.contains("plan same") && !said.contains("plan Free"), "{said}");
+
+            let plans = &daemon.get("/v1/limits").await["limits"][0]["plans"];
+            assert_eq!([&plans[0]["capacity"], &plans[1]["capacity"]], [capacity, 3], "{size}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_plan_that_is_sent_back_with_another_size_stops_following_the_limit() {
+    for (member, value, capacity) in [("burst", json!(5), 5), ("rate", json!("6/h"), 3)] {
+        let daemon = start("", "[[limit]]\nname = 'api'\nrate = '3/h'\nplan = [{ name = 'free' }]").await;
+        let mut limit = daemon.get("/v1/limits").await["limits"][0].take();
+        limit["plans"][0][member] = value.clone();
+
+        let plan = daemon.send("PUT", "/v1/limits/api", limit).await.json()["plans"][0].take();
+        assert_eq!(
+            [&plan[member], &plan["capacity"], &plan["inherited_rate"]],
+            [&value, &json!(capacity), &json!(null)]
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_ban_says_how_it_has_read_a_network_with_a_space() {
+    let daemon = start("", &format!("{API}{WEB}")).await;
+    let banned =
+        run(&["ban", "set", "api", "203.0.113.0 /24", "--for", "1h", "--addr", &daemon.http.to_string()]).await;
+
+    banned.assert_fails(0, &["was read as the whole network 203.0.113.0/24"]);
+    assert_eq!(visit(&daemon, "203.0.113.9").await, 429);
 }

@@ -127,6 +127,30 @@ async fn changes_have_their_values_and_survive_the_resets_of_applications() {
 }
 
 #[tokio::test]
+async fn a_reload_at_all_nodes_has_one_row_with_the_settings_that_differ() {
+    let daemons = start_cluster(2, &format!("{API}{WEB}")).await;
+    let changed = WEB.replace("'header:x-api-key', 'address']", "'address', 'header:x-api-key'], cost = 2");
+    for rule in [&changed, WEB, &changed] {
+        for daemon in &daemons {
+            reconfigure(daemon, &format!("{API}{rule}")).await;
+        }
+    }
+
+    let printed = daemons[0].command("changes").await.good();
+    let change = "reload (rule:web): api.cost 1, api.key \"header:x-api-key\" or \"address\" -> \
+                  api.cost 2, api.key \"address\" or \"header:x-api-key\"";
+    assert_eq!([printed.matches(change).count(), printed.matches(" a,b ").count()], [2, 3], "{printed}");
+}
+
+#[tokio::test]
+async fn no_denials_of_a_key_come_with_a_hint_at_its_address() {
+    let daemon = start("", &format!("{API}{WEB}")).await;
+    for (command, has_hint) in [("denials acme", true), ("denials 192.0.2.1", false), ("denials", false)] {
+        assert_eq!(daemon.command(command).await.good().contains("such as its address"), has_hint, "{command}");
+    }
+}
+
+#[tokio::test]
 async fn a_reload_shows_the_override_that_it_has_changed() {
     let config =
         |rate: &str| format!("{API}secret = true\noverride = [{{ key = 'sk_live_0123456789', rate = '{rate}' }}]");

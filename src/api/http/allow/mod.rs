@@ -72,6 +72,14 @@ pub async fn respond(
         return Err(Problem::unknown_rule(name, &gateways.rules));
     };
 
+    // All clients would share the key of the gateway's access token.
+    let may_see_own_token = api.access.is_guarded() && rule.reads_authorization();
+    let without_own_token = may_see_own_token.then(|| api.access.without_own_token(headers)).flatten();
+    if without_own_token.is_some() {
+        api.control.note_own_token(name);
+    }
+    let headers = without_own_token.as_ref().unwrap_or(headers);
+
     let client = Forwarded::new(method, headers, authority, path, &rule.addressing);
     api.control.observe_client(name, rule, &client);
 

@@ -76,7 +76,7 @@ export const REASONS = {
 };
 
 /**
- * Tokens a second, and the unit in which one would speak of so many: a second or a minute; `null` where there is no such rate.
+ * Tokens a second; `null` where there is no such rate.
  * @param {string} rate such as `100/s` or `5/15m`
  */
 export function rate(rate) {
@@ -85,7 +85,5 @@ export function rate(rate) {
     return null;
   }
   const seconds = { ns: 1e-9, us: 1e-6, ms: 1e-3, s: 1, m: 60, h: 3600, d: 86_400 }[unit] ?? 1;
-  const each = Number(tokens) / (Number(count || 1) * seconds);
-  const [per, name] = each >= 1 || each === 0 ? [1, 's'] : [60, 'min'];
-  return { each, per, name };
+  return Number(tokens) / (Number(count || 1) * seconds);
 }

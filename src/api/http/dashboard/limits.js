@@ -144,11 +144,14 @@ export class Limits {
     const [intervals, seconds] = [history.reporting.length, history.interval_ms / 1000];
     const rule = this.limits.find(({ name }) => name === limit.name);
     const known = rule ? rate(rule.rate) : null;
-    const { each, per, name } = known ?? { each: 0, per: 1, name: 's' };
+    const each = known ?? 0;
+    const denials = added(Object.values(series.denied), intervals);
+    // the traffic chooses the unit, so that two limits show the same traffic alike
+    const isRare = means(added([series.granted, denials], intervals), 60 / seconds).every((rate) => rate < 1);
+    const [per, name] = isRare ? [60, 'min'] : [1, 's'];
     const unit = (/** @type {number} */ value) => `${number(value * per)}/${name}`;
     // rare requests make no rate in some seconds: a rate a minute is always that of a whole minute
     const last = per === 1 ? 1 : per / seconds;
-    const denials = added(Object.values(series.denied), intervals);
     const [granted, denied] = [means(series.granted, last), means(denials, last)];
     const present = (/** @type {number[]} */ rates) => means(rates, Math.max(last, PRESENT)).at(-1) ?? 0;
     const [grantedNow, deniedNow, undecidedNow] = [present(series.granted), present(denials), present(series.unavailable)];
