@@ -54,8 +54,10 @@ fn shared_address(shared: &SharedAddress) -> Finding {
 fn typo(typo: &RuleTypo) -> Finding {
     let [rule, written, meant] = [&typo.rule, &typo.written, &typo.meant].map(|text| escaped(text));
     Finding::new(
-        format!("the rule {rule} has \"{written}\", which matches no request, but \"{meant}\" would match many"),
-        "If that is a typo, correct it and reload. Otherwise this finding ends with the first request that matches.",
+        format!(
+            "the rule {rule} has \"{written}\", which matches no sampled request, but \"{meant}\" would match many"
+        ),
+        "If that is a typo, correct it and reload. Otherwise this finding ends when a sampled request matches.",
     )
 }
 

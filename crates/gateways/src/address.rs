@@ -35,7 +35,7 @@ impl Addressing {
         if let Some(value) = headers.get("x-real-ip") {
             return self.follow([value.as_bytes()].into_iter(), parse_bytes, headers);
         }
-        self.follow(forwarded_header::entries(headers), forwarded_header::address_in, headers)
+        self.follow(forwarded_header::entries(headers), parse_forwarded, headers)
     }
 
     /// Follows a chain of `hops`, the nearest first, to the first address that is no trusted proxy.
@@ -68,7 +68,7 @@ impl Addressing {
         let name = self.client_header.as_ref()?.as_str();
         let last = || entries(headers, name).next();
         match name {
-            "forwarded" => forwarded_header::address_in(forwarded_header::entries(headers).next()?),
+            "forwarded" => parse_forwarded(forwarded_header::entries(headers).next()?),
             // it always has a port, although `2001:db8::1:5000` is an address too
             "cloudfront-viewer-address" => parse_before_port(last()?).or_else(|| parse_bytes(last()?)),
             _ => parse_bytes(last()?),
@@ -83,6 +83,10 @@ impl Addressing {
 /// The entries of a header that is a list, the last first.
 pub(super) fn entries<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> + use<'h> {
     headers.get_all(name).into_iter().rev().flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','))
+}
+
+fn parse_forwarded(entry: &[u8]) -> Option<IpAddr> {
+    parse(forwarded_header::client_in(entry)?)
 }
 
 pub(super) fn parse_bytes(text: &[u8]) -> Option<IpAddr> {

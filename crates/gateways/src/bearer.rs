@@ -10,7 +10,22 @@ use super::address::entries;
 use super::path::text_of;
 
 /// What scripts send in place of a token before the user has logged in, or in front of it. Many visitors send the same.
-const NO_TOKENS: [&str; 8] = ["null", "undefined", "none", "nil", "false", "(null)", "[object", "bearer"];
+const NO_TOKENS: [&str; 14] = [
+    "null",
+    "undefined",
+    "none",
+    "nil",
+    "<nil>",
+    "(null)",
+    "nan",
+    "true",
+    "false",
+    "{}",
+    "[object",
+    "bearer",
+    "jwt",
+    "token",
+];
 
 /// There are no readings if no server finds a token.
 pub(super) fn readings(headers: &HeaderMap) -> Vec<Cow<'_, str>> {
@@ -47,12 +62,20 @@ fn lenient(line: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Rails ignores a semicolon, quotes, and `token=` before the token.
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let words = text.split(|byte| matches!(byte, b' ' | b'\t' | b',' | b';' | b'"'));
-    words.map(|word| word.strip_prefix(b"token=").unwrap_or(word)).filter(|word| !word.is_empty())
+    let words = text.split(|byte| matches!(byte, b' ' | b'\t' | b',' | b';')).map(unquoted);
+    words.map(|word| word.strip_prefix(b"token=").map_or(word, unquoted)).filter(|word| !word.is_empty())
 }
 
+fn unquoted(mut word: &[u8]) -> &[u8] {
+    while let [b'"', rest @ ..] | [rest @ .., b'"'] = word {
+        word = rest;
+    }
+    word
+}
+
+/// A word with a quote inside is another parameter, like `realm="api"`, which many visitors send alike.
 fn is_token(word: &&[u8]) -> bool {
-    !NO_TOKENS.iter().any(|text| word.eq_ignore_ascii_case(text.as_bytes()))
+    !word.contains(&b'"') && !NO_TOKENS.iter().any(|text| word.eq_ignore_ascii_case(text.as_bytes()))
 }
 
 #[cfg(test)]
@@ -72,6 +95,9 @@ mod tests {
             ("Bearer Bearer k1", &["", "k1"]),
             ("Bearer null Bearer k1", &["", "k1"]),
             ("Bearer nullable", &["nullable"]),
+            ("Token \"YQ==\"", &["", "YQ=="]),
+            ("Token realm=\"api\", user=\"ann\"", &[]),
+            ("Bearer JWT k1", &[]),
             ("Basic Token k1", &[]),
             ("Bearer null", &[]),
             ("Token undefined", &[]),

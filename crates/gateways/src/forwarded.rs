@@ -11,7 +11,6 @@ use std::sync::OnceLock;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::address::{self, Addressing, Prefixes};
-use super::part::Part;
 use super::path::{Path, split_uri, text_of};
 use super::proxies::Sender;
 use super::{bearer, parameters};
@@ -85,16 +84,14 @@ impl<'r> Forwarded<'r> {
         distinct(parameters::in_cookies(self.headers.get_all("cookie").iter().map(HeaderValue::as_bytes), name))
     }
 
-    /// The request's headers, parameters or cookies, whichever `part` is.
-    pub(super) fn parts_like(&self, part: &Part) -> Vec<Part> {
-        let headers = self.headers.iter().filter(|(_, value)| !value.is_empty());
-        let cookies = self.headers.get_all("cookie").iter().map(HeaderValue::as_bytes);
-        match part {
-            Part::Header(_) => headers.map(|(name, _)| Part::Header(name.clone())).collect(),
-            Part::Query(_) => self.uris().flat_map(parameters::names_in_query).map(Part::Query).collect(),
-            Part::Cookie(_) => cookies.flat_map(parameters::names_in_cookies).map(Part::Cookie).collect(),
-            _ => Vec::new(),
-        }
+    /// The names of the headers that have a value.
+    pub(super) fn header_names(&self) -> impl Iterator<Item = &'r HeaderName> {
+        self.headers.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name)
+    }
+
+    /// The names of the cookies that have a value.
+    pub(super) fn cookie_names(&self) -> impl Iterator<Item = String> {
+        self.headers.get_all("cookie").iter().flat_map(|line| parameters::names_in_cookies(line.as_bytes()))
     }
 
     fn bytes(&self, name: &str) -> Option<&'r [u8]> {

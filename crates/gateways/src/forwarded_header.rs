@@ -3,28 +3,27 @@
 //! It is read from the right. The left part comes from the visitor, and can end in an open quote. Read from the left,
 //! that quote would swallow the entry that the proxy has appended.
 
-use std::net::IpAddr;
-
 use http::HeaderMap;
-
-use super::address::parse;
 
 /// The entries of all lines, the last first.
 pub(super) fn entries(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     headers.get_all("forwarded").into_iter().rev().flat_map(|line| rsplit_outside_quotes(line.as_bytes(), b','))
 }
 
-/// The address in an entry's `for`. An entry with several has none, because the visitor may have written any of them.
-pub(super) fn address_in(entry: &[u8]) -> Option<IpAddr> {
+/// The value of an entry's `for`, without an obfuscated port. An entry with several has none, because the visitor may have
+/// written any of them.
+pub(super) fn client_in(entry: &[u8]) -> Option<&str> {
     let mut values = rsplit_outside_quotes(entry, b';').filter_map(|pair| {
         let (name, value) = pair.split_at(pair.iter().position(|byte| *byte == b'=')?);
         name.trim_ascii().eq_ignore_ascii_case(b"for").then_some(&value[1..])
     });
-    let value = values.next().filter(|_| values.next().is_none())?;
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
 
-    let node = str::from_utf8(value).ok()?;
-    // a port can be obfuscated, like `:_p1`
-    parse(node.split_once(":_").map_or(node, |(address, _)| address))
+    let client = str::from_utf8(value).ok()?;
+    Some(client.split_once(":_").map_or(client, |(address, _)| address))
 }
 
 /// Splits `text` at each `separator` that is in no quoted string. The last piece comes first.
@@ -53,6 +52,8 @@ fn last_outside_quotes(text: &[u8], separator: u8) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use http::HeaderValue;
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -65,7 +66,7 @@ mod tests {
         for line in lines {
             headers.append("forwarded", HeaderValue::from_bytes(line).unwrap());
         }
-        entries(&headers).map(address_in).collect()
+        entries(&headers).map(|entry| client_in(entry).and_then(crate::parse_address)).collect()
     }
 
     /// Any bytes that a header can have, with many pieces of the header's own syntax.
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_copied_as_it_is_forges_no_address_without_a_quote() {
+    fn quoted_values_and_a_second_for_forge_no_address() {
         for (line, expected) in [
             (r#"for=192.0.2.1;host="a;for=203.0.113.66;x=""#, Some("192.0.2.1")),
             (r#"for=203.0.113.66;x=", for=192.0.2.1;host="a\""#, Some("192.0.2.1")),

@@ -5,6 +5,7 @@
 
 use super::condition::{Clause, Condition};
 use super::forwarded::Forwarded;
+use super::parameters::names_in_query;
 use super::part::Part;
 use super::path::PathPattern;
 use super::rule::{GatewayRule, RuleLimit};
@@ -13,6 +14,8 @@ use super::rule::{GatewayRule, RuleLimit};
 const NEAR_MISSES_MIN: u64 = 50;
 /// Shorter names that differ in one letter, like `sid` and `uid`, are often both meant.
 const SIMILAR_BYTES_MIN: usize = 6;
+/// Most requests have these. A rule that names one with `x-` in front means another header.
+const STANDARD_HEADERS: [&str; 2] = ["authorization", "user-agent"];
 
 /// A setting of a rule that is probably mistyped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +28,11 @@ pub struct Typo {
 
 /// The paths and names of one rule that no sampled request has had yet.
 #[derive(Debug)]
-pub struct Typos(Vec<Suspect>);
+pub struct Typos {
+    suspects: Vec<Suspect>,
+    /// The headers, parameters and cookies that the rule names. None is a typo of another.
+    named: Vec<Part>,
+}
 
 #[derive(Debug)]
 struct Suspect {
@@ -46,30 +53,33 @@ impl Typos {
     /// Begins to watch a rule.
     #[must_use]
     pub fn new(rule: &GatewayRule) -> Self {
-        let mut suspects = Vec::new();
+        let mut named = Vec::new();
         for part in rule.parts().filter(|part| part.name().is_some()) {
-            let typo = Typo { written: part.to_string(), meant: String::new() };
-            if !suspects.iter().any(|known: &Suspect| known.typo == typo) {
-                suspects.push(Suspect { kind: Kind::Name(part.clone()), typo, near_misses: 0 });
+            if !named.contains(part) {
+                named.push(part.clone());
             }
         }
 
-        suspects.extend(rule.limits.iter().enumerate().flat_map(|(index, entry)| paths_of(index, entry)));
-        Self(suspects)
+        let names = named.iter().map(|part| {
+            let typo = Typo { written: part.to_string(), meant: String::new() };
+            Suspect { kind: Kind::Name(part.clone()), typo, near_misses: 0 }
+        });
+        let paths = rule.limits.iter().enumerate().flat_map(|(index, entry)| paths_of(index, entry));
+        Self { suspects: names.chain(paths).collect(), named }
     }
 
     /// Compares a sampled request with the rule.
     pub fn add(&mut self, client: &Forwarded<'_>) {
-        self.0.retain(|suspect| !suspect.kind.is_in(client));
-        for suspect in &mut self.0 {
-            suspect.note_if_near(client);
+        self.suspects.retain(|suspect| !suspect.kind.is_in(client));
+        for suspect in &mut self.suspects {
+            suspect.note_if_near(client, &self.named);
         }
     }
 
     /// `counted` has the number of requests that each entry has counted, also outside the sample.
     pub fn found(&self, counted: &[u64]) -> impl Iterator<Item = &Typo> {
         let has_matched = |kind: &Kind| matches!(kind, Kind::Path { entry, .. } if counted.get(*entry) != Some(&0));
-        let frequent = self.0.iter().filter(|suspect| suspect.near_misses >= NEAR_MISSES_MIN);
+        let frequent = self.suspects.iter().filter(|suspect| suspect.near_misses >= NEAR_MISSES_MIN);
         frequent.filter(move |suspect| !has_matched(&suspect.kind)).map(|suspect| &suspect.typo)
     }
 }
@@ -102,11 +112,12 @@ impl Kind {
 }
 
 impl Suspect {
-    fn note_if_near(&mut self, client: &Forwarded<'_>) {
+    fn note_if_near(&mut self, client: &Forwarded<'_>, named: &[Part]) {
         match &self.kind {
             Kind::Name(part) => {
                 let is_near = |other: &Part| part.name().zip(other.name()).is_some_and(|(a, b)| are_similar(a, b));
-                let Some(meant) = client.parts_like(part).into_iter().find(is_near) else { return };
+                let mut similar = parts_like(part, client).into_iter().filter(is_near);
+                let Some(meant) = similar.find(|other| !named.contains(other)) else { return };
                 self.typo.meant = meant.to_string();
             }
             Kind::Path { below, others, .. } => {
@@ -119,11 +130,50 @@ impl Suspect {
     }
 }
 
-/// Whether two names differ only in their separators, their case, a leading `x-`, or one letter.
-fn are_similar(written: &str, sent: &str) -> bool {
-    let fold = |name: &str| name.to_ascii_lowercase().trim_start_matches("x-").replace(['-', '_', '.'], "");
-    let [own, other] = [written, sent].map(fold);
+/// The request's headers, parameters or cookies, whichever `part` is.
+fn parts_like(part: &Part, client: &Forwarded<'_>) -> Vec<Part> {
+    match part {
+        Part::Header(_) => client.header_names().cloned().map(Part::Header).collect(),
+        Part::Query(_) => client.uris().flat_map(names_in_query).map(Part::Query).collect(),
+        Part::Cookie(_) => client.cookie_names().map(Part::Cookie).collect(),
+        _ => Vec::new(),
+    }
+}
 
-    let may_differ_by_one = own.len() >= SIMILAR_BYTES_MIN && own.len().abs_diff(other.len()) <= 1;
-    written != sent && (own == other || may_differ_by_one && strsim::osa_distance(&own, &other) == 1)
+/// Whether two names differ only in their separators, their case, a leading `x-`, or one letter after the first.
+fn are_similar(written: &str, sent: &str) -> bool {
+    let [own, other] = [written, sent].map(|name| name.to_ascii_lowercase().replace(['-', '_', '.'], ""));
+    let lacks_x = other.strip_prefix('x') == Some(&own);
+    let has_extra_x = own.strip_prefix('x') == Some(&other) && !STANDARD_HEADERS.contains(&sent);
+    if own == other || lacks_x || has_extra_x {
+        return true;
+    }
+
+    // proxies write an address into a header like `x-client-ip`
+    let is_id_beside_address = own.ends_with("id") && other.ends_with("ip");
+    let is_comparable = own.len() >= SIMILAR_BYTES_MIN && own.len().abs_diff(other.len()) <= 1;
+    let have_same_start = own.chars().next() == other.chars().next();
+    is_comparable && have_same_start && !is_id_beside_address && strsim::osa_distance(&own, &other) == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_similar_to_its_typos_but_not_to_other_common_names() {
+        for (written, sent, is_similar) in [
+            ("x-apikey", "x-api-key", true),
+            ("api-key", "x-api-key", true),
+            ("x-api-key", "api_key", true),
+            ("authorisation", "authorization", true),
+            ("x-authorization", "authorization", false),
+            ("x-user-agent", "user-agent", false),
+            ("x-client-id", "x-client-ip", false),
+            ("sessionid", "JSESSIONID", false),
+            ("sid", "sig", false),
+        ] {
+            assert_eq!(are_similar(written, sent), is_similar, "{written} and {sent}");
+        }
+    }
 }

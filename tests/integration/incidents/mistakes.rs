@@ -33,11 +33,11 @@ async fn doctor_names_what_the_requests_nearly_match_until_a_reload_corrects_it(
     ] {
         let config = |text| with_entries(&format!("{{ limit = 'api', {} }}", setting.replace('%', text)));
         let daemon = start("", &config(written)).await;
-        let finding = format!("has \"{written}\", which matches no request, but \"{meant}\" would");
+        let finding = format!("has \"{written}\", which matches no sampled request, but \"{meant}\" would");
         until(&finding, async || doctor_after(&daemon, header).await.contains(&finding)).await;
 
         reconfigure(&daemon, &config(meant)).await;
-        assert!(!doctor_after(&daemon, header).await.contains("matches no request"), "{meant}");
+        assert!(!doctor_after(&daemon, header).await.contains("matches no sampled request"), "{meant}");
     }
 }
 
@@ -45,15 +45,15 @@ async fn doctor_names_what_the_requests_nearly_match_until_a_reload_corrects_it(
 async fn a_rare_path_and_a_header_that_no_visitor_sends_raise_no_alarm() {
     let entries = "{ limit = 'api', path = '/canary', cost = 2 }, { limit = 'api', path = '/reset' }, \
                    { limit = 'api', method = ['POST'], path = '/canary/login', cost = 3 }, \
-                   { limit = 'api', key = ['header:x-api-key', 'header:x-user-id'], cost = 4 }";
+                   { limit = 'api', key = ['header:x-api-key', 'query:api_key', 'query:apikey'], cost = 4 }";
     let daemon = start("", &with_entries(entries)).await;
 
     // the one real typo shows that enough requests were sampled
-    let request = ("x-forwarded-uri", "/canary/login/logo.png");
+    let request = ("x-forwarded-uri", "/canary/login/logo.png?apikey=k");
     until("the typo is found", async || doctor_after(&daemon, request).await.contains("/canary/*")).await;
-    assert_eq!(doctor_after(&daemon, request).await.matches("matches no request").count(), 1);
+    assert_eq!(doctor_after(&daemon, request).await.matches("matches no sampled request").count(), 1);
 
-    assert!(!doctor_after(&daemon, ("x-forwarded-uri", "/canary")).await.contains("matches no request"));
+    assert!(!doctor_after(&daemon, ("x-forwarded-uri", "/canary")).await.contains("matches no sampled request"));
 }
 
 /// Starts a node with two files of access tokens. Returns it with what `doctor` says to the administrator.
