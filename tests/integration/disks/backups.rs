@@ -1,4 +1,4 @@
-//! A restored backup bills no token twice, and loses none in silence.
+//! What a restored backup bills, and what the nodes report about it.
 
 use std::fs;
 use std::path::Path;
@@ -120,7 +120,7 @@ async fn a_backup_that_joins_a_new_cluster_reports_what_it_may_have_cost() {
 }
 
 #[tokio::test]
-async fn a_backup_is_not_added_to_imported_usage_and_each_node_says_so() {
+async fn a_backup_that_joins_is_not_added_to_a_recent_import_and_each_node_says_so() {
     for (imported, tokens) in [(40, 330), (300, 330), (500, 530)] {
         let directory = lose_a_cluster().await;
         let mut cluster = start(&directory, &["a", "b"]).await;
