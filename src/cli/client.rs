@@ -156,9 +156,11 @@ fn variable_hint(address: &Address) -> String {
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let variable = ["SPILLGATE_URLS", "SPILLGATE_URL"].into_iter().find(is_set);
 
-    match variable.filter(|_| address.to_string() == ADDRESS_DEFAULT) {
-        Some(name) => format!(" ({name} is set, but the commands ignore it: set SPILLGATE_ADDR, or use --addr)"),
-        None => String::new(),
+    match variable {
+        Some(name) if address.to_string() == ADDRESS_DEFAULT => {
+            format!(" ({name} is set, but the commands ignore it: set SPILLGATE_ADDR, or use --addr)")
+        }
+        _ => String::new(),
     }
 }
 

@@ -54,6 +54,8 @@ struct RuleResult<'a> {
 struct EntryResult<'a> {
     limit: &'a str,
     counted: bool,
+    /// Whether the entry denies the request without counting it.
+    denied: bool,
     keys: Vec<String>,
     cost: u64,
     plan: Option<String>,
@@ -107,8 +109,12 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
     let results = Vec::from_iter(chosen.map(|(name, rule)| {
         let client = Forwarded::new(&args.method, &headers, None, b"", &rule.addressing);
         let listed = list_of(rule, &client);
-        let entries = rule.limits.iter().filter(|_| listed.is_none());
-        RuleResult { name, listed, entries: entries.map(|entry| entry_result(&config, rule, entry, &client)).collect() }
+        let entries = if listed.is_none() { &rule.limits[..] } else { &[] };
+        RuleResult {
+            name,
+            listed,
+            entries: entries.iter().map(|entry| entry_result(&config, rule, entry, &client)).collect(),
+        }
     }));
 
     if args.json {
@@ -153,13 +159,14 @@ fn entry_result<'a>(
     };
     let keys = match rule.keys(entry, client, |_| false) {
         Ok(keys) => keys,
-        Err(error) => return uncounted(format!("denied: {error}")),
+        Err(error) => return EntryResult { denied: true, ..uncounted(format!("denied: {error}")) },
     };
 
     let spec = limit.rule().spec();
     let result = EntryResult {
         limit: &entry.limit,
         counted: true,
+        denied: false,
         keys,
         cost: entry.cost,
         plan: entry.plan_of(limit, client),

@@ -174,9 +174,16 @@ fn check_unix_path(section: &Section<'_>, unix: &Placed<PathBuf>) {
     }
 }
 
+/// The files of applications and of administrators, without a leading `./`.
+fn token_files(http: &HttpConfig) -> Option<(&Path, &Path)> {
+    let files = [&http.token_file, &http.admin_token_file];
+    let [one, other] = files.map(|file| file.as_deref().map(|path| path.strip_prefix(".").unwrap_or(path)));
+    one.zip(other)
+}
+
 /// Warns if the applications' tokens and the administrators' come from one file.
 pub(super) fn warn_of_one_token_file(root: &Section<'_>, http: &HttpConfig, warnings: &mut Vec<Problem>) {
-    if http.token_file.is_some() && http.token_file == http.admin_token_file {
+    if token_files(http).is_some_and(|(one, other)| one == other) {
         let text = format!("token_file and admin_token_file are the same file, {ALL_RIGHTS}");
         warnings.push(Problem::new(root.place(known!("http")), text));
     }
@@ -184,7 +191,7 @@ pub(super) fn warn_of_one_token_file(root: &Section<'_>, http: &HttpConfig, warn
 
 /// Reads the two files of applications and administrators, and warns if they have a token in common.
 pub(super) fn common_token_warning(http: &HttpConfig) -> Option<String> {
-    let files = http.token_file.as_ref().zip(http.admin_token_file.as_ref()).filter(|(one, other)| one != other)?;
+    let files = token_files(http).filter(|(one, other)| one != other)?;
     let text_of = |path| Some(decode(&std::fs::read(path).ok()?).ok()?.into_owned());
     let of_applications = text_of(files.0)?;
     let of_administrators = text_of(files.1)?;

@@ -23,7 +23,11 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
     for name in BTreeSet::from_iter(old.gateways.rules.keys().chain(new.gateways.rules.keys())) {
         let [before, after] = [old, new].map(|config| config.gateways.rules.get(name));
         if before != after {
-            rows.push(row(name_of_rule(name), [settings_only_in(before, after), settings_only_in(after, before)]));
+            let difference = match [settings_only_in(before, after), settings_only_in(after, before)] {
+                [None, None] => [None, Some("another order, or other secret values".to_owned())],
+                shown => shown,
+            };
+            rows.push(row(name_of_rule(name), difference));
         }
     }
     rows

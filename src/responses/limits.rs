@@ -116,10 +116,6 @@ pub struct Override {
 pub struct Plan {
     /// The plan's name.
     pub name: String,
-    /// The same as `rate`, but absent if the plan itself sets a rate or a burst. A plan that is sent back with two equal
-    /// values goes on following the limit's rate.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub inherited_rate: Option<String>,
     #[serde(flatten)]
     pub rate: Rate,
 }

@@ -78,7 +78,7 @@ pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri
 /// A [`Problem`] that names the field and the value.
 fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit, Problem> {
     api.reject_if_draining()?;
-    let mut limit = read(name, body)?;
+    let mut limit = read(name, body, api.driver.limits().find(name))?;
 
     // the limit may outlive the part of the configuration that marks its keys
     if api.control.gateways().secret_limits.contains(name)
@@ -166,7 +166,7 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
 }
 
 /// Reads a limit, and returns it with the keys of the configuration file.
-fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
+fn read(name: &str, body: &[u8], current: Option<&Limit>) -> Result<Map<String, Value>, Problem> {
     let Fields(mut fields) = serde_json::from_slice(body).map_err(|e| {
         let example = r#"{"rate":"100/s","burst":200}"#;
         Problem::new(Kind::Malformed, format!("the body can't be read: {e}; send for example {example}"))
@@ -174,6 +174,9 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
     let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
     drop_default_wait(&mut fields);
     drop_inherited(&mut fields);
+    if let Some(current) = current {
+        drop_inherited_rates(&mut fields, current);
+    }
 
     let mut limit = Map::new();
     for (field, value) in fields {
@@ -223,13 +226,24 @@ fn drop_inherited(fields: &mut Map<String, Value>) {
     }
 }
 
-/// Removes the rate that a plan has only inherited, unless the client has changed it or the plan's size.
-fn drop_inherited_rate(plan: &mut Map<String, Value>) {
-    let Some(inherited) = plan.remove("inherited_rate") else { return };
-    let is_unchanged = |field| plan.get(field).is_none_or(|size| size.is_null() || Some(size) == plan.get("capacity"));
+/// Removes the rates that plans have only inherited from the `current` limit, if the client sends those plans back as it
+/// has got them. They then go on following the limit's rate.
+fn drop_inherited_rates(fields: &mut Map<String, Value>, current: &Limit) {
+    let rate = Value::from(current.rule().rate().to_string());
+    let capacity = Value::from(current.rule().capacity());
 
-    if plan.get("rate") == Some(&inherited) && is_unchanged("burst") && is_unchanged("concurrency") {
-        plan.retain(|field, _| !["rate", "burst", "concurrency"].contains(&field.as_str()));
+    for plan in fields.get_mut("plans").and_then(Value::as_array_mut).into_iter().flatten() {
+        let inherits = plan["name"].as_str().is_some_and(|name| current.plan_inherits_rate(name));
+        let is_sent_back = plan["rate"] == rate && plan["capacity"] == capacity;
+        let has_same_size = ["burst", "concurrency"].iter().all(|size| plan[size].is_null() || plan[size] == capacity);
+
+        if let Some(plan) = plan.as_object_mut()
+            && inherits
+            && is_sent_back
+            && has_same_size
+        {
+            plan.retain(|field, _| !["rate", "burst", "concurrency"].contains(&field.as_str()));
+        }
     }
 }
 
@@ -246,7 +260,6 @@ fn drop_implied(fields: &mut Map<String, Value>) {
 
 fn without_read_only(mut one: Value) -> Value {
     if let Some(fields) = one.as_object_mut() {
-        drop_inherited_rate(fields);
         fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
         drop_implied(fields);
     }
@@ -290,7 +303,7 @@ mod tests {
     use crate::config::{Config, Overrides, limit_of_json};
 
     fn rejected(body: &str) -> Problem {
-        super::read("api", body.as_bytes()).unwrap_err()
+        super::read("api", body.as_bytes(), None).unwrap_err()
     }
 
     #[test]
@@ -351,7 +364,7 @@ mod tests {
 
         let sent_back = told["limits"].as_array().unwrap().iter().map(|limit| {
             let name = limit["name"].as_str().unwrap();
-            limit_of_json(name, &super::read(name, limit.to_string().as_bytes()).unwrap()).unwrap()
+            limit_of_json(name, &super::read(name, limit.to_string().as_bytes(), None).unwrap()).unwrap()
         });
         let again = Limits::new(sent_back).unwrap();
         assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new(), OnPartition::Deny)).unwrap(), told);
@@ -361,7 +374,7 @@ mod tests {
     fn a_wait_that_a_client_has_changed_or_fixed_is_kept() {
         for (wait_ms, adapts, kept) in [(20, true, None), (500, true, Some("500ms")), (20, false, Some("20ms"))] {
             let body = json!({"rate": "5/s", "confirm_wait_ms": wait_ms, "confirm_wait_adapts": adapts});
-            let limit = super::read("api", body.to_string().as_bytes()).unwrap();
+            let limit = super::read("api", body.to_string().as_bytes(), None).unwrap();
             assert_eq!(limit.get("confirm_wait").and_then(Value::as_str), kept, "{body}");
         }
     }
@@ -378,7 +391,7 @@ mod tests {
             let problem = rejected(body);
             assert!(problem.kind == kind && problem.detail.contains(part), "{body}: {problem:?}");
         }
-        let read = super::read("api", br#"{"name":"api","rate":"5/s","burst":null}"#).unwrap();
+        let read = super::read("api", br#"{"name":"api","rate":"5/s","burst":null}"#, None).unwrap();
         assert_eq!(Value::Object(read), json!({"rate": "5/s", "burst": null}));
     }
 }

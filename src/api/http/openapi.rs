@@ -16,7 +16,7 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 31] = [
+const OPTIONAL: [(&str, &str); 30] = [
     ("Ban", "handle"),
     ("Ban", "network"),
     ("DenialRow", "handle"),
@@ -43,7 +43,6 @@ const OPTIONAL: [(&str, &str); 31] = [
     ("Health", "rule_typos"),
     ("Health", "hidden_usage"),
     ("Health", "continues_by_default"),
-    ("Plan", "inherited_rate"),
     ("Health", "rules_with_own_token"),
     ("Health", "application_is_administrator"),
     ("SetLimit", "warnings"),

@@ -68,11 +68,6 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
     let rule = limit.rule();
     let spec = rule.spec();
     let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
-    let plans = limit.plans().map(|(name, rule)| responses::Plan {
-        name: name.to_owned(),
-        inherited_rate: limit.plan_inherits_rate(name).then(|| rule.rate().to_string()),
-        rate: rate(rule),
-    });
     let on_partition = rule.on_partition(default).as_str();
 
     responses::Limit {
@@ -103,7 +98,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
         history: spec.history,
         ban: spec.ban.map(|ban| responses::BanRule { after: ban.after, r#for: ban.time.to_string() }),
         overrides: overrides.collect(),
-        plans: plans.collect(),
+        plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
         source: if change.is_some() { "api" } else { "file" }.to_owned(),
         changed_at: change.and_then(|change| OffsetDateTime::from(change.at).format(&Rfc3339).ok()),
         changed_by: change.map(|change| change.by.clone()),

@@ -193,8 +193,8 @@ fn set_text(response: &SetLimit, is_new: bool) -> String {
 fn unchanged_text(limit: &Limit) -> String {
     const SHOWN_MAX: usize = 10;
 
-    let with_rates = limit.plans.iter().filter(|plan| plan.inherited_rate.is_none());
-    let plans = with_rates.map(|plan| format!("plan {} {}", plan.name, plan.rate.rate));
+    let differing = limit.plans.iter().filter(|plan| plan.rate.rate != limit.rate || plan.rate.burst != limit.burst);
+    let plans = differing.map(|plan| format!("plan {} {}", plan.name, plan.rate.rate));
     let overrides = limit.overrides.iter().map(|one| {
         let is_secret = limit.secret == Some(true) && !one.key.ends_with('*');
         format!("override {} {}", if is_secret { masked(&one.key) } else { printable(&one.key) }, one.rate.rate)

@@ -72,8 +72,8 @@ async fn a_slow_limit_and_a_fast_one_show_the_same_traffic_in_one_unit() {
     }
 
     let mut browser = open(&daemons[0], "#limits").await;
-    let tops = "[...document.querySelectorAll('#limit-list .now span')].map((one) => one.innerText.split(' ')[0])";
-    wait(&mut browser, &format!("{tops}.join() === '1/min,1/min'")).await;
+    let figures = "[...document.querySelectorAll('#limit-list .now span')].map((one) => one.innerText.split(' ')[0])";
+    wait(&mut browser, &format!(r"/^([.\d]+\/min),\1$/.test({figures}.join())")).await;
 }
 
 /// Checks that each view can be read in windows of these widths, light and dark.

@@ -26,7 +26,7 @@ async fn only_a_strict_check_fails_on_a_warning() {
             "a.toml:7: method \"PSOT\" is no standard method; did you mean \"POST\"?",
         ),
         (rule("{ limit = 'api', when = { method = 'pots' } }"), "did you mean \"POST\"?"),
-        ("[http]\ntoken_file = 'one'\nadmin_token_file = 'one'".to_owned(), "are the same file"),
+        ("[http]\ntoken_file = 'one'\nadmin_token_file = './one'".to_owned(), "are the same file"),
         ("[redis]\nurl = 'redis://127.0.0.1:26379'".to_owned(), "a Sentinel's port"),
     ] {
         assert!(config("check --no-secrets a.toml", &text).await.good().contains(warning), "{text}");
@@ -56,7 +56,7 @@ async fn explain_prints_json() {
     };
 
     let counted = json!({
-        "limit": "api", "counted": true, "keys": ["192.0.2.1"], "cost": 2, "plan": "gold", "priority": null,
+        "limit": "api", "counted": true, "denied": false, "keys": ["192.0.2.1"], "cost": 2, "plan": "gold", "priority": null,
         "dry_run": false, "detail": "takes 2 tokens from the key 192.0.2.1, with the plan gold",
     });
     let rule = &explain("").await["rules"][0];
