@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use super::FILES;
 
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '1000000/100 years'\n";
+const NAMES: [&str; 3] = ["a", "b", "c"];
 
 async fn join(directory: &Arc<TempDir>, name: &str, cluster: &mut Vec<Daemon>) {
     let seeds = cluster.iter().filter_map(|seed| seed.cluster).map(|address| address.to_string()).collect();
@@ -62,15 +63,17 @@ fn copy(from: &Path, to: &Path) {
 /// Lets a cluster bill 300 tokens, backs one of its nodes up, and loses all disks.
 async fn lose_a_cluster() -> Arc<TempDir> {
     let directory = Arc::new(TempDir::new().unwrap());
-    let mut cluster = start(&directory, &["a", "b"]).await;
+    let mut cluster = start(&directory, &NAMES).await;
     charge(&cluster[0], 100).await;
     charge(&cluster[1], 200).await;
     all_bill(&cluster, 300).await;
 
     cluster[1].stop().await;
     copy(&data_dir(&directory, "b"), &directory.path().join("backup"));
-    cluster[0].kill().await;
-    for name in ["a", "b"] {
+    for daemon in [0, 2] {
+        cluster[daemon].kill().await;
+    }
+    for name in NAMES {
         fs::remove_dir_all(data_dir(&directory, name)).unwrap();
     }
     directory
@@ -100,23 +103,27 @@ async fn a_backup_that_starts_first_is_exact_however_often_it_is_restored() {
 }
 
 #[tokio::test]
-async fn a_backup_that_joins_a_new_cluster_reports_what_it_may_have_cost() {
+async fn a_backup_that_hides_the_total_of_a_stopped_node_reports_those_tokens() {
     let directory = lose_a_cluster().await;
-    let mut cluster = start(&directory, &["a", "b", "c"]).await;
+    let mut cluster = start(&directory, &NAMES).await;
     for (daemon, cost) in cluster.iter().zip([10, 40, 20]) {
         charge(daemon, cost).await;
     }
     all_bill(&cluster, 70).await;
 
-    // The 40 tokens of b's ended run may have become a mere total, which that of the backup hides.
-    restore(&directory, "b", &mut cluster).await;
-    until("each token is billed or reported", async || billed(&cluster[0]).await + reported(&cluster).await == 370)
-        .await;
+    // The 40 tokens of b's ended run become a mere total, which that of the backup hides.
+    cluster.remove(1).stop().await;
+    for daemon in &cluster {
+        let cells = async || daemon.get("/v1/keys/api/acme").await["replicas"].to_string();
+        until("the cell of b is folded", async || !cells().await.contains(r#""node":"b""#)).await;
+    }
+    fs::remove_dir_all(data_dir(&directory, "b")).unwrap();
 
-    let tokens = billed(&cluster[0]).await;
-    restore(&directory, "d", &mut cluster).await;
-    all_bill(&cluster, tokens).await;
-    assert_eq!(reported(&cluster).await, 370 - tokens);
+    for name in ["b", "d"] {
+        restore(&directory, name, &mut cluster).await;
+        all_bill(&cluster, 330).await;
+        assert_eq!(reported(&cluster).await, 40, "after {name}");
+    }
 }
 
 #[tokio::test]
