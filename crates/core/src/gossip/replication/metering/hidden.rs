@@ -1,8 +1,8 @@
 //! Counts the metered tokens that a join may have lost.
 //!
-//! Usage outside cells is merged by keeping the higher total. That is exact if both totals stem from one cluster. If the
-//! clusters are unrelated, the lower total may be other tokens, or the same ones that an administrator has imported.
-//! The node can't tell, so it bills no token twice, and reports the lower total.
+//! Usage outside cells is merged by keeping the higher total. If the clusters are unrelated, the lower total may be other
+//! tokens, or the same ones that an administrator has imported. The node can't tell which, so it reports the lower total
+//! as possibly lost.
 
 use std::sync::Arc;
 
