@@ -127,6 +127,30 @@ async fn a_backup_that_hides_the_total_of_a_stopped_node_reports_those_tokens() 
 }
 
 #[tokio::test]
+async fn a_backup_that_replaces_the_cluster_right_after_a_stop_bills_no_token_twice() {
+    for imported in [0, 300] {
+        let directory = lose_a_cluster().await;
+        let mut cluster = start(&directory, &["a", "b", "d"]).await;
+        cluster[1].send("PUT", "/v1/usage/api/acme", json!({"used": imported})).await;
+        all_bill(&cluster, imported).await;
+        for (daemon, cost) in cluster.iter().zip([10, 40, 20]) {
+            charge(daemon, cost).await;
+        }
+        all_bill(&cluster, imported + 70).await;
+
+        // Only a is left of the backup's members, so b begins a cluster. The others may have folded b's cell by then.
+        restore(&directory, "b", &mut cluster).await;
+
+        until("all nodes have one bill, and have reported what it lacks", async || {
+            let bills = [billed(&cluster[0]).await, billed(&cluster[1]).await, billed(&cluster[2]).await];
+            let is_right = bills[0] <= 370 && bills[0] + reported(&cluster).await >= 370;
+            is_right && bills.iter().all(|bill| *bill == bills[0])
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_backup_that_joins_is_not_added_to_a_recent_import_and_each_node_says_so() {
     for (imported, tokens) in [(40, 330), (300, 330), (500, 530)] {
         let directory = lose_a_cluster().await;

@@ -70,6 +70,23 @@ impl Lineage {
         self.addition(other, 0) == Addition::Both && !has_common_ancestor
     }
 
+    /// Whether this cluster has kept the cells of one of the `other`'s ancestors.
+    pub(crate) fn shares_cells_with(&self, other: &Self) -> bool {
+        let mut theirs = other.ancestors().map(|ancestor| Self { cluster: ancestor.cluster, ancestors: Vec::new() });
+        theirs.any(|ancestor| self.has_cells_of(&ancestor) && self.has_kept_cells_since(&ancestor))
+    }
+
+    /// Whether this cluster includes nothing but the cells of the `other` and of its ancestors.
+    pub(crate) fn includes_only(&self, other: &Self) -> bool {
+        let is_theirs = |cluster: u64| cluster == other.cluster || other.included(cluster).is_some();
+        self.ancestors().all(|ancestor| ancestor.has_cells && is_theirs(ancestor.cluster))
+    }
+
+    /// Whether a table of the lineage `other` was saved after the last state of it that this cluster includes.
+    pub(crate) fn lacks_state_of(&self, other: &Self, saved: WallNanos) -> bool {
+        other.cluster != self.cluster && self.included(other.cluster).is_none_or(|included| included < saved)
+    }
+
     /// Whether this cluster and the `other` began apart from snapshots of one cluster, and this one from the later
     /// state. It then lacks only what the other has counted itself.
     pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {

@@ -38,6 +38,7 @@ impl Cluster {
             self.peers.tell(now.at);
         }
 
+        self.replication.fold_like_peers(&self.peers, now.at);
         if self.peers.membership().preparation().is_none() {
             self.catch_up(table, now);
         } else if !self.peers.membership().has_share() && self.peers.is_recount_delayed(now.at) {
@@ -115,6 +116,7 @@ impl Cluster {
             self.refunds.forget_unplaced();
         } else if step.change == StepKind::Divide {
             self.divide_leases(limiter, step.at);
+            self.replication.note_divided(self.peers.membership().list(), step.at.at);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of clusters in virtual time: what their nodes hold and grant together.
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
+mod backups;
 mod batches;
 mod broken_links;
 mod callers;

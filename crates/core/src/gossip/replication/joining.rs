@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::Replication;
-use super::metering::saved_cells::{MeteredAddition, SavedCells};
+use super::metering::saved_cells::{MeteredAddition, PreviousOrigin, SavedCells};
 use super::unsent::{Previous, UnsentPart};
 use crate::cluster::membership::{List, TableId};
 use crate::cluster::wire::{CopyHead, Item, KeyItem};
@@ -171,6 +171,10 @@ impl Replication {
     /// Begins a cluster, asks for a copy, or waits for another node to begin one.
     fn look_for_table(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
         let has_usage_from_disk = joining.has_saved_usage && joining.previous.is_none();
+        if has_usage_from_disk && self.awaits_folding(joining.saved, peers, now) {
+            return;
+        }
+
         // No cluster is begun while a new peer has yet to send its list. That peer may have a table, or newer saved
         // usage.
         let may_begin = !peers.awaits_a_list(now.at);
@@ -201,13 +205,7 @@ impl Replication {
             // entries are added back like those of any previous table.
             self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
 
-            joining.metered = Some(self.metered_addition(
-                Addition::Both,
-                &previous.lineage,
-                &previous.digest,
-                joining.saved_cells,
-                now,
-            ));
+            joining.metered = Some(self.metered_addition(Addition::Both, joining.origin_of(previous), now));
         }
 
         // The cluster gets a new id, unless the table has reports from an earlier run of this process. Such a table
@@ -263,6 +261,7 @@ impl Replication {
             shards: table.clear(hash_key, now),
         };
         self.runs.replace(digest, now.at);
+        self.folding.clear();
         previous
     }
 
@@ -338,14 +337,14 @@ impl Replication {
         let Some(id) = self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)) else { return false };
         let Some(mut joining) = self.joining.take() else { return false };
         let previous = joining.previous.as_ref();
-        let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
+        let addition = previous.map(|previous| self.addition_of(previous, joining.saved));
         // What the node has granted alone is in its unsent counts. As a part of its totals, the cluster's would hide it.
         let is_behind = previous.is_some_and(|previous| self.lineage.is_ahead_of(&previous.lineage));
         let unmetered = if is_behind && !self.unsent.is_empty() { Some(Addition::Cells) } else { addition };
         joining.stage = Stage::Adding(id, unmetered.unwrap_or(Addition::Nothing));
-        joining.metered = previous.zip(addition).map(|(previous, addition)| {
-            self.metered_addition(addition, &previous.lineage, &previous.digest, joining.saved_cells, now)
-        });
+        joining.metered = previous
+            .zip(addition)
+            .map(|(previous, addition)| self.metered_addition(addition, joining.origin_of(previous), now));
         // Leases from an old snapshot are out of date. They may have ended since, and the cluster may no longer
         // remember that they have.
         let has_same_hashes = previous.is_some_and(|previous| previous.hash_key == table.hash_key());
@@ -357,6 +356,17 @@ impl Replication {
         };
         self.joining = Some(joining);
         is_outdated || !has_same_hashes
+    }
+
+    /// What a `previous` table adds to the cluster's. It was current when the wall clock showed `saved`.
+    fn addition_of(&self, previous: &PreviousTable, saved: WallNanos) -> Addition {
+        let addition = self.lineage.addition(&previous.lineage, saved);
+
+        // The cells from a backup can't be added to a cluster that may have their tokens in its totals, from an import or
+        // from an earlier restore.
+        let is_backup = addition == Addition::Both && previous.lineage.has_begun_beside(&self.lineage);
+        let may_overlap = is_backup && !self.lineage.shares_cells_with(&previous.lineage);
+        if may_overlap && previous.shards.iter().flatten().any(Entry::is_billed) { Addition::Usage } else { addition }
     }
 
     /// Adds some entries of the previous table. Returns whether all have been added.
@@ -399,8 +409,8 @@ impl Replication {
             if entry.has_history() {
                 table.lock(entry.key).forget_outdated_moves(&mut entry, joining.saved, now);
             }
-            if let Some(runs) = &metered.comparable {
-                entry.retain_cells(|cell| runs.contains(&cell.run));
+            if entry.is_billed() || metered.comparable.is_some() {
+                entry.retain_cells(|cell| metered.merges(cell.run));
             }
 
             let addition = if entry.is_billed() { metered.addition } else { addition };
@@ -451,6 +461,12 @@ impl Replication {
     /// Reports the last counts of this run, which ends. The table was current when the wall clock showed `saved`.
     pub fn end_run(&mut self, peers: &mut Peers, table: &Table, saved: WallNanos, now: Now) {
         self.report(peers, table, crate::table::Urgency::All, now);
+        // The sweep may not have dropped the cells of folded runs yet. A peer that has dropped them brings their tokens
+        // as a total, so they would count twice.
+        for mut shard in table.each_shard() {
+            shard.fold(&self.runs);
+        }
+
         let joining = self.joining.get_or_insert_default();
         if peers.membership().table().is_some() {
             joining.saved = saved;
@@ -472,6 +488,11 @@ impl Replication {
 }
 
 impl Joining {
+    fn origin_of<'p>(&self, previous: &'p PreviousTable) -> PreviousOrigin<'p> {
+        let PreviousTable { lineage, digest, .. } = previous;
+        PreviousOrigin { lineage, digest, saved: self.saved, cells: self.saved_cells }
+    }
+
     /// The id of the table that this peer is sending a copy of.
     fn copied_from(&self, peers: &Peers, peer: PeerIndex) -> Option<TableId> {
         match &self.stage {

@@ -30,7 +30,7 @@ use self::joining::Joining;
 use self::metering::HiddenUsage;
 use self::metering::finality::Finality;
 pub use self::report::has_announcement;
-use crate::cluster::membership::List;
+use crate::cluster::membership::{List, Peer, Stage};
 use crate::crdt::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::gossip::peers::{PeerIndex, Peers};
 use crate::model::time::{Instant, Nanos, Now};
@@ -62,6 +62,8 @@ pub struct Replication {
     measured: Option<(Instant, u64)>,
     /// How long each measured report took until all members had confirmed it.
     converged: Vec<Nanos>,
+    /// The runs that are folded when the last recount settles. Empty once it has.
+    folding: Vec<RunId>,
     finality: Finality,
     hidden_usage: HiddenUsage,
 }
@@ -88,6 +90,7 @@ impl Replication {
             levels_current_from: Instant::START,
             measured: None,
             converged: Vec::new(),
+            folding: Vec::new(),
             finality: Finality::default(),
             hidden_usage: HiddenUsage::default(),
         }
@@ -135,12 +138,37 @@ impl Replication {
         open.filter(|of| !list.has(&of.run.node, of.run.number)).collect()
     }
 
+    /// Notes that this node has divided under `list`. A peer may settle that recount from now on.
+    pub fn note_divided(&mut self, list: &List, now: Instant) {
+        let folding = if list.has_silent(now) { Vec::new() } else { self.ended(list, now) };
+        self.folding = folding.into_iter().map(|of| of.run).collect();
+    }
+
+    /// Folds the runs of the last recount, if a peer has settled it and a new list has interrupted it at this node.
+    ///
+    /// Otherwise the members would disagree on which tokens are in cells, and each would add a backup's totals differently.
+    pub fn fold_like_peers(&mut self, peers: &Peers, now: Instant) {
+        let Some(run) = self.folding.first() else { return };
+        let membership = peers.membership();
+        let has_settled = |peer: &Peer| {
+            let has_divided_too = peer.status.division.is_some() && peer.status.division == membership.division();
+            let is_open = peer.status.ended.iter().any(|of| of.run == *run);
+            has_divided_too && membership.has_reached(peer, Stage::Prepared) && !is_open
+        };
+
+        if membership.preparation().is_some() && peers.live_members(now).any(|(_, peer)| has_settled(peer)) {
+            let folding = std::mem::take(&mut self.folding);
+            self.runs.settle(|run| !folding.contains(run), true, now);
+        }
+    }
+
     /// Notes that all members of `list` have all counts of the runs that have ended. Those runs are folded at once,
     /// unless the list has a silent run.
     pub fn settle(&mut self, list: &List, now: Instant) {
         // No run is folded while the list has a run that was ended for its silence. That run may come back, and all
         // cells are then needed to tell which of its tokens are new.
         self.runs.settle(|run| list.has(&run.node, run.number), !list.has_silent(now), now);
+        self.folding.clear();
     }
 
     /// Begins a recount that also compares the settled runs, if `peer` is a member from another side of a partition.

@@ -73,27 +73,43 @@ struct Brought<'a> {
 }
 
 impl Replication {
-    /// Adds an entry of the previous table.
+    /// Adds an entry of the previous table, and counts the metered tokens that may get lost.
     pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous<'_>, now: Now) {
-        let Previous { addition, began, is_usage_outdated, metered } = of;
-        let (key, rule) = &table.localize(entry.key.key_hash(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
+        let (key, rule) = table.localize(entry.key.key_hash(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
         let has_usage = |own: &Entry| own.is_billed() && own.text.is_some();
-        if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(has_usage) {
+        if of.is_usage_outdated && table.lock(key).entry(key).is_some_and(has_usage) {
             return;
         }
 
         entry.roll(now);
-        if addition == Addition::Usage {
+        if of.addition == Addition::Usage {
             entry.retain_cells(|_| false);
         }
 
+        let totals = Totals::find(&mut entry, &mut table.lock(key), key, of.metered, now);
+        self.add_counts(peers, table, RuledKey { key, rule: &rule }, entry, of, now);
+        self.hidden_usage.add(&totals, table.lock(key).find(key, now), now);
+    }
+
+    /// Adds the counts of a previous `entry` to the key that it has in the cluster's table.
+    fn add_counts(
+        &mut self,
+        peers: &Peers,
+        table: &Table,
+        RuledKey { key, rule }: RuledKey<'_>,
+        mut entry: Entry,
+        Previous { addition, began, metered, .. }: Previous<'_>,
+        now: Now,
+    ) {
         let is_import = |cell: &Cell| cell.is_restored && entry.counter().find(cell).is_some();
         let has_import = metered.is_replaced
             && entry.counter().cells().any(|cell| is_import(&cell))
-            && table.lock(*key).find(*key, now).is_some_and(|own| run_in_same_row(own, &entry));
-        let is_imported_again = |cell: &Cell| has_import && is_import(cell);
+            && table.lock(key).find(key, now).is_some_and(|own| run_in_same_row(own, &entry));
+        let is_imported_again =
+            |cell: &Cell| has_import && is_import(cell) || metered.may_have_imported_all && cell.is_restored;
         let counts = all_counts(&entry, |cell| self.runs.may_lack(cell) && !is_imported_again(cell), now);
-        let dropped = table.lock(*key).entry(*key).map(|own| DroppedCells::find(&entry, own, &metered.highest));
+        let was_known = |cell: &Cell| metered.may_have_in_totals(cell);
+        let dropped = table.lock(key).entry(key).map(|own| DroppedCells::find(&entry, own, was_known));
         let dropped = dropped.unwrap_or_default();
         let mut bases = Vec::new();
         if addition != Addition::Cells && !has_import {
@@ -111,21 +127,14 @@ impl Replication {
         let has_updates = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
 
         if let Some(name) = entry.name() {
-            table.lock(*key).metered().bring_name(*key, rule, &name, has_updates || !self.unsent.is_empty(), now);
+            table.lock(key).metered().bring_name(key, rule, &name, has_updates || !self.unsent.is_empty(), now);
         }
-        add_moves_and_cancellations(table, RuledKey { key: *key, rule }, &entry, has_updates, now);
+        add_moves_and_cancellations(table, RuledKey { key, rule }, &entry, has_updates, now);
         if !has_updates {
             return;
         }
 
-        let key = *key;
         let own_counts = own_counts(&entry, is_raised, &dropped);
-        if metered.is_unrelated
-            && entry.is_billed()
-            && let Some(own) = table.lock(key).find(key, now)
-        {
-            self.hidden_usage.add(own, &entry, Totals { running: &bases, others: &own_counts, has_import }, now);
-        }
 
         let reset = entry.reset().last();
         let is_reset_unreported = has_unreported && reset.carrier.is_none();

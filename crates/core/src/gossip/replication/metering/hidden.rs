@@ -1,18 +1,21 @@
 //! Counts the metered tokens that a join may have lost.
 //!
-//! Usage outside cells is merged by keeping the higher total. If the clusters are unrelated, the lower total may be other
-//! tokens, or the same ones that an administrator has imported. The node can't tell which, so it reports the lower total
-//! as possibly lost.
+//! Usage outside cells is a mere total, so it can't be added to another table's usage. The two may be other tokens, or
+//! the same ones. The node can't always tell which. It then adds no token that may count twice, and reports what it has
+//! left out as possibly lost.
 
 use std::sync::Arc;
 
-use crate::crdt::Pending;
+use super::saved_cells::{DroppedCells, MeteredAddition, PreviousOrigin};
+use crate::crdt::{AWAY_MAX, Addition, Progress};
+use crate::gossip::replication::Replication;
 use crate::metering::Numbered;
+use crate::model::key::KeyId;
 use crate::model::limit::Rule;
-use crate::model::time::Now;
-use crate::table::Entry;
+use crate::model::time::{Nanos, Now};
+use crate::table::{Entry, Shard};
 
-/// The usage that higher totals have hidden since the node started.
+/// The usage that joins may have lost since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HiddenUsage {
     /// The keys that may lack tokens.
@@ -21,33 +24,105 @@ pub struct HiddenUsage {
     pub tokens: u64,
 }
 
-/// The totals of one key that a joining node brings.
-#[derive(Clone, Copy)]
-pub(crate) struct Totals<'a> {
-    /// See [`Entry::bases`].
-    pub running: &'a [(u64, u64)],
-    /// Those of ended rows are marked as restored.
-    pub others: &'a [(Arc<Rule>, Pending)],
-    /// Whether the running row's whole usage is compared, because some of it was imported.
-    pub has_import: bool,
+/// Which tokens of a joining node's totals the cluster may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unknown {
+    /// All of them, because the cluster's totals may be other tokens.
+    All,
+    /// Those that exceed the cluster's totals. These come from an earlier state of the joining node's table.
+    Excess,
+}
+
+impl Replication {
+    /// Which of a previous table's totals the cluster may lack.
+    pub(super) fn unknown_usage(
+        &self,
+        previous: PreviousOrigin<'_>,
+        metered: &MeteredAddition,
+        now: Now,
+    ) -> Option<Unknown> {
+        if self.lineage.is_unrelated_to(previous.lineage) {
+            return Some(Unknown::All);
+        }
+
+        let is_new_total = |of: &Progress| {
+            let Some(run) = self.runs.find(&of.run) else { return false };
+            let is_total = of.is_folded || metered.addition == Addition::Usage || !metered.merges(run);
+            is_total && of.highest > self.runs.highest(run)
+        };
+        if !self.lineage.lacks_state_of(previous.lineage, previous.saved) || !previous.digest.iter().any(is_new_total) {
+            return None;
+        }
+
+        // once the cluster has folded reports that the previous table lacks, its totals don't show what the two share
+        let is_shared =
+            |own: &Progress| previous.digest.iter().any(|of| of.run == own.run && of.highest >= own.highest);
+        let has_folded_own = self.runs.progress(now.at).any(|own| own.is_folded && !is_shared(&own));
+        let may_have_forgotten = Nanos(now.wall).since(Nanos(self.lineage.cluster)) >= AWAY_MAX;
+        let has_own_totals = has_folded_own || may_have_forgotten || !self.lineage.includes_only(previous.lineage);
+        Some(if has_own_totals { Unknown::All } else { Unknown::Excess })
+    }
+}
+
+/// The usage outside cells that a joining node brings for one key, in each of its rows.
+#[derive(Default)]
+pub(crate) struct Totals(Vec<Total>);
+
+struct Total {
+    rule: Arc<Rule>,
+    part: u64,
+    /// The cluster's total after the join, if it lacks all unknown tokens and gets them.
+    most: u64,
+}
+
+impl Totals {
+    /// Must be called before the `previous` entry is added to the cluster's entry for `key`, which is in `shard`. The
+    /// result is empty if the join is exact.
+    pub fn find(previous: &mut Entry, shard: &mut Shard, key: KeyId, metered: &MeteredAddition, now: Now) -> Self {
+        let Some(unknown) = metered.unknown else { return Self::default() };
+        if !previous.is_billed() {
+            return Self::default();
+        }
+
+        let mut own = shard.find(key, now);
+        let dropped = own.as_ref().map(|own| DroppedCells::find(previous, own, |cell| metered.has_seen(cell)));
+        let dropped = dropped.unwrap_or_default();
+
+        let mut totals = Vec::new();
+        for (rule, part) in rows_of(previous) {
+            let stay = Numbered { rule: &rule, part };
+            let brought = dropped.subtract_from(previous.base_of_row(stay, now).ceil(), previous, stay);
+            let other_tokens = if unknown == Unknown::All { total_of(own.as_deref_mut(), stay, now) } else { 0 };
+            totals.push(Total { most: brought.saturating_add(other_tokens), rule, part });
+        }
+        Self(totals)
+    }
 }
 
 impl HiddenUsage {
-    /// Must be called before the `totals` of the `previous` entry raise those of the cluster's entry `own`.
-    pub(crate) fn add(&mut self, own: &mut Entry, previous: &Entry, totals: Totals<'_>, now: Now) {
-        let running = totals.running.iter().map(|(part, tokens)| (&previous.rule, *part, *tokens));
-        let restored = totals.others.iter().filter(|(_, total)| total.is_restored);
-        let ended = restored.map(|(rule, total)| (rule, total.part, total.counted.granted));
-
+    /// Counts what the cluster's entry `own` may lack, after the key's `totals` have been added to it.
+    pub(crate) fn add(&mut self, totals: &Totals, mut own: Option<&mut Entry>, now: Now) {
         let mut hidden = 0_u64;
-        for (rule, part, tokens) in running.chain(ended) {
-            hidden = hidden.saturating_add(own.base_of_row(Numbered { rule, part }, now).ceil().min(tokens));
-        }
-        if totals.has_import {
-            hidden = hidden.saturating_add(own.missing(now).min(previous.missing(now)).ceil());
+        for Total { rule, part, most } in &totals.0 {
+            let kept = total_of(own.as_deref_mut(), Numbered { rule, part: *part }, now);
+            hidden = hidden.saturating_add(most.saturating_sub(kept));
         }
 
         self.keys += u64::from(hidden > 0);
         self.tokens = self.tokens.saturating_add(hidden);
     }
+}
+
+/// The rule and the period's number of each of the entry's rows.
+fn rows_of(entry: &Entry) -> Vec<(Arc<Rule>, u64)> {
+    let running = entry.running();
+    let rows = entry.periods().merged(running, None);
+    let ended = rows.iter().filter(|row| !entry.runs_in(row.period())).map(|row| row.numbered());
+    let all = ended.chain(entry.rule.is_metered().then_some(running));
+    all.map(|Numbered { rule, part }| (Arc::clone(rule), part)).collect()
+}
+
+/// The usage outside cells in the row of `stay`.
+fn total_of(entry: Option<&mut Entry>, stay: Numbered<'_>, now: Now) -> u64 {
+    entry.map_or(0, |entry| entry.base_of_row(stay, now).ceil())
 }

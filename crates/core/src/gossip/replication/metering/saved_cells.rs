@@ -16,7 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::cluster::membership::TableId;
+use super::hidden::Unknown;
+use crate::cluster::membership::{Status, TableId};
 use crate::cluster::wire::usage::{Counters, SavedDigest};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
 use crate::gossip::peers::Peers;
@@ -36,14 +37,27 @@ pub(crate) struct SavedCells {
     have_all_cells: bool,
 }
 
+/// Where the counts of a joining node's previous table come from.
+#[derive(Clone, Copy)]
+pub(crate) struct PreviousOrigin<'a> {
+    pub lineage: &'a Lineage,
+    pub digest: &'a [Progress],
+    /// The wall-clock time at which the table was current.
+    pub saved: WallNanos,
+    /// Set if its cells come from a disk.
+    pub cells: Option<SavedCells>,
+}
+
 /// How the metered keys of a joining node's previous table are added to the cluster's table.
 #[derive(Debug)]
 pub(crate) struct MeteredAddition {
     pub addition: Addition,
     /// If the cells come from a disk, the runs whose cells can be compared with the cluster's.
     pub comparable: Option<BTreeSet<RunIndex>>,
-    /// For each run, the last report that the previous table has.
-    pub highest: BTreeMap<RunIndex, u64>,
+    /// The runs whose cells can't be compared, because the cluster has folded them.
+    folded: BTreeSet<RunIndex>,
+    /// The previous table's digest.
+    progress: BTreeMap<RunIndex, Progress>,
     /// Whether the cluster began from newer disks than the previous table did, and has all reports that the previous
     /// table has folded.
     ///
@@ -54,8 +68,31 @@ pub(crate) struct MeteredAddition {
     /// Usage that an administrator has imported into the previous table may then already include the usage on that
     /// disk.
     pub is_replaced: bool,
-    /// See [`Lineage::is_unrelated_to`]. That is so for a backup that joins a cluster which began on empty disks.
-    pub is_unrelated: bool,
+    /// Whether the cluster began on a backup, and the previous table on empty disks before that.
+    ///
+    /// The previous table's usage outside cells may then be an import of the backup's usage. An import leaves no lasting
+    /// mark, so all of that usage is treated as one.
+    pub may_have_imported_all: bool,
+    /// Set if the cluster may lack usage that the previous table has only as totals.
+    pub unknown: Option<Unknown>,
+}
+
+impl MeteredAddition {
+    /// Whether the cells of a run are merged with the cluster's. Otherwise their tokens are a part of the totals.
+    pub fn merges(&self, run: RunIndex) -> bool {
+        self.comparable.as_ref().is_none_or(|runs| runs.contains(&run)) && !self.folded.contains(&run)
+    }
+
+    /// Whether the previous table has had this version of a cell.
+    pub fn has_seen(&self, cell: &Cell) -> bool {
+        self.progress.get(&cell.run).is_some_and(|of| cell.report <= of.highest)
+    }
+
+    /// Whether the previous table's totals may have some tokens of a cell that it lacks.
+    pub fn may_have_in_totals(&self, cell: &Cell) -> bool {
+        let may_have_folded_older = self.progress.get(&cell.run).is_some_and(|of| of.is_folded);
+        self.has_seen(cell) || may_have_folded_older || self.may_have_imported_all
+    }
 }
 
 /// For each row of a key, the tokens whose cells a previous table has dropped, while the cluster still has those cells.
@@ -66,11 +103,11 @@ pub(crate) struct MeteredAddition {
 pub(crate) struct DroppedCells(Vec<(Period, Amount)>);
 
 impl DroppedCells {
-    /// Compares the `previous` entry of a key with the cluster's `own`. `highest` is as in [`MeteredAddition`].
-    pub fn find(previous: &Entry, own: &Entry, highest: &BTreeMap<RunIndex, u64>) -> Self {
+    /// Compares the `previous` entry of a key with the cluster's `own`. `was_known` says whether the previous table has
+    /// had the tokens of a cell.
+    pub fn find(previous: &Entry, own: &Entry, was_known: impl Fn(&Cell) -> bool) -> Self {
         let is_kept =
             |cell: &Cell| previous.counter().find(cell).is_some() || previous.periods().with_cell(cell).is_some();
-        let was_known = |cell: &Cell| highest.get(&cell.run).is_some_and(|report| cell.report <= *report);
         let is_dropped = |cell: &Cell| !cell.is_restored && was_known(cell) && !is_kept(cell);
         let ended = own.periods().ended().iter().map(|ended| (ended.numbered(), ended.counter()));
         let running = own.rule.is_metered().then(|| (own.running(), own.counter()));
@@ -140,6 +177,16 @@ impl Replication {
         }
     }
 
+    /// Whether this node must wait, because the cluster lacks its disk, which was written at the wall-clock time `saved`.
+    ///
+    /// The node's arrival may have interrupted a recount. The members then need a moment to agree on which runs are
+    /// folded, see [`Self::fold_like_peers`].
+    pub(crate) fn awaits_folding(&self, saved: WallNanos, peers: &Peers, now: Now) -> bool {
+        let lacks_disk = |of: Lineage| of.is_unrelated_to(&self.lineage) || of.has_begun_without(&self.lineage, saved);
+        let is_new_list = peers.membership().announcing_for(now.at).is_some_and(|time| time < peers.pace().stale_after);
+        is_new_list && peers.live_members(now.at).any(|(_, member)| lineage_of(&member.status).is_some_and(lacks_disk))
+    }
+
     /// Returns the id of the members' table if this node has to replace it with the table from its own disk.
     ///
     /// That is so if the cluster is less than a day old, began without this disk's usage, and has at most half of the
@@ -156,7 +203,7 @@ impl Replication {
     ) -> Option<TableId> {
         let tables = peers.live_members(now.at).filter_map(|(_, member)| Some((member.status.table?, &member.status)));
         let (table, status) = tables.max_by_key(|(table, _)| table.rank())?;
-        let lineage = Lineage { cluster: table.cluster, ancestors: status.ancestors.clone() };
+        let lineage = lineage_of(status)?;
         let has_cells = cells.have_all_cells && peers.do_all_save_cells();
         let is_young = Nanos(now.wall).since(Nanos(table.cluster)) < AWAY_MAX;
         let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len()
@@ -188,18 +235,9 @@ impl Replication {
         }
     }
 
-    /// Decides how the metered keys of a previous table are added.
-    ///
-    /// `addition` is the decision for the table's other keys. `lineage` and `digest` belong to the previous table.
-    /// `cells` is set if its cells come from a disk.
-    pub(crate) fn metered_addition(
-        &self,
-        addition: Addition,
-        lineage: &Lineage,
-        digest: &[Progress],
-        cells: Option<SavedCells>,
-        now: Now,
-    ) -> MeteredAddition {
+    /// Decides how the metered keys of a previous table are added. `addition` is the decision for its other keys.
+    pub(crate) fn metered_addition(&self, addition: Addition, origin: PreviousOrigin<'_>, now: Now) -> MeteredAddition {
+        let PreviousOrigin { lineage, digest, cells, .. } = origin;
         let is_known = |run: RunIndex| self.runs.highest(run) > 0;
         let runs = || digest.iter().filter_map(|of| Some((self.runs.find(&of.run)?, of)));
         // A common run shows that the cluster has kept the saved cells. A cluster that began from totals knows none of
@@ -229,8 +267,29 @@ impl Replication {
             runs().filter(is_comparable).map(|(run, _)| run).collect()
         });
 
-        let highest = runs().map(|(run, of)| (run, of.highest)).collect();
-        let is_unrelated = self.lineage.is_unrelated_to(lineage);
-        MeteredAddition { addition, comparable, highest, is_superseded, is_replaced, is_unrelated }
+        let progress = runs().map(|(run, of)| (run, of.clone())).collect();
+        let may_have_imported_all = is_replaced && self.lineage.is_unrelated_to(lineage);
+
+        // Two clusters that began from the same disks may have different versions of one cell. If this one has folded its
+        // version, the other would be added in full.
+        let is_apart = self.lineage.addition(lineage, origin.saved) == Addition::Both;
+        let folded = runs().map(|(run, _)| run).filter(|run| is_apart && self.runs.is_folded(*run)).collect();
+
+        let metered = MeteredAddition {
+            addition,
+            comparable,
+            folded,
+            progress,
+            is_superseded,
+            is_replaced,
+            may_have_imported_all,
+            unknown: None,
+        };
+        MeteredAddition { unknown: self.unknown_usage(origin, &metered, now), ..metered }
     }
+}
+
+/// The lineage of a member's table. `None` if it has no table.
+fn lineage_of(status: &Status) -> Option<Lineage> {
+    Some(Lineage { cluster: status.table?.cluster, ancestors: status.ancestors.clone() })
 }
