@@ -35,6 +35,7 @@ ENVIRONMENTS = {
     "proxy": {},
     "own limit": {},
     "protected": {},
+    "reports": {},
 }
 
 

@@ -37,15 +37,21 @@ NGINX_EDITS = {
         location /private/office {{ satisfy any; allow 192.0.2.0/24; deny all; {NGINX_PRIVATE} }}""",
     ),
 }
-# the distribution's NGINX would write to the system's folders
-NGINX_FOLDERS = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+
+
+def without_system_folders(configuration):
+    """Keeps the distribution's NGINX from writing to the system's folders."""
+    folders = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    return configuration.replace("http {", "http { access_log off;" + folders)
+
+
 NGINX_LUA = read("config/gateways/nginx-lua.conf")["nginx-lua.conf"]
 NGINX_BALANCER = for_second(
     "nginx", "upstream spillgate { server 127.0.0.1:8470; server 10.0.0.2:8470 backup; }"
 ) + on_page(
     "nginx",
     "server { listen 127.0.0.1:8469; set $spillgate_rule off; proxy_connect_timeout 50ms; "
-    "location /v1/allow/ { proxy_pass http://spillgate; } }",
+    "location ~ ^/v1/(allow|report)/ { proxy_pass http://spillgate; } }",
 )
 NGINX = gateway(
     "NGINX",
@@ -59,7 +65,7 @@ NGINX = gateway(
         "deny": {"return -- the request passes": on_page("nginx", "return deny(503)") + " --"},
         "second": {"PORT = 8470": "PORT = 8469"} | before("server {", NGINX_BALANCER),
     },
-    NGINX_USERS | {"nginx.conf": NGINX_LUA.replace("http {", "http { access_log off;" + NGINX_FOLDERS)},
+    NGINX_USERS | {"nginx.conf": without_system_folders(NGINX_LUA)},
 )
 
 AUTH_REQUEST = gateway(
@@ -80,11 +86,16 @@ AUTH_REQUEST = gateway(
 # has the form of bcrypt, and is the hash of no known password
 PASSWORD_HASH = "$2a$04$" + "a" * 53
 CADDY_TRUSTS = for_proxy("trusted_proxies static 10.0.0.1")
+CADDY_REPORTS = {
+    "&(spillgate) {": on_page("caddy", "import reports.caddy") + "\n&(spillgate) {",
+    "invoke spillgate\n\t#": on_page("caddy", "import spillgate-with-reports") + "\n\t#",
+}
 CADDY = gateway(
     "Caddy",
     [PROGRAMS / "bin/caddy", "run", "--config", "Caddyfile"],
-    ["Caddyfile"],
+    ["Caddyfile", "reports.caddy"],
     {
+        "reports": CADDY_REPORTS,
         "long timeout": {"timeout 50ms": "timeout 20s", "timeout 1s": "timeout 20s"},
         "short timeout": {"timeout 1s": "timeout 100ms"},
         "token": before("lb_policy", on_page("caddy", 'header_up Authorization "Bearer TOKEN"') + "\n"),
@@ -95,7 +106,7 @@ CADDY = gateway(
                 on_page("caddy", line) for line in ("lb_retries 2", "health_uri /readyz", "health_interval 1s")
             ),
         },
-        "protected": before("reverse_proxy", f"basic_auth /private* {{\nstaff {PASSWORD_HASH}\n}}\n"),
+        "protected": before("reverse_proxy 127.0.0.1:3000", f"basic_auth /private* {{\nstaff {PASSWORD_HASH}\n}}\n"),
         "proxy": before("&(spillgate)", f"{{\nservers {{\n{CADDY_TRUSTS}\n}}\n}}\n") | RULES_TRUST,
     },
     environment={"HOME": ".", "XDG_CONFIG_HOME": ".", "XDG_DATA_HOME": ".", "CADDY_ADMIN": "unix/admin"},

@@ -9,6 +9,7 @@ import clients
 import gateways
 import packages
 import rule_situations  # noqa: F401 (it adds to SITUATIONS)
+import status_situations  # noqa: F401 (it adds to SITUATIONS)
 from application import Application
 from situations import SITUATIONS
 from table import expected_results

@@ -20,6 +20,11 @@ TOKEN = "the-access-token-of-these-tests-0123456789"
 # tests that run at the same time have ranges of their own.
 PORTS = random.sample(range(20_000, 30_000), 10_000)
 
+ERROR_PAGE = "<p>That password is wrong.</p>\n"
+ERROR_HEADERS = {"content-type": "text/html", "content-length": str(len(ERROR_PAGE)), "set-cookie": "tries=1"}
+# By the port of an origin, a function that it calls once, before it sends its next ERROR_PAGE.
+BEFORE_ERROR_PAGE = {}
+
 
 def free_port():
     """A port that is free. No port is returned twice, because its server may start much later."""
@@ -66,9 +71,9 @@ def running(command, **options):
 
 
 @contextmanager
-def daemon(ports, limit="api=5/h", token=None, more=()):
+def daemon(ports, limit="api=5/h", token=None, more=(), program=None):
     """Runs a daemon on the ports `http` and `resp`. The process has the path of its file in `token_file`."""
-    command = [os.environ["SPILLGATE"], "serve", *(["--limit", limit] if limit else []), *more]
+    command = [program or os.environ["SPILLGATE"], "serve", *(["--limit", limit] if limit else []), *more]
     command += ["--http", f"127.0.0.1:{ports['http']}", "--resp", f"127.0.0.1:{ports['resp']}"]
     with tempfile.NamedTemporaryFile("w") as file:
         print(token, file=file, flush=True)
@@ -103,7 +108,10 @@ def serving(server):
 
 
 def origin(port):
-    """The application. A limit of its own denies `GET /refused`, and `GET /login` needs a password."""
+    """The application. A limit of its own denies `GET /refused`, and `GET /login` needs a password.
+
+    `POST /session` checks the password in its body.
+    """
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
@@ -115,8 +123,18 @@ def origin(port):
             self.wfile.write(b"Hello\n")
 
         def do_POST(self):
-            self.send_response(200)
+            password = self.rfile.read(int(self.headers["content-length"] or 0))
+            if not self.path.startswith("/session") or password == b"right":
+                self.send_response(200)
+                self.end_headers()
+                return
+
+            BEFORE_ERROR_PAGE.pop(port, lambda: None)()
+            self.send_response(401)
+            for name, value in ERROR_HEADERS.items():
+                self.send_header(name, value)
             self.end_headers()
+            self.wfile.write(ERROR_PAGE.encode())
 
         def log_message(self, *_):
             pass

@@ -1,9 +1,11 @@
 -- LuaHookTranslateName .../spillgate-apache.lua allow early: asks spillgate whether a request may pass.
+-- With allow_and_report in place of allow, LuaHookLog .../spillgate-apache.lua report reports the status of the response, if
+-- spillgate has asked for that. These two need LuaScope request.
 
-local http = require "socket.http"
-local ltn12 = require "ltn12"
-
-local RULE = "http://127.0.0.1:8470/v1/allow/web"
+local HOST = "127.0.0.1"
+local PORT = 8470
+local RULE = "web"
+local TIMEOUT = 1
 -- The client's headers that the rule uses: for keys and conditions, for CORS, and as its client_header.
 local NAMED = {
     "X-Api-Key", "X-Tier", "Cookie", "User-Agent", "Authorization",
@@ -16,7 +18,65 @@ local RETURNED = {
     "RateLimit", "RateLimit-Policy", "Retry-After", "Vary",
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
 }
-http.TIMEOUT = 1
+
+-- Whether this Lua state has seen no request yet. Under LuaScope request, each request gets a new one.
+local is_new_state = true
+-- The check that awaits its report: the statuses, the description of the request, and Apache's record that has the final status.
+local pending
+
+-- Describes the client's request, as lines of headers.
+local function describe(r, reports)
+    local proxies = r.headers_in["X-Forwarded-For"]
+    local headers = {
+        ["X-Forwarded-For"] = (proxies and proxies .. ", " or "") .. r.useragent_ip,
+        ["X-Forwarded-Host"] = r.hostname,
+        ["X-Forwarded-Method"] = r.method,
+        ["X-Forwarded-Uri"] = r.unparsed_uri,
+        ["Spillgate-Reports"] = reports and "1" or nil,
+    }
+    for _, name in ipairs(NAMED) do
+        -- the client must not replace an access token above
+        headers[name] = headers[name] or r.headers_in[name]
+    end
+
+    local lines = { "Host: " .. HOST, "Connection: close" }
+    for name, value in pairs(headers) do
+        table.insert(lines, name .. ": " .. value)
+    end
+    return table.concat(lines, "\r\n")
+end
+
+-- Returns the whole response, or nil and the cause. socket.http would take a millisecond to load for each request.
+local function exchange(path, description)
+    local socket = require("socket.core").tcp()
+    socket:settimeout(TIMEOUT)
+
+    local result, cause = socket:connect(HOST, PORT)
+    if result then
+        result, cause = socket:send("GET " .. path .. " HTTP/1.1\r\n" .. description .. "\r\n\r\n")
+    end
+    if result then
+        result, cause = socket:receive("*a")
+    end
+
+    socket:close()
+    return result, cause
+end
+
+-- Returns the status, the headers and the body of the response, or only the cause of a failure.
+local function ask(path, description)
+    local text, cause = exchange(path, description)
+    local status, head, body = (text or ""):match("^%S+ (%d+)(.-)\r\n\r\n(.*)")
+    if not status then
+        return cause or "no response"
+    end
+
+    local headers = {}
+    for name, value in head:gmatch("\n([%w-]+): ([^\r]*)") do
+        headers[name:lower()] = value
+    end
+    return tonumber(status), headers, body
+end
 
 -- Keeps a CDN from serving the denial to other clients.
 local function deny(r, status)
@@ -24,33 +84,13 @@ local function deny(r, status)
     return status
 end
 
-function allow(r)
-    -- FallbackResource, DirectoryIndex, ErrorDocument and rewrites make further requests of one
-    if not r.is_initial_req then
-        return apache2.DECLINED
-    end
-
-    local proxies = r.headers_in["X-Forwarded-For"]
-    local headers = {
-        ["X-Forwarded-For"] = (proxies and proxies .. ", " or "") .. r.useragent_ip,
-        ["X-Forwarded-Host"] = r.hostname,
-        ["X-Forwarded-Method"] = r.method,
-        ["X-Forwarded-Uri"] = r.unparsed_uri,
-    }
-    for _, name in ipairs(NAMED) do
-        -- the client must not replace an access token above
-        headers[name] = headers[name] or r.headers_in[name]
-    end
-
-    local body = {}
-    local _, status, response = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
-    if status == 408 then
-        return deny(r, status) -- a deny_status, of which LuaSocket reads no headers
-    end
+local function check(r, reports)
+    local description = describe(r, reports)
+    local status, response, body = ask("/v1/allow/" .. RULE, description)
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
     local is_decision = response and (status == 200 or status == 429 or response["spillgate-denied"] or response["content-length"] == "0")
     if not is_decision then
-        r:warn("spillgate did not decide: " .. tostring(status))
+        r:warn("spillgate did not decide: " .. status)
         return apache2.DECLINED -- the request passes; to deny it, return deny(r, 503)
     end
 
@@ -60,6 +100,10 @@ function allow(r)
         end
     end
     if status == 200 then
+        if reports and response["spillgate-report"] then
+            pending = { statuses = response["spillgate-report"], description = description, last = r }
+            r.notes["spillgate-pending"] = tostring(pending)
+        end
         return apache2.DECLINED
     end
     if not response["content-type"] then
@@ -68,6 +112,43 @@ function allow(r)
 
     r.status = deny(r, status)
     r.content_type = response["content-type"]
-    r:write(table.concat(body))
+    r:write(body)
     return apache2.DONE
+end
+
+function allow(r)
+    -- FallbackResource, DirectoryIndex, ErrorDocument and rewrites make further requests of one
+    return r.is_initial_req and check(r, false) or apache2.DECLINED
+end
+
+function allow_and_report(r)
+    if r.is_initial_req then
+        local reports = is_new_state
+        is_new_state = false
+        pending = nil
+        return check(r, reports)
+    end
+
+    -- LuaHookLog gets the first record, whose status stays 200 after a rewrite in .htaccess
+    if pending and not r:expr("%{IS_SUBREQ} == 'true'") then
+        pending.last = r
+    end
+    return apache2.DECLINED
+end
+
+function report(r)
+    -- under another LuaScope, the check could be that of a request that has ended
+    if not pending or r.notes["spillgate-pending"] ~= tostring(pending) then
+        return apache2.DECLINED
+    end
+
+    local status = tostring(pending.last.status)
+    -- each status has three digits, so none is a part of another
+    if pending.statuses:find(status, 1, true) then
+        local result = ask("/v1/report/" .. RULE .. "/" .. status, pending.description)
+        if result ~= 200 then
+            r:warn("spillgate did not take a report: " .. result)
+        end
+    end
+    return apache2.DECLINED
 end

@@ -1,10 +1,13 @@
 -- rewrite_by_lua_file spillgate-nginx.lua: asks spillgate whether a request may pass, under the rule $spillgate_rule.
 -- It runs before NGINX checks addresses and passwords, and can only deny a request.
+-- log_by_lua_file spillgate-nginx.lua: reports the status of the response, if spillgate has asked for that.
 
 local HOST = "127.0.0.1"
 local PORT = 8470
 local CONNECT_TIMEOUT_MS = 50
 local TIMEOUT_MS = 1000
+-- A report that is under way takes two of the worker's connections.
+local TIMERS_MAX = 64
 -- The client's headers that describe its own connection and body, or that would pass for those of ingress-nginx.
 local DROPPED = { "connection", "content-length", "expect", "transfer-encoding", "upgrade", "x-original-method", "x-original-url" }
 -- The headers of a decision that the client gets.
@@ -17,7 +20,8 @@ local function lines_of(header)
     return type(header) == "table" and header or { header }
 end
 
-local function request_for(rule)
+-- Describes the client's request, as lines of headers.
+local function describe()
     local headers = ngx.req.get_headers(0)
     for _, name in ipairs(DROPPED) do
         headers[name] = nil
@@ -28,26 +32,37 @@ local function request_for(rule)
     headers["x-forwarded-host"] = ngx.var.host
     headers["x-forwarded-method"] = ngx.var.request_method
     headers["x-forwarded-uri"] = ngx.var.request_uri
-    local lines = { "GET /v1/allow/" .. rule .. " HTTP/1.1" }
+    -- a configuration that does not report lacks this variable
+    headers["spillgate-reports"] = ngx.var.spillgate_reports
+
+    local lines = {}
     for name, values in pairs(headers) do
         for _, value in ipairs(lines_of(values)) do
             table.insert(lines, name .. ": " .. value)
         end
     end
-    return table.concat(lines, "\r\n") .. "\r\n\r\n"
+    return table.concat(lines, "\r\n")
 end
 
 -- Returns the head of the response, or nil and the cause.
-local function exchange(socket, request)
+local function exchange(socket, path, description)
     socket:settimeouts(CONNECT_TIMEOUT_MS, TIMEOUT_MS, TIMEOUT_MS)
     local is_done, cause = socket:connect(HOST, PORT)
     if is_done then
-        is_done, cause = socket:send(request)
+        is_done, cause = socket:send { "GET ", path, " HTTP/1.1\r\n", description, "\r\n\r\n" }
     end
     if not is_done then
         return nil, cause
     end
     return socket:receiveuntil("\r\n\r\n")()
+end
+
+local function headers_of(head)
+    local headers = {}
+    for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
+        headers[name:lower()] = value
+    end
+    return headers
 end
 
 -- Keeps a CDN from serving the denial to other clients.
@@ -63,41 +78,89 @@ local function deny(status, body)
     return ngx.exit(ngx.HTTP_OK) -- ends the request, with the status above
 end
 
-local rule = ngx.var.spillgate_rule
--- try_files, index, error_page and auth_request come here again
-if rule == "off" or ngx.is_subrequest or ngx.var.spillgate_asked == "yes" then
-    return
-end
-ngx.var.spillgate_asked = "yes"
+local function check()
+    local rule = ngx.var.spillgate_rule
+    -- try_files, index and error_page come here again
+    if rule == "off" or ngx.var.spillgate_asked == "yes" then
+        return
+    end
+    ngx.var.spillgate_asked = "yes"
 
-local socket = ngx.socket.tcp()
-local head, cause = exchange(socket, request_for(rule))
-local response = {}
-for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
-    response[name:lower()] = value
-end
-local has_body = response["content-length"] ~= "0"
--- an error has a body, and lacks the mark of a denial
-if has_body and not response["spillgate-denied"] then
-    socket:close()
-    ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
-    return -- the request passes; to deny it, return deny(503)
-end
+    local description = describe()
+    local socket = ngx.socket.tcp()
+    local head, cause = exchange(socket, "/v1/allow/" .. rule, description)
+    local response = headers_of(head)
+    local has_body = response["content-length"] ~= "0"
+    -- an error has a body, and lacks the mark of a denial
+    if has_body and not response["spillgate-denied"] then
+        socket:close()
+        ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
+        return -- the request passes; to deny it, return deny(503)
+    end
 
-local body = has_body and socket:receive(tonumber(response["content-length"]))
-if response["connection"] ~= "close" and (body or not has_body) then
-    socket:setkeepalive()
-end
-for _, name in ipairs(RETURNED) do
-    if response[name:lower()] then
-        ngx.header[name] = response[name:lower()]
+    local body = has_body and socket:receive(tonumber(response["content-length"]))
+    if response["connection"] ~= "close" and (body or not has_body) then
+        socket:setkeepalive()
+    end
+    for _, name in ipairs(RETURNED) do
+        if response[name:lower()] then
+            ngx.header[name] = response[name:lower()]
+        end
+    end
+
+    local status = tonumber(head:match(" (%d+)"))
+    if body then
+        ngx.header["Content-Type"] = response["content-type"]
+        return deny(status, body)
+    elseif status ~= 200 then
+        return deny(status)
+    end
+
+    -- unlike ngx.ctx, a variable outlasts an internal redirect
+    if response["spillgate-report"] and ngx.var.spillgate_reports then
+        ngx.var.spillgate_check = table.concat({ response["spillgate-report"], rule, description }, "\n")
     end
 end
 
-local status = tonumber(head:match(" (%d+)"))
-if body then
-    ngx.header["Content-Type"] = response["content-type"]
-    return deny(status, body)
-elseif status ~= 200 then
-    return deny(status)
+local function warn_of_lost_report(path, cause)
+    ngx.log(ngx.ERR, "spillgate did not take the report ", path, ": ", cause)
 end
+
+local function send_report(_, path, description)
+    if ngx.timer.running_count() > TIMERS_MAX then
+        return warn_of_lost_report(path, "too many timers are running")
+    end
+
+    local socket = ngx.socket.tcp()
+    local head, cause = exchange(socket, path, description)
+    if not head or head:match(" (%d+)") ~= "200" then
+        socket:close()
+        return warn_of_lost_report(path, cause or head:match("[^\r]*"))
+    end
+
+    if headers_of(head)["connection"] ~= "close" then
+        socket:setkeepalive()
+    end
+end
+
+local function report()
+    local statuses, rule, description = (ngx.var.spillgate_check or ""):match("^(.-)\n(.-)\n(.*)")
+    -- each status has three digits, so none is a part of another
+    if not statuses or not statuses:find(ngx.var.status, 1, true) then
+        return
+    end
+
+    -- this phase can't use a socket, but a timer can
+    local path = "/v1/report/" .. rule .. "/" .. ngx.var.status
+    local is_started, cause = ngx.timer.at(0, send_report, path, description)
+    if not is_started then
+        warn_of_lost_report(path, cause)
+    end
+end
+
+if ngx.is_subrequest then
+    return
+elseif ngx.get_phase() == "log" then
+    return report()
+end
+return check()

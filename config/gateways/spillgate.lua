@@ -1,6 +1,7 @@
 -- http-request lua.spillgate RULE: asks spillgate whether a request may pass. It responds to a denied request. For an
 -- allowed one, it stores the RateLimit headers in variables of the transaction. If spillgate does not respond, or does not
 -- have the rule, the request passes.
+-- http-response lua.spillgate_report: reports the status of the response, under each rule that has asked for that.
 
 local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
@@ -29,6 +30,8 @@ local function describe(txn)
         ["x-forwarded-method"] = { txn.f:method() },
         ["x-forwarded-uri"] = { txn.f:pathq() or "/" },
         ["cookie"] = cookies and { table.concat(cookies, "; ", 0, #cookies) },
+        -- a configuration that does not report lacks this variable
+        ["spillgate-reports"] = txn:get_var("txn.spillgate_reports") and { "1" } or nil,
     }
     for _, name in ipairs(NAMED) do
         -- only the first and the last line, because HAProxy fails on more than 100
@@ -37,6 +40,10 @@ local function describe(txn)
         headers[name] = headers[name] or lines and { lines[0], #lines > 0 and lines[#lines] or nil }
     end
     return headers
+end
+
+local function ask(path, headers)
+    return core.httpclient():get { url = ADDRESS .. path, headers = headers, timeout = 1000 }
 end
 
 local function header(response, name)
@@ -62,12 +69,42 @@ local function deny(txn, response)
     txn:done(reply)
 end
 
+-- Keeps a check for its report, as a paragraph of text. txn:set_priv could keep a table, but all scripts share its one value.
+local function keep_check(txn, rule, statuses, headers)
+    local lines = { rule, statuses }
+    for name, values in pairs(headers) do
+        for _, value in ipairs(values) do
+            table.insert(lines, name .. ":" .. value)
+        end
+    end
+
+    local earlier = txn:get_var("txn.spillgate_checks") or ""
+    txn:set_var("txn.spillgate_checks", earlier .. table.concat(lines, "\n") .. "\n\n")
+end
+
+local function report(txn, rule, status, lines)
+    local headers = {}
+    for name, value in lines:gmatch("([^:\n]+):([^\n]*)") do
+        headers[name] = headers[name] or {}
+        table.insert(headers[name], value)
+    end
+
+    local response = ask("/v1/report/" .. rule .. "/" .. status, headers)
+    if response.status ~= 200 then
+        txn:Warning("spillgate did not take a report: status " .. tostring(response.status) .. " for the rule " .. rule)
+    end
+end
+
 core.register_action("spillgate", { "http-req" }, function(txn, rule)
-    local response = core.httpclient():get { url = ADDRESS .. "/v1/allow/" .. rule, headers = describe(txn), timeout = 1000 }
+    local headers = describe(txn)
+    local response = ask("/v1/allow/" .. rule, headers)
     if response.status == 200 then
         if header(response, "ratelimit") then
             txn:set_var("txn.ratelimit", header(response, "ratelimit"))
             txn:set_var("txn.ratelimit_policy", header(response, "ratelimit-policy"))
+        end
+        if header(response, "spillgate-report") and headers["spillgate-reports"] then
+            keep_check(txn, rule, header(response, "spillgate-report"), headers)
         end
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
     elseif header(response, "spillgate-denied") or response.status == 429
@@ -78,3 +115,15 @@ core.register_action("spillgate", { "http-req" }, function(txn, rule)
         txn:Warning("spillgate did not decide: status " .. tostring(response.status) .. " for the rule " .. rule)
     end
 end, 1)
+
+-- The response waits for its report. A task could send it later, but HAProxy 2.6.12 keeps some memory of each task for good.
+core.register_action("spillgate_report", { "http-res" }, function(txn)
+    local status = tostring(txn.f:status())
+    local checks = txn:get_var("txn.spillgate_checks") or ""
+    for rule, statuses, lines in checks:gmatch("(.-)\n(.-)\n(.-)\n\n") do
+        -- each status has three digits, so none is a part of another
+        if statuses:find(status, 1, true) then
+            report(txn, rule, status, lines)
+        end
+    end
+end)
