@@ -60,6 +60,7 @@ NEED_ONLY_THE_DAEMON = {
     "clients",
     "customers",
     "denials",
+    "gateways",
     "gossip",
     "growth",
     "neighbours",

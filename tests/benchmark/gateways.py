@@ -1,6 +1,7 @@
 """How much longer a request through a gateway takes when the gateway asks spillgate.
 
-The baseline is the same gateway with the same file, without the lines that ask.
+The baseline is the same gateway with the same file, without the lines that ask. A second table has the cost of
+counting by status, in NGINX with Lua.
 """
 
 import contextlib
@@ -11,9 +12,9 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 
-from fleet import Fleet
+from fleet import Fleet, limit
 from host import SERVER_CORE, MeasurementError, Server, Setup, free_port
 from page import ROOT, table
 
@@ -65,6 +66,35 @@ GATEWAYS = [
 ]
 
 
+# the rule `web` with one more entry
+STATUS_RULE = f"""{limit("missing", "1M/s")}
+[[rule]]
+name = "statuses"
+limits = [
+    {{ limit = "api", key = ["header:x-api-key", "address"] }},
+    {{ limit = "addresses" }},
+    {{ limit = "missing", status = [404] }},
+]
+"""
+
+
+@dataclass(frozen=True)
+class StatusCase:
+    name: str
+    rule: str
+    # of the application's response
+    status: int
+    has_lines_that_report: bool = True
+
+
+STATUS_CASES = [
+    StatusCase("no `status`, without the lines that report", "web", 200, has_lines_that_report=False),
+    StatusCase("no `status`", "web", 200),
+    StatusCase("`status`, a good response", "statuses", 200),
+    StatusCase("`status`, a response that is reported", "statuses", 404),
+]
+
+
 def copy_files(directory: Path, ports: dict[str, int]) -> None:
     """Copies the shipped files, and changes their ports."""
     shutil.copytree(ROOT / "config/gateways", directory)
@@ -80,13 +110,13 @@ def remove_check(directory: Path, gateway: Gateway) -> None:
     path.write_text(text)
 
 
-def millis(connection: http.client.HTTPConnection) -> float:
+def millis(connection: http.client.HTTPConnection, status: int = 200) -> float:
     """The time that one request takes."""
     begun = time.perf_counter()
-    connection.request("GET", "/")
+    connection.request("GET", f"/{status}")
     response = connection.getresponse()
     response.read()
-    if response.status != 200:
+    if response.status != status:
         raise MeasurementError(f"the gateway at port {connection.port} responds with {response.status}")
     return (time.perf_counter() - begun) * 1000
 
@@ -109,16 +139,64 @@ def row(fleet: Fleet, gateway: Gateway, app: int) -> list[str]:
     return [gateway.name, f"{plain:.2f}", f"{asking:.2f}", f"{asking - plain:.2f}"]
 
 
+def start_nginx_with_lua(stack: contextlib.ExitStack, fleet: Fleet, case: StatusCase, app: int) -> int:
+    """Returns its port."""
+    port = free_port()
+    directory = fleet.directory / f"lua-{port}"
+    copy_files(directory, {"8080": port, "8470": fleet.nodes[0].http, "3000": app})
+
+    path = directory / "nginx-lua.conf"
+    text = path.read_text().replace("/etc/nginx", str(directory)).replace("default web", f"default {case.rule}")
+    if not case.has_lines_that_report:
+        text = re.sub(r".*(\$spillgate_check|log_by_lua_file).*", "", text)
+    # the distribution's NGINX would write to the system's folders
+    folders = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    path.write_text(text.replace("http {", f"http {{ access_log off; {folders}"))
+
+    # a worker would give up the right to read the directory
+    settings = "daemon off; master_process off; pid nginx.pid;"
+    command = ["/usr/sbin/nginx", "-p", directory, "-c", path, "-e", "stderr", "-g", settings]
+    stack.enter_context(Server(command)).wait_for_port(port)
+    return port
+
+
+def mean_millis(port: int, status: int) -> float:
+    """The mean time of requests in a row. It includes their reports, which use the same core after each response."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        return mean(millis(connection, status) for _ in range(REQUESTS))
+
+
+def status_rows(fleet: Fleet, app: int) -> list[list[str]]:
+    with contextlib.ExitStack() as stack:
+        ports = {case: start_nginx_with_lua(stack, fleet, case, app) for case in STATUS_CASES}
+        rounds = [[mean_millis(port, case.status) for case, port in ports.items()] for _ in range(fleet.setup.rounds)]
+
+    if '"missing"' not in fleet.nodes[0].request("/v1/top"):
+        raise MeasurementError("NGINX has reported no status")
+
+    rows = []
+    for index, case in enumerate(STATUS_CASES):
+        time_taken = median(times[index] for times in rounds)
+        ratio = median(times[index] / times[0] for times in rounds)
+        rows.append([case.name, f"{time_taken:.2f}", f"{ratio:.2f}"])
+    return rows
+
+
 def measure(setup: Setup) -> str:
     if not (PROGRAMS / "bin/traefik").exists():
         raise MeasurementError("the gateways are missing; `bash tests/setup/packages` installs them")
     limits = re.sub(r'(?m)^rate = ".*"', 'rate = "1M/s"', (ROOT / "config/gateways/spillgate.toml").read_text())
-    with Fleet(setup, limits) as fleet:
+    with Fleet(setup, limits + STATUS_RULE) as fleet:
         fleet.single(SERVER_CORE)
         app = free_port()
-        server = f"server {{ listen 127.0.0.1:{app}; return 200 ok; }}"
+        locations = "location / { return 200 ok; } location /404 { return 404 no; }"
+        server = f"server {{ listen 127.0.0.1:{app}; {locations} }}"
         (fleet.directory / "app.conf").write_text(f"events {{}} http {{ {server} }}")
         with Server(nginx(fleet.directory, "app.conf")) as application:
             application.wait_for_port(app)
             rows = [row(fleet, gateway, app) for gateway in GATEWAYS]
-    return table(["gateway", "without spillgate, ms", "with spillgate, ms", "added, ms"], rows)
+            by_status = status_rows(fleet, app)
+
+    added = table(["gateway", "without spillgate, ms", "with spillgate, ms", "added, ms"], rows)
+    ratios = table(["the rule, in NGINX with Lua", "mean, ms", "ratio to the first row"], by_status)
+    return f"{added}\n\n{ratios}"
