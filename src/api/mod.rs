@@ -202,6 +202,9 @@ pub trait RequestObserver {
     /// Records that `rule` has got the node's access token where it expects that of a client.
     fn note_own_token(&self, rule: &str);
 
+    /// Records that an entry with `status` under `limit` has got a request from a gateway that does not report.
+    fn note_missing_report(&self, rule: &str, limit: &str);
+
     /// Gets each request for a rule, to notice a typo, or a proxy that is taken for a client.
     fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>);
 

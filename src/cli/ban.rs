@@ -167,5 +167,10 @@ pub(super) fn handle_note(handle: Option<&str>) -> String {
 fn ban_row(ban: &Ban) -> Vec<String> {
     let limit = printable(&ban.limit) + if ban.warnings.is_empty() { "" } else { " (no longer sent)" };
     let key = printable(&ban.key) + &handle_note(ban.handle.as_deref()) + if ban.network { " (network)" } else { "" };
-    vec![limit, key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
+    let made = match ban.step {
+        Some(step) => format!(" (automatic, step {step})"),
+        None if ban.automatic == Some(true) => " (automatic)".to_owned(),
+        None => String::new(),
+    };
+    vec![limit, key, printable(&ban.until), format_millis(ban.ends_in_ms as f64) + &made]
 }

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
-use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, network_in};
+use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, Statuses, network_in};
 
 use super::terminal_text::{counted, escaped};
 use crate::config::{Config, Overrides};
@@ -44,9 +44,18 @@ pub struct ExplainArgs {
 #[derive(Serialize)]
 struct RuleResult<'a> {
     name: &'a str,
-    /// `deny`, `exempt` or `preflight`, if that decides the request. There are no entries then.
-    listed: Option<&'static str>,
+    /// There are no entries if this is set.
+    listed: Option<Shortcut>,
     entries: Vec<EntryResult<'a>>,
+}
+
+/// What decides a request before the rule's entries do.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Shortcut {
+    Deny,
+    Exempt,
+    Preflight,
 }
 
 /// What one of a rule's entries does with the request.
@@ -61,6 +70,9 @@ struct EntryResult<'a> {
     plan: Option<String>,
     priority: Option<&'a str>,
     dry_run: bool,
+    /// If present, the tokens are only taken after a response with one of these statuses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<serde_json::Value>,
     /// The same for people.
     detail: String,
 }
@@ -126,9 +138,9 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
 fn lines_of(rule: &RuleResult<'_>) -> Vec<String> {
     let mut lines = vec![format!("rule {}", rule.name)];
     lines.extend(rule.listed.map(|list| match list {
-        "deny" => "  denied: the address is in deny".to_owned(),
-        "exempt" => "  not counted: the address is in exempt".to_owned(),
-        _ => "  not counted: the request is a preflight".to_owned(),
+        Shortcut::Deny => "  denied: the address is in deny".to_owned(),
+        Shortcut::Exempt => "  not counted: the address is in exempt".to_owned(),
+        Shortcut::Preflight => "  not counted: the request is a preflight".to_owned(),
     }));
     lines.extend(
         (1..).zip(&rule.entries).map(|(number, entry)| format!("  {number}. {}: {}", entry.limit, entry.detail)),
@@ -136,11 +148,11 @@ fn lines_of(rule: &RuleResult<'_>) -> Vec<String> {
     lines
 }
 
-fn list_of(rule: &GatewayRule, client: &Forwarded<'_>) -> Option<&'static str> {
+fn list_of(rule: &GatewayRule, client: &Forwarded<'_>) -> Option<Shortcut> {
     Some(match rule.listed(client)? {
-        Listed::Denied => "deny",
-        Listed::Exempt if rule.addresses.find(client.address()).is_some() => "exempt",
-        Listed::Exempt => "preflight",
+        Listed::Denied => Shortcut::Deny,
+        Listed::Exempt if rule.addresses.find(client.address()).is_some() => Shortcut::Exempt,
+        Listed::Exempt => Shortcut::Preflight,
     })
 }
 
@@ -172,6 +184,7 @@ fn entry_result<'a>(
         plan: entry.plan_of(limit, client),
         priority: entry.priority_of(limit, client).map(|index| &*spec.reserve[index].priority),
         dry_run: !spec.enforce,
+        status: entry.status.as_ref().map(Statuses::to_json),
         detail: String::new(),
     };
     EntryResult { detail: how_counted(&result, entry, client), ..result }
@@ -201,6 +214,9 @@ fn lack(clause: &Clause, client: &Forwarded<'_>) -> String {
 fn how_counted(result: &EntryResult<'_>, entry: &RuleLimit, client: &Forwarded<'_>) -> String {
     let tokens = counted(usize::try_from(result.cost).unwrap_or(usize::MAX), "token");
     let mut text = format!("takes {tokens} from the key {}", result.keys.join(" and from the key "));
+    if let Some(statuses) = &entry.status {
+        text += &format!(" if the response has the status {statuses}");
+    }
     if let Some(plan) = &result.plan {
         text += &format!(", with the plan {plan}");
     }

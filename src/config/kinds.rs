@@ -6,6 +6,9 @@ use spillgate_toml::{one_of, values};
 /// The longest name of a node or a cluster. It is that of a host name, which is a node's default name.
 pub(super) const NAME_BYTES_MAX: usize = 253;
 
+/// The most items in a list of durations.
+pub(super) const DURATIONS_MAX: usize = 16;
+
 /// A key of a table.
 pub(super) struct Key {
     /// The name of the key.
@@ -37,6 +40,8 @@ pub(super) enum Kind {
     Servers,
     /// A duration. Both limits are included.
     Duration { least: Nanos, most: Nanos },
+    /// A duration, or a list of up to [`DURATIONS_MAX`] durations.
+    Durations { least: Nanos, most: Nanos },
     /// Tokens per period.
     Rate,
     /// A whole number. Both limits are included.
@@ -61,6 +66,8 @@ pub(super) enum Kind {
     Origins,
     /// A list of HTTP methods.
     Methods,
+    /// A status of HTTP or a class of them, or a list of those.
+    Statuses,
     /// A list of IP addresses and networks.
     Networks,
     /// A list of paths. `*` in the last part of a path matches anything.
@@ -84,6 +91,9 @@ impl Kind {
             Self::Servers => "a list of hosts with ports like [\"cache-1:11211\"]".to_owned(),
             Self::Seeds => "a list of hosts with ports like [\"10.0.0.1:8471\", \"node-b.example:8471\"]".to_owned(),
             Self::Duration { least, most } => format!("a duration from {least} to {most} like \"{}\"", sample(least)),
+            Self::Durations { least, most } => {
+                format!("{}, or a list of 1 to {DURATIONS_MAX} such durations", duration(least, most).expected())
+            }
             Self::Rate => values::RATE.to_owned(),
             Self::Count { least, most } => format!("a whole number from {least} to {most}"),
             Self::Fraction { above_zero: true } => {
@@ -100,6 +110,9 @@ impl Kind {
             Self::Hosts => "a list of host names like [\"limits.example\"]".to_owned(),
             Self::Origins => "a list of origins like [\"https://app.example\"]".to_owned(),
             Self::Methods => "a list of methods like [\"POST\", \"PUT\"]".to_owned(),
+            Self::Statuses => {
+                "a list of statuses from 100 to 599 like [401, 403], or of \"4xx\" and \"5xx\"".to_owned()
+            }
             Self::Networks => "a list of addresses and networks like [\"192.0.2.7\", \"10.0.0.0/8\"]".to_owned(),
             Self::Table(_) => "a table".to_owned(),
             Self::Tables(_) => "an array of tables, its header in double brackets".to_owned(),

@@ -18,7 +18,11 @@ pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
         let bytes = text.len();
         return Err(format!("limit {name:?} takes {bytes} bytes as JSON, at most {LIMIT_BYTES_MAX} are allowed here"));
     }
-    let fields: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let mut fields: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if let Some(ban) = &change.growing_ban {
+        fields.insert("ban".to_owned(), serde_json::from_str(ban).map_err(|error| error.to_string())?);
+    }
+
     let limit = limit_of_json(name, &fields)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
     Ok(Some(limit.with_changed_at(Nanos::from_millis(*at).0)))
 }

@@ -9,6 +9,7 @@ use spillgate_core::limit::{
 };
 use spillgate_core::rate::Rate;
 
+use super::bans::read_ban;
 use super::capital_m::CapitalM;
 use super::keys::known;
 use super::kinds::Kind;
@@ -66,7 +67,8 @@ pub(super) fn report_repeated(sections: &[Section<'_>], values: &[Option<Placed<
 
 /// Reads a limit completely before it returns, so that all errors are reported at once.
 fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut Vec<Problem>) -> Option<Limit> {
-    let spec = read_rule(section, warnings);
+    let (ban, ban_growth) = read_ban(&section.table("ban")).unzip();
+    let spec = read_rule(section, ban, warnings);
     let algorithm = spec.as_ref().map(|spec| spec.algorithm);
     let mut rate_of = |section: &Section<'_>| read_rate(section, algorithm, warnings);
 
@@ -99,7 +101,10 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
     let limit = Limit::new(name, spec, &overrides).ok()?;
-    let mut limit = limit.with_secret_keys(has_secret_keys).with_protected_usage(protects_usage);
+    let mut limit = limit
+        .with_secret_keys(has_secret_keys)
+        .with_protected_usage(protects_usage)
+        .with_ban_growth(ban_growth.flatten());
     for (section, plan) in plan_sections.iter().zip(&plans) {
         if let Some(Err(error)) = plan.as_ref().map(|plan| limit.add_plan(plan)) {
             section.report(section.place(key_at_fault(&error)), &error.to_string());
@@ -108,7 +113,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut
     Some(limit)
 }
 
-fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleSpec> {
+fn read_rule(section: &Section<'_>, ban: Option<Ban>, warnings: &mut Vec<Problem>) -> Option<RuleSpec> {
     let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str);
     let rate = read_rate(section, algorithm, warnings);
     if !section.has("rate") && !section.has("concurrency") {
@@ -121,7 +126,6 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     let lease_ttl = section.duration("lease_ttl");
     let algorithm = algorithm.or(rate.map(Algorithm::default_for));
     let anchor = read_anchor(section, algorithm);
-    let ban = read_ban(&section.table("ban"));
     let burst = section.count("burst");
     let history = section.count("history");
     let accuracy = read_accuracy(section);
@@ -176,11 +180,6 @@ fn read_anchor(section: &Section<'_>, algorithm: Option<Algorithm>) -> Anchor {
         zone: zone.map(|zone| zone.value).unwrap_or_default(),
         starts: starts.map(|s| s.value).unwrap_or_default(),
     }
-}
-
-fn read_ban(section: &Section<'_>) -> Option<Ban> {
-    let (after, time) = section.is_present().then(|| (section.count("after"), section.duration("for")))?;
-    Some(Ban { after: after?.value, time: time?.value })
 }
 
 /// Returns the element of `all` whose name in the core is the value of `key`.

@@ -6,7 +6,7 @@ use axum::http::header::AUTHORIZATION;
 use spillgate_core::limit::{Algorithm, Limits, NAME_BYTES_MAX};
 use spillgate_gateways::{
     AddressLists, GatewayRule, Gateways, Key, KeyForm, ListError, Listed, PARTS, Part, Prefixes, RuleLimit,
-    Unavailable, conflict,
+    StatusPattern, Statuses, Unavailable,
 };
 use spillgate_toml::Problem;
 use toml::de::DeValue;
@@ -172,17 +172,14 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
     let scope = reader.scope();
     let when = reader.conditions("when");
     let unless = reader.conditions("unless");
-    for list in ["key", "method"].into_iter().filter(|list| section.is_empty(list)) {
+    let status = section.converted("status", |value| one_or_many(value, status_pattern));
+    for list in ["key", "method", "status"].into_iter().filter(|list| section.is_empty(list)) {
         section.report(section.place(list), &format!("{list} is empty: leave it out for its default"));
     }
 
     let limit = limit?.value.to_owned();
     let (cost, place) = cost.map_or((1, section.place(known!("limit"))), |cost| (cost.value, cost.place));
-    if let Some(text) = limits.find(&limit).and_then(|known| conflict(known, cost)) {
-        section.report(place, &text);
-    }
-
-    Some(RuleLimit {
+    let entry = RuleLimit {
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
         key_form: KeyForm { prefixes, among_networks: false },
@@ -193,7 +190,20 @@ fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, note
         scope,
         when,
         unless,
-    })
+        status: status.map(|patterns| Statuses::new(patterns.value)),
+    };
+
+    if let Some(text) = limits.find(&entry.limit).and_then(|known| entry.conflict_with(known)) {
+        section.report(place, &text);
+    }
+    Some(entry)
+}
+
+fn status_pattern(item: &DeValue<'_>) -> Option<StatusPattern> {
+    item.as_str()
+        .or(item.as_integer().filter(|number| number.radix() == 10).map(|number| number.as_str()))?
+        .parse()
+        .ok()
 }
 
 /// Reads one part, or a list of parts that are joined.

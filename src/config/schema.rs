@@ -1,6 +1,7 @@
 //! The JSON Schema of the configuration file, for editors and validators.
 
 use serde_json::{Map, Value, json};
+use spillgate_gateways::STATUSES;
 
 use super::keys::ROOT;
 use super::kinds::{Key, Kind, NAME_BYTES_MAX};
@@ -68,6 +69,11 @@ fn value(kind: Kind) -> Value {
             "pattern": DURATION_PATTERN,
             "$comment": format!("from {least} to {most}"),
         }),
+        Kind::Durations { least, most } => one_or_many(&value(Kind::Duration { least, most })),
+        Kind::Statuses => one_or_many(&json!({"anyOf": [
+            {"type": "integer", "minimum": STATUSES.start(), "maximum": STATUSES.end()},
+            {"type": "string", "pattern": "^ *([1-5][0-9][0-9]|[45][Xx][Xx]) *$"},
+        ]})),
         Kind::Rate => {
             json!({"type": "string", "pattern": RATE_PATTERN, "examples": ["100/s", "1M/d", "5 per 15 minutes"]})
         }

@@ -12,8 +12,9 @@ use spillgate_toml::{Document, Place, Table, shorten};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::conditions::one_or_many;
 use super::keys::ROOT;
-use super::kinds::{Key, Kind};
+use super::kinds::{DURATIONS_MAX, Key, Kind};
 use super::placed::Placed;
 use super::values::{checked_seed, is_name};
 
@@ -83,10 +84,17 @@ impl<'a> Section<'a> {
 
     /// Returns whether the value is an empty list.
     pub fn is_empty(&self, name: &str) -> bool {
-        self.find(name)
-            .and_then(|_| self.table.get(name))
-            .and_then(|v| v.get_ref().as_array())
-            .is_some_and(|items| items.is_empty())
+        self.length(name) == Some(0)
+    }
+
+    pub fn is_list(&self, name: &str) -> bool {
+        self.length(name).is_some()
+    }
+
+    /// Returns the number of items, if the value is a list.
+    fn length(&self, name: &str) -> Option<usize> {
+        self.find(name)?;
+        Some(self.table.get(name)?.get_ref().as_array()?.len())
     }
 
     /// Returns the place of the key, or the start of the table if the key is missing. A literal name goes through
@@ -191,6 +199,15 @@ impl<'a> Section<'a> {
         self.read(name, |kind, v| {
             let Kind::Duration { least, most } = kind else { return Err(None) };
             values::duration(v).filter(|time| (least..=most).contains(time)).ok_or(None)
+        })
+    }
+
+    /// Reads a duration or a list of durations, in the range of the key.
+    pub fn durations(&self, name: &str) -> Option<Placed<Vec<Nanos>>> {
+        self.read(name, |kind, v| {
+            let Kind::Durations { least, most } = kind else { return Err(None) };
+            let times = one_or_many(v, |item| values::duration(item).filter(|time| (least..=most).contains(time)));
+            times.filter(|times| (1..=DURATIONS_MAX).contains(&times.len())).ok_or(None)
         })
     }
 

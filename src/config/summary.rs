@@ -201,6 +201,10 @@ impl fmt::Display for LimitLine<'_> {
         if let Some(ban) = spec.ban {
             write!(f, ", ban for {} after {} denial{}", ban.time, ban.after, if ban.after == 1 { "" } else { "s" })?;
         }
+        if let Some(growth) = self.0.ban_growth() {
+            growth.later.iter().try_for_each(|time| write!(f, ", then for {time}"))?;
+            write!(f, ", bans are forgotten after {}", growth.forget)?;
+        }
 
         self.0.plans().try_for_each(|(name, plan)| write!(f, ", plan {name} {}", plan.rate()))?;
         if !spec.enforce {

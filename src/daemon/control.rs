@@ -64,6 +64,8 @@ pub(super) struct DaemonControl {
     unknown_addresses: RecentErrors,
     /// The rules that have got the node's access token in place of a client's.
     own_tokens: RecentErrors,
+    /// The entries with `status` whose gateway does not report, each as its rule, a space and its limit.
+    missing_reports: RecentErrors,
     sampler: RequestSampler,
     proxies: ProxyWatch,
     typos: TypoWatch,
@@ -105,6 +107,7 @@ impl DaemonControl {
             lost_after: Nanos(config.cluster.as_ref().map_or(0, |c| c.forget_after.0 / 4)),
             is_drained: AtomicBool::new(false),
             own_tokens: RecentErrors::default(),
+            missing_reports: RecentErrors::default(),
             sampler: RequestSampler::new(),
             proxies: ProxyWatch::default(),
             typos: TypoWatch::default(),

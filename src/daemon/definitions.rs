@@ -18,6 +18,10 @@ pub(super) fn definitions(limits: &Limits, default: OnPartition) -> Definitions 
 /// it is not the default.
 pub(super) fn definition(limit: &Limit, default: OnPartition) -> String {
     let mut text = rule(limit.rule(), default);
+    if let Some(growth) = limit.ban_growth() {
+        let later = Vec::from_iter(growth.later.iter().map(|time| time.0));
+        write!(text, "\nbans {later:?} {}", growth.forget.0).expect("writing to a String cannot fail");
+    }
     for (key, own) in limit.overrides() {
         write!(text, "\n{key:?} {}", rule(own, default)).expect("writing to a String cannot fail");
     }

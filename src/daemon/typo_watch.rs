@@ -25,7 +25,7 @@ impl TypoWatch {
         let mut findings = Vec::new();
         for (name, typos) in &*self.0.lock() {
             let Some(rule) = gateways.rules.get(name) else { continue };
-            for Typo { written, meant } in typos.found(&counts.of(name, rule).counted).cloned() {
+            for Typo { written, meant } in typos.found(&counts.of(name, rule).matched).cloned() {
                 findings.push(RuleTypo { rule: name.clone(), written, meant });
             }
         }

@@ -3,7 +3,7 @@
 use spillgate_gateways::is_private;
 
 use super::{Check, Finding};
-use crate::responses::{Health, RuleTypo, SharedAddress};
+use crate::responses::{Health, RuleEntry, RuleTypo, SharedAddress};
 use crate::text::{escaped, printable};
 
 /// `None` if the node is too old to report these facts.
@@ -11,6 +11,7 @@ pub(super) fn check(health: &Health) -> Option<Check> {
     let mut findings: Vec<_> = health.rules_without_address.as_ref()?.iter().map(|rule| no_address(rule)).collect();
     findings.extend(health.shared_addresses.iter().map(shared_address));
     findings.extend(health.rule_typos.iter().map(typo));
+    findings.extend(health.entries_without_reports.iter().map(no_reports));
     findings.extend(health.rules_with_own_token.iter().map(|rule| own_token(rule)));
     findings.extend(health.rules_denying_with_5xx.iter().map(|rule| status_of_outage(rule)));
     Some(Check::new("gateways", "no request lacked a client's address", findings))
@@ -58,6 +59,15 @@ fn typo(typo: &RuleTypo) -> Finding {
             "the rule {rule} has \"{written}\", which matches no sampled request, but \"{meant}\" would match many"
         ),
         "If that is a typo, correct it and reload. Otherwise this finding ends when a sampled request matches.",
+    )
+}
+
+fn no_reports(RuleEntry { rule, limit }: &RuleEntry) -> Finding {
+    let [rule, limit] = [rule, limit].map(|name| printable(name));
+    Finding::new(
+        format!("the rule {rule} counts by status under the limit {limit}, but a gateway does not report statuses"),
+        "That gateway's requests take no tokens there. Its page in the manual says whether it can report, and \
+         how. This finding ends five minutes after the last such request.",
     )
 }
 

@@ -96,10 +96,14 @@ impl Driver {
         rejected.map_or(Ok(()), Err)
     }
 
-    /// Lifts the ban of a key, if it has one.
+    /// Lifts the ban of a key, if it has one, and forgives its earlier bans.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str) {
-        if let Some(record) = self.0.node.lift_ban(limit, key, self.now()) {
-            self.keep_ban(record);
+        let lifting = self.0.node.lift_ban(limit, key, self.now());
+        let forgiving = self.0.node.forgive_bans(limit, key, self.now());
+
+        let records = Vec::from_iter(lifting.into_iter().chain(forgiving));
+        if !records.is_empty() {
+            self.keep_ban(records);
             self.send_changes();
         }
     }
@@ -109,19 +113,21 @@ impl Driver {
     pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
         if !decision.allowed {
             self.count_if_banned(check, &decision);
-            if let Some(ban) = self.0.node.note_denial(check, &mut decision, self.now()) {
-                self.keep_automatic_ban(ban);
+            if let Some(records) = self.0.node.note_denial_with_steps(check, &mut decision, self.now()) {
+                self.keep_automatic_ban(records);
             }
         }
         decision
     }
 
-    fn keep_automatic_ban(&self, record: Record) {
-        self.keep_ban(record.clone());
+    fn keep_automatic_ban(&self, records: Vec<Record>) {
+        let is_ban = |record: &&Record| record.subject().is_some_and(|subject| subject.kind != Kind::BanStep);
+        let ban = records.iter().find(is_ban).cloned();
+        self.keep_ban(records);
 
         let mut bans = self.0.unsaved.automatic_bans.lock();
         if bans.len() < AUTOMATIC_BANS_MAX {
-            bans.push(record);
+            bans.extend(ban);
         }
     }
 
@@ -131,8 +137,8 @@ impl Driver {
         std::mem::take(&mut self.0.unsaved.automatic_bans.lock())
     }
 
-    fn keep_ban(&self, record: Record) {
-        self.0.unsaved.changes.lock().add(vec![record]);
+    fn keep_ban(&self, records: Vec<Record>) {
+        self.0.unsaved.changes.lock().add(records);
         self.0.unsaved.ban_added.notify_one();
         self.0.idle.end();
     }

@@ -73,6 +73,10 @@ pub struct Health {
     /// Paths and names in rules that no request has had, although many nearly had them. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rule_typos: Vec<RuleTypo>,
+    /// Entries with `status` that have got a request without the header `Spillgate-Reports` in the last five minutes. It is
+    /// absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries_without_reports: Vec<RuleEntry>,
     /// Rules that have got the node's access token in place of a client's in the last five minutes. It is absent if there
     /// are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -177,6 +181,16 @@ pub struct HiddenUsage {
     pub keys: u64,
     /// The most tokens that they lack together.
     pub tokens: u64,
+}
+
+/// An entry of a rule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct RuleEntry {
+    /// The rule's name.
+    pub rule: String,
+    /// The name of the entry's limit.
+    pub limit: String,
 }
 
 /// A setting of a rule that is probably mistyped.

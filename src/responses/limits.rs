@@ -96,8 +96,14 @@ pub struct Limit {
 pub struct BanRule {
     /// The number of denials within one period of the rate.
     pub after: u64,
-    /// How long the ban lasts, like `15m`.
+    /// How long a key's first ban lasts, like `15m`.
     pub r#for: String,
+    /// If bans grow, how long the following ones last. The last time repeats.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub then: Option<Vec<String>>,
+    /// If bans grow, after how long without a ban a key begins with the first time again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forget: Option<String>,
 }
 
 /// The rate of a key, or of the keys with a prefix.

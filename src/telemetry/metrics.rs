@@ -303,6 +303,10 @@ fn rules(sample: &Sample<'_>) {
     );
     describe_counter!("spillgate_rule_requests_total", "Requests for a rule by outcome: decided, exempt or error");
     describe_counter!("spillgate_rule_counted_total", "Requests that an entry of a rule has counted");
+    describe_counter!(
+        "spillgate_rule_checked_total",
+        "Requests that have matched an entry with status, whatever their response"
+    );
 
     for (name, rule) in &sample.gateways.rules {
         let tally = sample.rule_counts.of(name, rule);
@@ -317,7 +321,10 @@ fn rules(sample: &Sample<'_>) {
 
         for (index, entry) in rule.limits.iter().enumerate() {
             let labels = [("rule", name.clone()), ("entry", (index + 1).to_string()), ("limit", entry.limit.clone())];
-            counter!("spillgate_rule_counted_total", &labels).absolute(tally.counted[index]);
+            counter!("spillgate_rule_counted_total", &labels).absolute(tally.counted(rule, index));
+            if entry.status.is_some() {
+                counter!("spillgate_rule_checked_total", &labels).absolute(tally.matched[index]);
+            }
         }
     }
 }

@@ -488,6 +488,8 @@ impl RequestObserver for Alone {
 
     fn note_own_token(&self, _rule: &str) {}
 
+    fn note_missing_report(&self, _rule: &str, _limit: &str) {}
+
     fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
 
     fn note_unknown_limit(&self, _name: &str) {}

@@ -66,6 +66,9 @@ fn describe_entry(entry: &RuleLimit, hidden: Hidden) -> Value {
         "unless": Vec::from_iter(entry.unless.iter().map(|condition| patterns(condition, hidden))),
     });
 
+    if let Some(status) = &entry.status {
+        described["status"] = status.to_json();
+    }
     for (part, patterns) in patterns(&entry.scope, hidden) {
         described[part] = json!(patterns);
     }

@@ -20,12 +20,15 @@ mod proxies;
 pub mod ratelimit;
 mod rule;
 mod rule_counts;
+mod status;
 mod typos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use spillgate_core::limit::{Limit, Limits};
+
+use self::rule::conflict;
 
 pub use address::{Addressing, Prefixes, key_of_address, parse as parse_address};
 pub use condition::{Clause, Condition};
@@ -40,8 +43,9 @@ pub use part::{PARTS, Part, PartError};
 pub use path::{Path, PathPattern, text_of};
 pub use pattern::Pattern;
 pub use proxies::{Sender, Senders, is_private};
-pub use rule::{GatewayRule, RuleLimit, Unavailable, conflict};
+pub use rule::{GatewayRule, RuleLimit, Unavailable};
 pub use rule_counts::{Effect, ListedTally, RuleCounts, RuleTally};
+pub use status::{STATUSES, StatusPattern, Statuses, is_used_up, parse_status};
 pub use typos::{Typo, Typos};
 
 /// All rules for gateways.
@@ -111,8 +115,7 @@ impl Gateways {
         }
 
         self.rules.iter().find_map(|(rule, GatewayRule { limits, .. })| {
-            let why =
-                limits.iter().filter(|entry| entry.limit == name).find_map(|entry| conflict(limit, entry.cost))?;
+            let why = limits.iter().filter(|entry| entry.limit == name).find_map(|entry| entry.conflict_with(limit))?;
             Some(format!("rule {rule:?}: {why}"))
         })
     }

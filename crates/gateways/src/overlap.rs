@@ -8,7 +8,12 @@ impl RuleLimit {
     /// Whether some plainly spelled request has the same limit and key under this entry and under `other`.
     #[must_use]
     pub fn shares_key_with(&self, other: &Self) -> bool {
-        if self.limit != other.limit {
+        // an entry with a status beside one without is a surcharge
+        let counts_same_responses = match (&self.status, &other.status) {
+            (Some(own), Some(others)) => own.overlaps(others),
+            (own, others) => own == others,
+        };
+        if self.limit != other.limit || !counts_same_responses {
             return false;
         }
 

@@ -13,6 +13,7 @@ use super::forwarded::Forwarded;
 use super::key::{Key, KeyForm, TooManyKeys};
 use super::lists::{AddressLists, Listed};
 use super::part::Part;
+use super::status::Statuses;
 
 /// The methods of HTTP, of WebDAV and of caches.
 const METHODS: &str = "get head post put patch delete options connect trace query purge ban refresh acl bind checkin \
@@ -143,6 +144,8 @@ pub struct RuleLimit {
     pub when: Vec<Condition>,
     /// It counts no request that matches one of these conditions.
     pub unless: Vec<Condition>,
+    /// If set, it counts a request only once a gateway has reported a response with one of these statuses.
+    pub status: Option<Statuses>,
 }
 
 impl RuleLimit {
@@ -153,6 +156,24 @@ impl RuleLimit {
         may_match(&self.scope)
             && (self.when.is_empty() || self.when.iter().any(may_match))
             && !self.unless.iter().any(|condition| condition.surely_matches(client))
+    }
+
+    /// Whether `limit` is of a kind that this entry can count under.
+    #[must_use]
+    pub fn can_use(&self, limit: &Limit) -> bool {
+        !limit.rule().is_concurrency() && (self.status.is_none() || !limit.rule().is_metered())
+    }
+
+    /// Why this entry can't count requests under `limit`.
+    #[must_use]
+    pub fn conflict_with(&self, limit: &Limit) -> Option<String> {
+        if self.status.is_some() && limit.rule().is_metered() {
+            let name = limit.rule().limit();
+            return Some(format!(
+                "limit {name:?} is metered, but a gateway may report a status twice: give the limit history = 0"
+            ));
+        }
+        conflict(limit, self.cost)
     }
 
     /// The plan that the client's request names, if `limit` has it.
@@ -212,8 +233,7 @@ impl RuleLimit {
 }
 
 /// Why an entry with this `cost` can't count requests under `limit`.
-#[must_use]
-pub fn conflict(limit: &Limit, cost: u64) -> Option<String> {
+pub(crate) fn conflict(limit: &Limit, cost: u64) -> Option<String> {
     let name = limit.rule().limit();
     if limit.rule().is_concurrency() {
         return Some(format!("limit {name:?} limits concurrency, but a gateway does not say when a request has ended"));

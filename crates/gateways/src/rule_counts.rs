@@ -14,7 +14,7 @@ pub struct Effect {
     pub listed: Option<Listed>,
     /// Whether the request was rejected, or could not be decided under some entry.
     pub is_error: bool,
-    /// The indices of the entries that have counted it.
+    /// The indices of the entries that it has matched.
     pub entries: SmallVec<[usize; 4]>,
 }
 
@@ -36,10 +36,27 @@ pub struct RuleTally {
     pub errors: u64,
     /// Requests that were allowed without being counted.
     pub exempt: u64,
-    /// For each entry, the requests that it has counted.
-    pub counted: Vec<u64>,
+    /// For each entry, the requests that have matched it.
+    pub matched: Vec<u64>,
+    /// For each entry, the reports that have matched it.
+    reported: Vec<u64>,
     /// Unlike the others, these numbers last through a change of the rule.
     pub listed: ListedTally,
+}
+
+impl RuleTally {
+    /// The requests that the entry of `rule` at that index has counted.
+    #[must_use]
+    pub fn counted(&self, rule: &GatewayRule, index: usize) -> u64 {
+        if rule.limits[index].status.is_some() { self.reported[index] } else { self.matched[index] }
+    }
+}
+
+fn add_one(counts: &mut Vec<u64>, indices: &[usize]) {
+    for &index in indices {
+        counts.resize(counts.len().max(index + 1), 0);
+        counts[index] += 1;
+    }
 }
 
 /// The tallies by the rule's name.
@@ -61,11 +78,12 @@ impl RuleCounts {
         tally.exempt += exempt;
         tally.listed.exempt += exempt;
         tally.listed.denied += u64::from(effect.listed == Some(Listed::Denied));
+        add_one(&mut tally.matched, &effect.entries);
+    }
 
-        for &index in &effect.entries {
-            tally.counted.resize(tally.counted.len().max(index + 1), 0);
-            tally.counted[index] += 1;
-        }
+    /// Counts a report that has matched the `entries` of a rule.
+    pub fn add_report(&self, rule: &str, entries: &[usize]) {
+        add_one(&mut self.0.lock().entry(rule.to_owned()).or_default().reported, entries);
     }
 
     /// Starts the tallies of the rules again that a reload has changed.
@@ -80,7 +98,8 @@ impl RuleCounts {
     /// The tally of a rule.
     pub fn of(&self, name: &str, rule: &GatewayRule) -> RuleTally {
         let mut tally = self.0.lock().get(name).cloned().unwrap_or_default();
-        tally.counted.resize(rule.limits.len(), 0);
+        tally.matched.resize(rule.limits.len(), 0);
+        tally.reported.resize(rule.limits.len(), 0);
         tally
     }
 }

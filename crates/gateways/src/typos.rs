@@ -76,9 +76,9 @@ impl Typos {
         }
     }
 
-    /// `counted` has the number of requests that each entry has counted, also outside the sample.
-    pub fn found(&self, counted: &[u64]) -> impl Iterator<Item = &Typo> {
-        let has_matched = |kind: &Kind| matches!(kind, Kind::Path { entry, .. } if counted.get(*entry) != Some(&0));
+    /// `matched` has the number of requests that have matched each entry, also outside the sample.
+    pub fn found(&self, matched: &[u64]) -> impl Iterator<Item = &Typo> {
+        let has_matched = |kind: &Kind| matches!(kind, Kind::Path { entry, .. } if matched.get(*entry) != Some(&0));
         let frequent = self.suspects.iter().filter(|suspect| suspect.near_misses >= NEAR_MISSES_MIN);
         frequent.filter(move |suspect| !has_matched(&suspect.kind)).map(|suspect| &suspect.typo)
     }

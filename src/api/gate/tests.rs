@@ -162,15 +162,13 @@ async fn a_request_is_unavailable_and_changes_nothing_until_the_node_has_what_it
     }
 }
 
-/// A gateway's request is left out, because its rule chooses the response of a node that is unavailable.
+/// A gateway's requests are left out, because they need a rule. The tests of rules send them to a joining node.
 #[tokio::test]
 async fn every_route_and_command_has_a_row() {
     let request = Request::get("/openapi.json").header("host", "localhost").body(Body::empty()).unwrap();
     let response = Http::new(api(Readiness::Ready, None, 1)).respond(request, Remote::default()).await;
     let document: Value = serde_json::from_slice(&response.into_body().collect().await.unwrap().to_bytes()).unwrap();
-    for (path, item) in
-        document["paths"].as_object().unwrap().iter().filter(|(path, _)| !path.starts_with("/v1/allow/"))
-    {
+    for (path, item) in document["paths"].as_object().unwrap().iter().filter(|(path, _)| !path.contains("{rule}")) {
         for method in item.as_object().unwrap().keys().filter(|name| *name != "parameters") {
             let route = format!("{} {path}", method.to_uppercase());
             assert!(ROUTES.iter().any(|(head, ..)| *head == route), "{route} has no row");

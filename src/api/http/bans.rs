@@ -9,7 +9,7 @@ use axum::response::IntoResponse as _;
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::bans::{self, Author, BanError};
-use spillgate_core::internals::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
+use spillgate_core::internals::records::{Kind as RecordKind, Record, Records, Source, Subject, decode, encode};
 use spillgate_core::limit::{Origin, format_instant};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_gateways::IpNet;
@@ -40,9 +40,15 @@ pub(super) struct BanBody {
 }
 
 impl Ban {
-    fn of(record: &Record, now: Now) -> Option<Self> {
+    fn of(record: &Record, all: &Records, now: Now) -> Option<Self> {
         let Subject { kind, limit, key } = record.subject()?;
-        let ends = record.value().ok()?.ends?;
+        let value = record.value().ok()?;
+        let ends = value.ends?;
+
+        let author = if kind == RecordKind::NetworkBan { Some(Author::Administrator) } else { value.ban_author() };
+        let automatic = author.map(|author| author == Author::Program);
+        let may_have_grown = automatic == Some(true) && kind == RecordKind::Ban;
+        let last_step = if may_have_grown { all.ban_step(limit, key, now) } else { None };
         Some(Self {
             limit: limit.to_owned(),
             inline: kind == RecordKind::InlineBan,
@@ -50,6 +56,8 @@ impl Ban {
             key: key.to_owned(),
             until: format_instant(ends),
             ends_in_ms: ends.saturating_sub(now.wall_millis()),
+            automatic,
+            step: last_step.filter(|last| last.ends > now.wall_millis()).map(|last| last.step),
             ..Self::default()
         })
     }
@@ -79,7 +87,10 @@ fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Autho
 
 /// Applies bans at all nodes. Returns the last one.
 async fn apply(api: &Api, records: Vec<Record>) -> Result<Ban, Problem> {
-    let shown = records.last().and_then(|record| Ban::of(record, api.driver.now())).unwrap_or_default();
+    let shown = records
+        .last()
+        .and_then(|record| Ban::of(record, api.driver.node().records(), api.driver.now()))
+        .unwrap_or_default();
     merge(api, records)?;
     Ok(Ban { persistent: Some(save(api).await?), ..shown })
 }
@@ -128,6 +139,9 @@ pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<(), Problem> {
 /// Lifts the ban of a key as an administrator.
 pub(super) fn lift(api: &Api, limit: LimitRef<'_>, key: &str) -> Result<(), Problem> {
     api.driver.lift_ban(limit, key);
+    if api.configured(limit, |limit| limit.ban_growth().is_some()) {
+        lift_at_silent_peers(api, Subject::ban_step(limit.name(), key))?;
+    }
     lift_at_silent_peers(api, limit.ban_of(key))
 }
 
@@ -183,7 +197,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
 
 /// Lifts the ban of a key or a network on all nodes.
 ///
-/// The name may be that of a configured limit, or of a limit that requests define.
+/// The name may be that of a configured limit, or of a limit that requests define. The key's next automatic ban is its first.
 #[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban",
     responses((status = 204), (status = 404), (status = 503)))]
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
@@ -225,7 +239,7 @@ fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
         api.driver.node().records().list(Subject { kind, limit, key }, within, now)
     };
     let kinds = KINDS.into_iter().zip(0..).skip(last.0.into());
-    let all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, now));
+    let all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, api.driver.node().records(), now));
     // the ban of a network stands for that of its text too
     let mut all = all.filter(|ban| ban.network || ban.inline || api.network_ban(&ban.limit, &ban.key).is_none());
 

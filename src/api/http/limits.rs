@@ -174,6 +174,7 @@ fn read(name: &str, body: &[u8], current: Option<&Limit>) -> Result<Map<String, 
     let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
     drop_default_wait(&mut fields);
     drop_inherited(&mut fields);
+    join_ban_times(&mut fields);
     if let Some(current) = current {
         drop_inherited_rates(&mut fields, current);
     }
@@ -223,6 +224,16 @@ fn drop_inherited(fields: &mut Map<String, Value>) {
     let inherited = fields.remove("inherited_on_partition");
     if inherited.as_ref() == fields.get("on_partition") {
         fields.remove("on_partition");
+    }
+}
+
+/// Turns the `for` and `then` of a ban, as `GET /v1/limits` shows them, into the list `for`.
+fn join_ban_times(fields: &mut Map<String, Value>) {
+    let Some(ban) = fields.get_mut("ban").and_then(Value::as_object_mut) else { return };
+    if let (Some(first @ Value::String(_)), Some(Value::Array(later))) = (ban.get("for"), ban.get("then")) {
+        let times = [first].into_iter().chain(later).cloned().collect();
+        ban.insert("for".to_owned(), times);
+        ban.remove("then");
     }
 }
 

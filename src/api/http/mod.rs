@@ -81,20 +81,18 @@ impl Http {
         B::Error: Into<BoxError>,
     {
         // before the check of `Host`, which a gateway may have copied from its client
-        if let Some(asked) = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(allow::PATH))
-        {
+        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+        if let Some((route, asked)) = allow::Route::of(target.as_bytes()) {
             let authority = request.uri().authority().map(|authority| authority.as_str());
-            let eof = request.extensions().get::<Eof>();
-            let response = allow::respond(
-                &self.api,
-                remote,
-                request.method(),
-                request.headers(),
+            let of_gateway = allow::GatewayRequest {
+                route,
+                asked,
+                method: request.method(),
+                headers: request.headers(),
                 authority,
-                asked.as_bytes(),
-                eof,
-            )
-            .await;
+                remote,
+            };
+            let response = allow::respond(&self.api, of_gateway, request.extensions().get::<Eof>()).await;
             let mut response = response.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {
                 discard_beside(request, &mut response);

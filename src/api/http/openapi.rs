@@ -5,6 +5,7 @@
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
+use spillgate_gateways::STATUSES;
 use utoipa::OpenApi;
 
 use super::{allow, usage};
@@ -16,9 +17,13 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 30] = [
+const OPTIONAL: [(&str, &str); 35] = [
     ("Ban", "handle"),
     ("Ban", "network"),
+    ("Ban", "step"),
+    ("Ban", "automatic"),
+    ("BanRule", "then"),
+    ("BanRule", "forget"),
     ("DenialRow", "handle"),
     ("Health", "duplicate_ids"),
     ("Health", "enforcement"),
@@ -41,6 +46,7 @@ const OPTIONAL: [(&str, &str); 30] = [
     ("Health", "rules_denying_with_5xx"),
     ("Health", "shared_addresses"),
     ("Health", "rule_typos"),
+    ("Health", "entries_without_reports"),
     ("Health", "hidden_usage"),
     ("Health", "continues_by_default"),
     ("Health", "rules_with_own_token"),
@@ -51,7 +57,7 @@ const OPTIONAL: [(&str, &str); 30] = [
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
-#[openapi(paths(allow::respond), components(schemas(Problem)))]
+#[openapi(paths(allow::allow, allow::report), components(schemas(Problem)))]
 struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.
@@ -92,10 +98,11 @@ fn complete_path(path: &str, item: &mut Value) {
     for (method, operation) in fields(item) {
         add_common_errors(method, path, operation);
         // one handler serves all methods for gateways
-        let is_for_gateways = path.starts_with(allow::PATH);
-        if is_for_gateways {
-            operation["operationId"] = json!(format!("allow_{method}"));
+        let route = allow::Route::of(path.as_bytes()).map(|(route, _)| route);
+        if let Some(id) = operation["operationId"].as_str().filter(|_| route.is_some()) {
+            operation["operationId"] = json!(format!("{id}_{method}"));
         }
+        let is_for_gateways = route == Some(allow::Route::Allow);
         operation.as_object_mut().map(|operation| operation.shift_remove("tags"));
         fields(&mut operation["responses"]).for_each(|(status, it)| complete_response(status, it, is_for_gateways));
     }
@@ -107,6 +114,8 @@ fn complete_path(path: &str, item: &mut Value) {
 fn path_parameter(name: &str) -> Value {
     let schema = if name == "lease" {
         json!(crate::schemas::lease_id().build())
+    } else if name == "status" {
+        json!({ "type": "integer", "minimum": STATUSES.start(), "maximum": STATUSES.end() })
     } else {
         json!({ "type": "string", "minLength": 1 })
     };
@@ -117,7 +126,7 @@ fn path_parameter(name: &str) -> Value {
 fn add_common_errors(method: &str, path: &str, operation: &mut Value) {
     let is_open = method.to_uppercase().parse::<Method>().is_ok_and(|method| need(&method, path) == Need::Nothing);
     let has_parameters = path.contains('{') || operation.get("parameters").is_some();
-    let statuses: &[&str] = if path.starts_with(allow::PATH) {
+    let statuses: &[&str] = if allow::Route::of(path.as_bytes()).is_some() {
         &["401", "403"]
     } else if let Some(body) = operation.get_mut("requestBody") {
         body["required"] = json!(true);
@@ -188,6 +197,7 @@ fn limit_body(schemas: &Value) -> Value {
         accept_response(&mut keys[key]["items"], &schemas["Rate"]);
         keys[member] = keys[key].clone();
     }
+    accept_response(&mut keys["ban"], &schemas["BanRule"]);
     accept_response(&mut limit, &schemas["Limit"]);
     limit
 }

@@ -219,7 +219,7 @@ mod tests {
                 let status = ask(&router, &method.to_uppercase(), &uri, None).await.0.status();
                 let is_described = operation["responses"].get(status.as_str()).is_some();
                 assert!(
-                    path.starts_with(super::super::allow::PATH) || is_described && status != 404,
+                    super::super::allow::Route::of(path.as_bytes()).is_some() || is_described && status != 404,
                     "{method} {path}: {status}"
                 );
             }

@@ -67,6 +67,7 @@ fn facts(api: &Api) -> Facts {
 struct Rules {
     /// Each rule by its name, with the keys of a `[[rule]]`. Values in conditions are masked if they can be secrets.
     /// `requests` has the `total`, the `errors` and the `exempt` since the rule was loaded. Each entry has `counted`.
+    /// An entry with `status` also has `checked`, the requests that have matched it before their response.
     #[schema(value_type = BTreeMap<String, Object>)]
     rules: BTreeMap<String, serde_json::Value>,
 }
@@ -86,8 +87,11 @@ fn rule_with_counts(api: &Api, name: &str, rule: &GatewayRule) -> serde_json::Va
     let tally = api.journal.rules.of(name, rule);
     let mut described = rule.describe(|limit| api.is_marked_secret(limit));
     described["requests"] = json!({ "total": tally.requests, "errors": tally.errors, "exempt": tally.exempt });
-    for (index, counted) in tally.counted.into_iter().enumerate() {
-        described["limits"][index]["counted"] = counted.into();
+    for (index, entry) in rule.limits.iter().enumerate() {
+        described["limits"][index]["counted"] = tally.counted(rule, index).into();
+        if entry.status.is_some() {
+            described["limits"][index]["checked"] = tally.matched[index].into();
+        }
     }
     described
 }

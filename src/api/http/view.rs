@@ -96,7 +96,12 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
         timezone: rule.anchor().map(|anchor| anchor.zone.name().to_owned()),
         starts: rule.anchor().map(|anchor| anchor.starts.to_string()),
         history: spec.history,
-        ban: spec.ban.map(|ban| responses::BanRule { after: ban.after, r#for: ban.time.to_string() }),
+        ban: spec.ban.map(|ban| responses::BanRule {
+            after: ban.after,
+            r#for: ban.time.to_string(),
+            then: limit.ban_growth().map(|growth| growth.later.iter().map(Nanos::to_string).collect()),
+            forget: limit.ban_growth().map(|growth| growth.forget.to_string()),
+        }),
         overrides: overrides.collect(),
         plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
         source: if change.is_some() { "api" } else { "file" }.to_owned(),

@@ -72,7 +72,7 @@ impl Api {
         let entries = gateways
             .rules
             .iter()
-            .flat_map(|(name, rule)| rule.limits.iter().zip(self.journal.rules.of(name, rule).counted));
+            .flat_map(|(name, rule)| rule.limits.iter().zip(self.journal.rules.of(name, rule).matched));
         entries.filter(|(entry, _)| entry.limit == limit).map(|(_, requests)| requests).reduce(|sum, more| sum + more)
     }
 

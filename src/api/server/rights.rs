@@ -32,7 +32,7 @@ pub fn need(method: &Method, path: &str) -> Need {
         "/v1/check" | "/v1/checks" | "/v1/count" | "/v1/charge" | "/v1/refund" | "/v1/reset" | "/v1/ban" | "/json" => {
             Need::Application
         }
-        _ if is_below("/v1/allow") => Need::Application,
+        _ if is_below("/v1/allow") || is_below("/v1/report") => Need::Application,
         _ if reads && (is_below("/v1/keys") || is_below("/v1/leases")) => Need::ApplicationOrRead,
         // the usage of one key
         _ if reads && path.strip_prefix("/v1/usage/").is_some_and(|rest| rest.contains('/')) => Need::ApplicationOrRead,

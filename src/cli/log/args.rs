@@ -19,6 +19,9 @@ pub struct LogArgs {
     /// The field with a request's path or URL.
     #[arg(long, value_name = "FIELD", aliases = ["path-field", "path-column"])]
     pub path: Option<String>,
+    /// The field with the status of the response [default: status].
+    #[arg(long, value_name = "FIELD", aliases = ["status-field", "status-column"])]
+    pub status: Option<String>,
     /// The field that identifies the client, in place of its address [default: key].
     #[arg(long, value_name = "FIELD", aliases = ["key-field", "key-column"])]
     pub key: Option<String>,

@@ -29,6 +29,8 @@ pub(in crate::cli) enum Field {
     Query,
     Host,
     UserAgent,
+    /// The status of the response.
+    Status,
     /// Whether a CDN has responded from its cache.
     CacheResult,
     /// One of the headers that the caller wants, by its index.
@@ -37,7 +39,7 @@ pub(in crate::cli) enum Field {
 
 /// The usual names of each field. If a line has several, the first in this list counts. Case and punctuation don't
 /// matter, so `client_ip` is also Cloudflare's `ClientIP`.
-const NAMES: [(Field, &str); 16] = [
+const NAMES: [(Field, &str); 17] = [
     (
         Field::Time,
         "StartUTC EdgeStartTimestamp start_time timestamp ts msec time_iso8601 time_local datetime time time_utc \
@@ -66,6 +68,11 @@ const NAMES: [(Field, &str); 16] = [
     (Field::Query, "cs-uri-query"),
     (Field::Host, "request.host ClientRequestHost http_host x-host-header cs-host authority host"),
     (Field::UserAgent, ""),
+    (
+        Field::Status,
+        "EdgeResponseStatus DownstreamStatus httpRequest.status sc-status elb_status_code http.response.status_code \
+         http_status_code http_status response_status_code response_status response_code res.statusCode status_code status",
+    ),
     (Field::CacheResult, "x-edge-response-result-type x-edge-result-type CacheCacheStatus"),
 ];
 /// What logs write before the name of a request's header.
@@ -89,6 +96,7 @@ impl LogArgs {
             (Field::Time, "--time", &self.time),
             (Field::Address, "--address", &self.address),
             (Field::Uri, "--path", &self.path),
+            (Field::Status, "--status", &self.status),
             (Field::Key, "--key", &self.key),
             (Field::Cost, "--cost", &self.cost),
             (Field::Node, "--node", &self.node),

@@ -25,7 +25,7 @@ use axum::http::HeaderName;
 use indicatif::ProgressBar;
 use spillgate_core::limit::{COST_MAX, KEY_BYTES_MAX};
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Sender, key_of_address, parse_address};
+use spillgate_gateways::{Sender, key_of_address, parse_address, parse_status};
 
 pub use self::args::LogArgs;
 pub(super) use self::fields::Field;
@@ -96,6 +96,11 @@ impl<'r> Request<'r> {
         let forwards_for =
             self.hops().flatten().skip_while(|hop| is_in_chain && *hop != address).find(|hop| *hop != address);
         Some(Sender { address, forwards_for, user_agent: self.get(Field::UserAgent).unwrap_or_default().as_bytes() })
+    }
+
+    /// The status of the response, also from a text like `404 Not Found` or a spreadsheet's `404.0`.
+    pub fn status(&self) -> Option<u16> {
+        parse_status(self.get(Field::Status)?.trim().split([' ', '.', ',']).next()?)
     }
 
     /// Whether a CDN has responded without asking the origin.

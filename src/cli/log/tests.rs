@@ -116,6 +116,46 @@ fn each_format_is_recognised() {
     }
 }
 
+/// The status in a log with one request.
+fn status_in(log: &str) -> Option<u16> {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(log.as_bytes()).unwrap();
+    let args = &LogArgs::default();
+    let mut reader = Reader::new(Options { args, headers: &[], has_secrets: false, is_trace: false });
+
+    let mut status = None;
+    let mut take = |request: &Request<'_>| {
+        status = request.status();
+        Ok(())
+    };
+    reader.read(file.path(), &ProgressBar::hidden(), &mut take).unwrap();
+    status
+}
+
+#[test]
+fn the_status_is_read_from_each_format() {
+    for line in FORMATS.lines().step_by(2).filter(|line| line.contains(" 200 ")) {
+        assert_eq!(status_in(&line.replacen(" 200 ", " 404 ", 1)), Some(404), "{line}");
+    }
+    for field in [
+        r#""status":404"#,
+        r#""status":"info","http":{"status_code":"404"}"#,
+        r#""OriginStatus":200,"DownstreamStatus":404"#,
+        r#""EdgeResponseStatus":404"#,
+        r#""httpRequest":{"status":404}"#,
+        r#""response_code":404"#,
+    ] {
+        assert_eq!(status_in(&format!(r#"{{"ts":1,"ip":"192.0.2.7",{field}}}"#)), Some(404), "{field}");
+    }
+    for log in [
+        "#Fields: date time c-ip sc-status\n2026-01-31 09:30:09 192.0.2.7 404\n",
+        "Time;IP;Status Code\n1;192.0.2.7;404,0\n",
+        "time,ip,status\n1,192.0.2.7,404 Not Found\n",
+    ] {
+        assert_eq!(status_in(log), Some(404), "{log}");
+    }
+}
+
 #[test]
 fn a_table_is_read_by_its_header_or_its_order() {
     for text in [

@@ -9,13 +9,14 @@ use std::borrow::Cow;
 use spillgate_gateways::parse_address;
 
 /// The names of the values that [`split`] returns.
-pub(super) const NAMES: [&str; 12] = [
+pub(super) const NAMES: [&str; 13] = [
     "time",
     "address",
     "user",
     "host",
     "method",
     "uri",
+    "status",
     "bytes",
     "referer",
     "user_agent",
@@ -34,6 +35,7 @@ struct Line<'l> {
     host: &'l str,
     /// Like `GET /items HTTP/1.1`.
     request: &'l str,
+    status: &'l str,
     bytes: &'l str,
     referer: &'l str,
     user_agent: &'l str,
@@ -46,9 +48,10 @@ struct Line<'l> {
 pub(super) fn split(line: &str) -> Option<[Cow<'_, str>; NAMES.len()]> {
     let line = amazon(line).or_else(|| with_bracketed_time(line))?;
     let (method, uri) = method_and_uri(line.request);
-    let Line { time, address, user, host, bytes, referer, user_agent, forwarded_for, server, duration, .. } = line;
+    let Line { time, address, user, host, status, bytes, referer, user_agent, forwarded_for, server, duration, .. } =
+        line;
     Some(
-        [time, address, user, host, method, uri, bytes, referer, user_agent, forwarded_for, server, duration]
+        [time, address, user, host, method, uri, status, bytes, referer, user_agent, forwarded_for, server, duration]
             .map(unescaped),
     )
 }
@@ -78,7 +81,8 @@ fn amazon(line: &str) -> Option<Line<'_>> {
     let is_time = |word: &&str| word.ends_with('Z') && word.get(4..5) == Some("-") && word.get(10..11) == Some("T");
     let mut words = line[..line.find('"')?].split_ascii_whitespace().rev();
     let bytes = words.next().filter(|word| !word.ends_with(']'))?;
-    let target_seconds = words.nth(4)?;
+    let status = words.nth(2)?;
+    let target_seconds = words.nth(1)?;
     let server = words.nth(1)?;
     let address = words.next()?.rsplit_once(':').map(|(address, _)| address).filter(|word| is_address(word))?;
     let logged = words.nth(1).filter(is_time)?;
@@ -92,6 +96,7 @@ fn amazon(line: &str) -> Option<Line<'_>> {
         duration,
         address,
         request,
+        status,
         bytes,
         user_agent,
         server,
@@ -129,13 +134,14 @@ fn common<'l>(before: &'l str, rest: &'l str) -> Option<Line<'l>> {
     };
     let client = client_and_host(start.trim_end())?;
 
+    let status = first_word(rest);
     let bytes = rest.split_ascii_whitespace().nth(1).unwrap_or_default();
     let ([referer, user_agent], rest) = all_quoted(rest);
     // Traefik has a number next, and then its router in quotes
     let ([third], _) = all_quoted(rest.filter(|rest| rest.starts_with(" \"")).unwrap_or_default());
     let forwarded_for = if third.rsplit(',').any(is_address) { third } else { client.forwarded_for };
     let duration = rest.unwrap_or_default().split_ascii_whitespace().find_map(request_time).unwrap_or_default();
-    Some(Line { user, bytes, referer, user_agent, forwarded_for, duration, ..client })
+    Some(Line { user, status, bytes, referer, user_agent, forwarded_for, duration, ..client })
 }
 
 /// Reads `[HOST:PORT] ADDRESS`, `ADDRESS HOST`, `ADDRESS (FORWARDED-FOR)` or `ADDRESS, ADDRESS`.
@@ -165,6 +171,10 @@ fn client_and_host(text: &str) -> Option<Line<'_>> {
     (!chain.is_empty()).then(|| Line { address: without_file(address.trim()), host, forwarded_for, ..Line::default() })
 }
 
+fn first_word(text: &str) -> &str {
+    text.split_ascii_whitespace().next().unwrap_or_default()
+}
+
 /// The text before the last word, and that word.
 fn split_last_word(text: &str) -> (&str, &str) {
     let text = text.trim_end();
@@ -187,12 +197,14 @@ fn envoy<'l>(time: &str, rest: &'l str) -> Option<Line<'l>> {
     if !time.contains('T') || rest.split('"').next()?.split_ascii_whitespace().count() <= 2 {
         return None;
     }
+
+    let status = first_word(rest);
     let (_, after_first) = quoted(rest)?;
     let rest = if after_first.starts_with(" \"") { rest } else { after_first };
     let bytes = rest.split('"').next()?.split_ascii_whitespace().nth_back(2).unwrap_or_default();
     let ([forwarded_for, user_agent, _, host, server], end) = all_quoted(rest);
     let address = end?.split_ascii_whitespace().nth(3).filter(|word| is_address(word)).unwrap_or_default();
-    Some(Line { address, host, bytes, user_agent, forwarded_for, server, ..Line::default() })
+    Some(Line { address, host, status, bytes, user_agent, forwarded_for, server, ..Line::default() })
 }
 
 /// `ADDRESS:PORT [TIME] FRONTEND BACKEND/SERVER TIMERS STATUS BYTES ... ["REQUEST"]`
@@ -203,10 +215,11 @@ fn haproxy<'l>(before: &'l str, after: &'l str) -> Option<Line<'l>> {
     let mut words = after.split_ascii_whitespace().skip(1);
     let (_backend, server) = words.next()?.split_once('/')?;
     let is_http = words.next()?.matches('/').count() == 4;
-    let bytes = words.nth(usize::from(is_http))?;
+    let status = if is_http { words.next()? } else { "" };
+    let bytes = words.next()?;
     // a line that syslog has cut off lacks the closing quote
     let request = after.split('"').nth(1).unwrap_or_default();
-    Some(Line { address, request, bytes, server, ..Line::default() })
+    Some(Line { address, request, status, bytes, server, ..Line::default() })
 }
 
 /// The next text in quotes, and what follows it.

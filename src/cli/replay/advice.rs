@@ -51,7 +51,8 @@ impl Needs {
         Self(rates(own).into_iter().filter_map(at_rate).collect())
     }
 
-    pub fn add(&mut self, key: usize, cost: u64, now: Now) {
+    /// Adds a request that needs `cost` tokens. With `takes_them`, they are gone afterwards.
+    pub fn add(&mut self, key: usize, cost: u64, takes_them: bool, now: Now) {
         if cost == 0 {
             return;
         }
@@ -60,7 +61,9 @@ impl Needs {
             let whole = rule.whole();
             let meter = meters[key].get_or_insert_with(|| Meter::full(rule, whole, now));
             let level = meter.level(rule, whole, now);
-            meter.spend(rule, whole, now, level, cost);
+            if takes_them {
+                meter.spend(rule, whole, now, level, cost);
+            }
             capacities[key] = capacities[key].max((whole - level + cost).ceil());
         }
     }

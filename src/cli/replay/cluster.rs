@@ -17,7 +17,7 @@ use super::args::ReplayArgs;
 use super::decide::Replayed;
 use super::results::{AccuracyResults, ClusterResults, Results, format_time};
 use super::route::{Names, Routed};
-use super::sorted::{self, LoggedCheck};
+use super::sorted::{self, LoggedCheck, Takes};
 use super::timeline::BUSIEST_SECONDS;
 use crate::cli::simulate::limits::adopt_times;
 use crate::cli::terminal_text::counted;
@@ -96,6 +96,10 @@ impl Sample {
 fn samples(routed: &mut Routed, limits: &[Replayed]) -> std::io::Result<Vec<Sample>> {
     let mut samples = vec![Sample::default(); limits.len()];
     routed.checks.for_each(|check| {
+        if check.takes == Takes::Never {
+            return;
+        }
+
         let limit = &limits[check.limit as usize];
         let sample = &mut samples[check.limit as usize];
         let busiest = limit.busiest.start..limit.busiest.start.plus(Nanos::from_secs(BUSIEST_SECONDS));

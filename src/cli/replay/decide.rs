@@ -13,6 +13,7 @@ use spillgate_core::limit::Rule;
 use spillgate_core::node::{Attempt, Node, Outbox};
 use spillgate_core::time::{Instant, Now};
 use spillgate_core::view::ReplicaId;
+use spillgate_gateways::is_used_up;
 use spillgate_sim::cluster::WALL_AT_START;
 use spillgate_sim::scenario::UNIX_TIME_MIN;
 
@@ -20,13 +21,14 @@ use super::advice::Needs;
 use super::examples::Examples;
 use super::results::{KeyResults, LimitResults};
 use super::route::{Names, Routed, RoutedLimit};
-use super::sorted::LoggedCheck;
+use super::sorted::{LoggedCheck, Takes};
 use super::timeline::{Busiest, Counts, Timeline};
 
 /// How many of the most denied keys are named.
 const NAMED_KEYS: usize = 10;
 /// The node gets one tick for so many checks. A tick drops several times as many idle keys.
 const CHECKS_PER_TICK: usize = 2048;
+const ONLY_VALID: &str = "the router makes only valid checks";
 
 /// What has become of the requests under one limit.
 pub(super) struct Replayed {
@@ -86,14 +88,61 @@ pub(super) fn replay(node: &Node, routed: &mut Routed, progress: &ProgressBar) -
 
 fn decide(node: &Node, batch: &[LoggedCheck], limits: &mut [Replayed], plans: &Names, now: Now) {
     let checks: Vec<_> = batch.iter().map(|logged| limits[logged.limit as usize].check(logged, plans)).collect();
-    let decisions = match checks.as_slice() {
-        [check] => node.check(check, now, Attempt::First).map(|decision| vec![decision]),
-        _ => node.check_all(&checks, now, &[]).map_err(|(_, error)| error),
+    let decisions = if batch.iter().all(|logged| logged.takes == Takes::AtOnce) {
+        check_all(node, &checks, now)
+    } else {
+        check_around_response(node, batch, &checks, now)
     };
-    let decisions = decisions.expect("the router makes only valid checks");
     for (logged, decision) in batch.iter().zip(decisions) {
         limits[logged.limit as usize].count(node, logged, plans, decision, now);
     }
+}
+
+/// Takes the tokens of all checks, or of none.
+fn check_all(node: &Node, checks: &[Check<'_>], now: Now) -> Vec<Decision> {
+    match checks {
+        [] => Vec::new(),
+        [one] => vec![check(node, one, now)],
+        _ => node.check_all(checks, now, &[]).expect(ONLY_VALID),
+    }
+}
+
+fn check(node: &Node, check: &Check<'_>, now: Now) -> Decision {
+    node.check(check, now, Attempt::First).expect(ONLY_VALID)
+}
+
+/// Decides a batch with entries that count by status, as `/v1/allow` and `/v1/report` do.
+fn check_around_response(node: &Node, batch: &[LoggedCheck], checks: &[Check<'_>], now: Now) -> Vec<Decision> {
+    let peek = |wanted: &Check<'_>| check(node, &Check { cost: 0, priority: "normal", ..*wanted }, now);
+    let (at_once, later): (Vec<_>, Vec<_>) = (0..batch.len()).partition(|i| batch[*i].takes == Takes::AtOnce);
+    let mut decisions = Vec::from_iter(checks.iter().map(|wanted| Decision { reason: None, ..peek(wanted) }));
+
+    let mut is_allowed = true;
+    for &i in &later {
+        if is_allowed && is_used_up(&node.limits(), &checks[i], &peek(&checks[i])) {
+            decisions[i] = check(node, &checks[i], now);
+            is_allowed = decisions[i].allowed;
+        }
+    }
+
+    if is_allowed {
+        let decided = check_all(node, &Vec::from_iter(at_once.iter().map(|i| checks[*i])), now);
+        for (i, decision) in at_once.into_iter().zip(decided) {
+            decisions[i] = decision;
+            is_allowed &= decision.allowed;
+        }
+    }
+
+    for i in later.into_iter().filter(|i| is_allowed && batch[*i].takes == Takes::AfterResponse) {
+        let cost = checks[i].cost.min(peek(&checks[i]).remaining);
+        check(node, &Check { cost, priority: "normal", ..checks[i] }, now);
+    }
+
+    // the checks that are not at fault share the fate of the request
+    for decision in decisions.iter_mut().filter(|decision| decision.reason.is_none()) {
+        decision.allowed = is_allowed;
+    }
+    decisions
 }
 
 impl Replayed {
@@ -141,7 +190,7 @@ impl Replayed {
         self.keys[key].add(is_denied);
         self.timeline.add(logged.time, is_denied);
         self.busiest.add(logged.time, is_denied);
-        self.needs.add(key, logged.cost.into(), now);
+        self.needs.add(key, logged.cost.into(), logged.takes != Takes::Never, now);
     }
 
     pub fn has_denied(&self, key: u32) -> bool {

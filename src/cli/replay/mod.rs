@@ -150,6 +150,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     reader.require_usable()?;
     ensure!(reader.requests > 0, "the log has no request");
     ensure!(reader.requests > cache_hits, "the log has only a CDN's cache hits, which no gateway sees");
+    router.require_statuses()?;
 
     results.requests = reader.requests - cache_hits;
     results.fields = reader.sources.clone();

@@ -15,7 +15,7 @@ use spillgate_sim::report::words::grouped;
 use super::args::ReplayArgs;
 use super::clients::Clients;
 use super::examples::{Examples, Shown};
-use super::sorted::{LoggedCheck, RUN_CHECKS, SortedChecks};
+use super::sorted::{LoggedCheck, RUN_CHECKS, SortedChecks, Takes};
 use crate::cli::log::{Field, Reader, Request};
 use crate::cli::terminal_text::printable;
 
@@ -69,6 +69,7 @@ pub(super) struct Router<'r> {
     anonymous: u64,
     /// Whether a request has had a host, perhaps in its URL.
     has_seen_host: bool,
+    has_seen_status: bool,
     /// The first plan in the log that no limit has.
     unknown_plan: Option<String>,
 }
@@ -213,6 +214,7 @@ impl<'r> Router<'r> {
             clients: Clients::default(),
             anonymous: 0,
             has_seen_host: false,
+            has_seen_status: false,
             unknown_plan: None,
         })
     }
@@ -263,6 +265,8 @@ impl<'r> Router<'r> {
         let uri = request.get(Field::Uri).unwrap_or("/");
         let host = request.get(Field::Host).or_else(|| host_in(uri));
         self.has_seen_host |= host.is_some();
+        self.has_seen_status = self.has_seen_status || request.status().is_some();
+
         for RoutedRule { rule, passed, denied, clients, .. } in &mut self.rules {
             let client =
                 Forwarded::new(&method, &headers, host, uri.as_bytes(), &rule.addressing).identified_as(identity);
@@ -303,6 +307,18 @@ impl<'r> Router<'r> {
 
         let all = values.chain(lines.into_iter().flatten().map(|line| (&forwarded_for, line)));
         all.filter_map(|(name, text)| Some((name.clone(), HeaderValue::from_bytes(text.as_bytes()).ok()?))).collect()
+    }
+
+    /// Returns an error if a rule counts by status, and no request has had one. Such a rule would seem to deny nobody.
+    pub fn require_statuses(&self) -> anyhow::Result<()> {
+        let by_status = self.rules.iter().find(|routed| routed.rule.limits.iter().any(|entry| entry.status.is_some()));
+        match by_status {
+            Some(RoutedRule { name, .. }) if !self.has_seen_status => bail!(
+                "the rule {name} counts by status, but the log has no statuses: name their field with --status, or select \
+                 another rule with --rule"
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the checks. Notes what the rules have lacked, and what they have not counted.
@@ -378,9 +394,17 @@ impl Routed {
 
             let plan = entry.plan_of(limit, client);
             let priority = entry.priority_of(limit, client).and_then(|index| index.try_into().ok());
+            let takes = match &entry.status {
+                None => Takes::AtOnce,
+                Some(statuses) if request.status().is_some_and(|status| statuses.contains(status)) => {
+                    Takes::AfterResponse
+                }
+                Some(_) => Takes::Never,
+            };
             for key in keys {
                 batch.push(LoggedCheck {
                     priority,
+                    takes,
                     continues: true,
                     ..self.check(request, index, &key, entry.cost, plan.as_deref())
                 });
@@ -410,6 +434,7 @@ impl Routed {
             node: node.map(|node| index_in(&mut self.nodes, node) as u16),
             priority: None,
             continues: false,
+            takes: Takes::AtOnce,
         }
     }
 }

@@ -24,13 +24,30 @@ pub(super) struct LoggedCheck {
     pub priority: Option<u8>,
     /// Whether the next check belongs to the same batch, which takes tokens from all its limits or from none.
     pub continues: bool,
+    pub takes: Takes,
+}
+
+/// When a check takes its tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Takes {
+    #[default]
+    AtOnce,
+    /// The check's entry has the `status` of the response.
+    AfterResponse,
+    /// The check's entry has another `status`. The request is still denied if its key lacks the cost.
+    Never,
+}
+
+impl Takes {
+    const ALL: [Self; 3] = [Self::AtOnce, Self::AfterResponse, Self::Never];
 }
 
 impl LoggedCheck {
     fn to_bytes(self) -> [[u8; 4]; 8] {
         let optional = |index: Option<u16>| index.map_or(u32::MAX, u32::from);
-        let Self { time: Nanos(time), limit, key, cost, plan, node, priority, continues } = self;
-        let rest = u32::from_le_bytes([continues.into(), priority.is_some().into(), priority.unwrap_or(0), 0]);
+        let Self { time: Nanos(time), limit, key, cost, plan, node, priority, continues, takes } = self;
+        let rest =
+            u32::from_le_bytes([continues.into(), priority.is_some().into(), priority.unwrap_or(0), takes as u8]);
         [(time >> 32) as u32, time as u32, limit, key, cost, optional(plan), optional(node), rest].map(u32::to_le_bytes)
     }
 
@@ -38,7 +55,7 @@ impl LoggedCheck {
         let mut bytes = [[0; 4]; 8];
         from.read_exact(bytes.as_flattened_mut())?;
         let [high, low, limit, key, cost, plan, node, rest] = bytes.map(u32::from_le_bytes);
-        let [continues, has_priority, priority, _] = rest.to_le_bytes();
+        let [continues, has_priority, priority, takes] = rest.to_le_bytes();
         let time = Nanos(u64::from(high) << 32 | u64::from(low));
         Ok(Self {
             time,
@@ -49,6 +66,7 @@ impl LoggedCheck {
             node: node.try_into().ok(),
             priority: (has_priority != 0).then_some(priority),
             continues: continues != 0,
+            takes: Takes::ALL.get(usize::from(takes)).copied().unwrap_or_default(),
         })
     }
 }
@@ -128,7 +146,7 @@ mod tests {
             run_checks in 1..20_usize,
         ) {
             let check = |(time, (key, plan, priority, continues))| {
-                LoggedCheck { time: Nanos::from_secs(3 * time), limit: 1, key, cost: 2, plan, node: Some(3), priority, continues }
+                LoggedCheck { time: Nanos::from_secs(3 * time), limit: 1, key, cost: 2, plan, node: Some(3), priority, continues, takes: Takes::ALL[time as usize % 3] }
             };
             let mut expected: Vec<_> = rows.into_iter().map(check).collect();
             let mut sorted = SortedChecks::new(run_checks);

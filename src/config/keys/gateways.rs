@@ -175,4 +175,11 @@ static COUNTED: &[Key] = &[
          An address is matched by networks. Default: all.",
     ),
     key("unless", Kind::Conditions, "Requests that match are not counted. It has the form of when. Default: none."),
+    key(
+        "status",
+        Kind::Statuses,
+        "Only requests whose response has one of these statuses take tokens. The gateway must report the status. All \
+         matching requests are denied while their key lacks the cost. The class 4xx lacks 499. Default: the status does \
+         not matter.",
+    ),
 ];

@@ -151,7 +151,19 @@ static BAN: &[Key] = &[
          together, within one period of the rate.",
     )
     .required(),
-    key("for", duration(PERIOD_MIN, PERIOD_MAX), "How long the ban lasts.").required(),
+    key(
+        "for",
+        Kind::Durations { least: PERIOD_MIN, most: PERIOD_MAX },
+        "How long the ban lasts. With a list, a key's first ban takes the first time, and each further ban the next. The \
+         last time repeats.",
+    )
+    .required(),
+    key(
+        "forget",
+        duration(PERIOD_MIN, PERIOD_MAX),
+        "If for is a list, a key begins with its first time again after this long without a ban. Default: the longest time \
+         in the list.",
+    ),
 ];
 
 static PLAN: &[Key] = &[

@@ -284,3 +284,16 @@ fn a_value_of_the_wrong_type_is_noticed_at_every_key() {
     see("", ROOT, &mut seen);
     assert!(seen >= 37, "only {seen} keys");
 }
+
+#[test]
+fn the_times_of_a_ban_are_one_duration_or_a_short_list() {
+    let too_many = format!("for = [{}]", "'1m', ".repeat(17));
+    for (ban, error) in [
+        ("for = []", "a list of 1 to 16"),
+        ("for = ['1m', 'soon']", "must be a duration"),
+        (&too_many, "a list of 1 to 16"),
+        ("for = '1m', forget = '1d'", "forget has no meaning"),
+    ] {
+        rejected(&format!("[[limit]]\nname = 'api'\nrate = '1/s'\nban = {{ after = 1, {ban} }}"), 4, &[error]);
+    }
+}

@@ -26,6 +26,7 @@ fn a_rule_has_its_defaults() {
         scope: Condition::default(),
         when: Vec::new(),
         unless: Vec::new(),
+        status: None,
     };
     let expected = GatewayRule {
         limits: vec![counted],
@@ -263,5 +264,27 @@ fn settings_that_can_switch_a_limit_off_cause_a_warning() {
         let warnings: Vec<_> = config.warnings().collect();
         assert_eq!(warnings.len(), expected.iter().len(), "{entry}{setting}: {warnings:?}");
         assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
+    }
+}
+
+#[test]
+fn a_status_is_a_number_a_class_or_a_list_of_them() {
+    for (written, read_as) in [("404", "404"), ("'404'", "404"), ("['5XX', 403, 401, 403]", "401 or 403 or 5xx")] {
+        let config = read(&rule(&format!("limit = 'api', status = {written}"), ""));
+        assert_eq!(config.gateways.rules["web"].limits[0].status.as_ref().unwrap().to_string(), read_as);
+    }
+
+    for written in ["40", "[404, 600]", "'3xx'", "'401,403'", "0x194"] {
+        rejected(&rule(&format!("limit = 'api', status = {written}"), ""), 6, &["statuses from 100 to 599"]);
+    }
+    rejected(&rule("limit = 'api', status = []", ""), 6, &["status is empty"]);
+    rejected(&rule("limit = 'bill', status = 404", "[[limit]]\nname = 'bill'\nrate = '5/month'"), 6, &["is metered"]);
+}
+
+#[test]
+fn entries_charge_twice_only_if_they_share_a_status() {
+    for (first, second, warnings) in [("", "404", 0), (", status = 401", "404", 0), (", status = '4xx'", "404", 1)] {
+        let config = read(&rule(&format!("limit = 'api'{first} }}, {{ limit = 'api', status = {second}"), ""));
+        assert_eq!(config.warnings().count(), warnings, "{first}");
     }
 }

@@ -10,6 +10,7 @@ use spillgate_cluster::{Cluster, MemberState};
 use spillgate_core::internals::wire::Revision;
 use spillgate_core::limit::OnPartition;
 use spillgate_core::view::{PeerState, ReplicaId};
+use spillgate_gateways::Gateways;
 
 use super::DaemonControl;
 use crate::api::{
@@ -25,6 +26,20 @@ use crate::telemetry::metrics::Sample;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl DaemonControl {
+    fn entries_without_reports(&self, gateways: &Gateways) -> Vec<responses::RuleEntry> {
+        let recent = self.missing_reports.names(Instant::now());
+        let entries = recent.iter().filter_map(|name| name.split_once(' '));
+        // a reload may have removed the status
+        let has_status = |(rule, limit): &(&str, &str)| {
+            let mut entries = gateways.rules.get(*rule).into_iter().flat_map(|rule| &rule.limits);
+            entries.any(|entry| entry.limit == *limit && entry.status.is_some())
+        };
+        entries
+            .filter(has_status)
+            .map(|(rule, limit)| responses::RuleEntry { rule: rule.to_owned(), limit: limit.to_owned() })
+            .collect()
+    }
+
     fn hidden_usage(&self) -> Option<responses::HiddenUsage> {
         let hidden = self.driver.node().hidden_usage();
         (hidden.keys > 0).then_some(responses::HiddenUsage { keys: hidden.keys, tokens: hidden.tokens })
@@ -190,6 +205,7 @@ impl Inspection for DaemonControl {
             rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
             shared_addresses: self.proxies.findings(),
             rule_typos: self.typos.findings(&gateways, &self.journal.rules),
+            entries_without_reports: self.entries_without_reports(&gateways),
             rules_with_own_token: self.own_tokens.names(Instant::now()),
             application_is_administrator: self.access.has_token_of_both_kinds(),
             continues_by_default: self.driver.on_partition() == OnPartition::Continue,

@@ -16,6 +16,16 @@ impl RequestObserver for DaemonControl {
         self.own_tokens.note(rule, Instant::now());
     }
 
+    fn note_missing_report(&self, rule: &str, limit: &str) {
+        if self.missing_reports.note(&format!("{rule} {limit}"), Instant::now()) {
+            tracing::warn!(
+                rule,
+                limit,
+                "an entry with status counts nothing for a gateway that does not report statuses"
+            );
+        }
+    }
+
     fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
         if self.sampler.takes_next() {
             self.proxies.observe(name, rule, client);

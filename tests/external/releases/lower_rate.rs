@@ -7,7 +7,7 @@ use spillgate_harness::facts::change;
 use super::upgrade::last_release;
 
 /// A node of the last release, and a new one.
-async fn old_and_new(limits: &str) -> Vec<Daemon> {
+pub(super) async fn old_and_new(limits: &str) -> Vec<Daemon> {
     let mut nodes = start_cluster_with(1, &Setup { program: last_release(), ..Setup::single(limits) }).await;
     let seeds = vec![nodes[0].cluster.unwrap().to_string()];
     let setup = Setup { name: "b".to_owned(), seeds, program: program().into(), ..nodes[0].setup.clone() };

@@ -1,5 +1,6 @@
 //! The binary under test runs beside the last release.
 
+mod bans;
 mod ledger;
 mod load;
 mod lower_rate;

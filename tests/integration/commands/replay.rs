@@ -367,3 +367,44 @@ async fn a_path_does_not_reveal_the_secret_key_of_another_limit() {
     let printed = Folder::with(&[("log", log), ("a.toml", config)]).run("replay log --config a.toml").await.good();
     assert!(printed.contains("/v1/keys/") && !printed.contains("sk_live"), "{printed}");
 }
+
+const BY_STATUS: &str = r#"
+[[limit]]
+name = "all"
+rate = "100/h"
+
+[[limit]]
+name = "misses"
+rate = "3/h"
+ban = { after = 2, for = ["15m", "4h"] }
+
+[[rule]]
+name = "web"
+limits = [{ limit = "all" }, { limit = "misses", status = [404] }]
+"#;
+
+#[tokio::test]
+async fn an_entry_with_status_takes_tokens_only_for_those_responses_and_then_denies_all_requests() {
+    let reader = (0..20).map(|second| line(second, "192.0.2.1", "GET /"));
+    let scanner = (0..5).map(|second| line(second, "192.0.2.2", "GET /.env").replace(" 200 ", " 404 "));
+    let log: String = reader.chain(scanner).chain([line(6, "192.0.2.2", "GET /")]).collect();
+    let folder = Folder::with(&[("access.log", &log), ("rules.toml", BY_STATUS)]);
+
+    let results = folder.replay("access.log --config rules.toml").await;
+
+    let [all, misses] = [0, 1].map(|index| &results["limits"][index]);
+    assert_eq!([&misses["requests"], &misses["denied"], &misses["banned_keys"]], [26, 3, 1]);
+    assert_eq!(misses["most_denied"][0]["key"], "192.0.2.2");
+    assert_eq!([&all["allowed"], &all["denied_elsewhere"]], [23, 3]);
+}
+
+#[tokio::test]
+async fn a_rule_with_status_is_rejected_for_a_log_without_statuses() {
+    let log = "time,ip,status,code\n1,192.0.2.1,ok,404\n";
+    let folder = Folder::with(&[("log.csv", log), ("rules.toml", BY_STATUS)]);
+
+    let outcome = folder.run("replay log.csv --config rules.toml").await;
+
+    assert!(outcome.code != 0 && outcome.err.contains("the log has no statuses"), "{}", outcome.err);
+    assert_eq!(folder.replay("log.csv --config rules.toml --status code").await["requests"], 1);
+}

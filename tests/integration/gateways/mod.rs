@@ -6,3 +6,4 @@ mod conditions;
 mod envoy_grpc;
 mod envoy_json;
 mod proxies;
+mod statuses;

@@ -3,6 +3,7 @@
 mod bans;
 mod bills;
 mod calendars;
+mod growing_bans;
 mod live;
 mod plans;
 mod quotas;

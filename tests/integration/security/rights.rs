@@ -78,7 +78,7 @@ impl Route {
             }
             ("POST", "/v1/check" | "/v1/checks" | "/v1/count" | "/v1/charge" | "/v1/refund" | "/v1/reset")
             | ("POST", "/v1/ban" | "/json")
-            | (_, "/v1/allow/{rule}") => &["app"],
+            | (_, "/v1/allow/{rule}" | "/v1/report/{rule}/{status}") => &["app"],
             ("GET", "/v1/keys/{limit}/{key}" | "/v1/usage/{name}/{key}" | "/v1/leases") => &["app", "read"],
             (_, pattern) if pattern.starts_with("/v1/leases") => &["app"],
             ("GET", _) => &["read"],
@@ -173,10 +173,13 @@ async fn a_client_certificate_stands_for_the_token_of_the_application() {
 async fn a_web_page_gets_403_on_all_writing_routes_except_checks() {
     let (daemon, _) = start("", "").await;
     for route in routes(&client(&daemon, "")).await {
-        if route.method != "GET" && !["/v1/check", "/v1/checks", "/v1/allow/{rule}"].contains(&route.pattern.as_str()) {
+        if !["GET", "HEAD"].contains(&route.method.as_str())
+            && !["/v1/check", "/v1/checks", "/v1/allow/{rule}"].contains(&route.pattern.as_str())
+        {
+            let path = route.path.replace("/report/web/x", "/report/web/404");
             let request = format!(
-                "{} {} HTTP/1.1\r\nhost: {}\r\norigin: http://page.test\r\ncontent-length: 0\r\n\r\n",
-                route.method, route.path, daemon.http
+                "{} {path} HTTP/1.1\r\nhost: {}\r\norigin: http://page.test\r\ncontent-length: 0\r\n\r\n",
+                route.method, daemon.http
             );
             let mut connection = daemon.connect().await;
             connection.send(request).await;

@@ -4,7 +4,7 @@ use super::{Node, Outbox};
 use crate::cluster::view::{KeyUsage, ReplicaId};
 use crate::metering::TopUp;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
-use crate::model::limit::Origin;
+use crate::model::limit::{BanGrowth, Limits, Origin};
 use crate::model::records::{Kind, Merged, Record, Records, Source, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::bans::{self, DenialCounter, denials_of};
@@ -77,7 +77,7 @@ impl Node {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
-            if matches!(kind, Kind::Off | Kind::NetworkBan) {
+            if matches!(kind, Kind::Off | Kind::NetworkBan | Kind::BanStep) {
                 continue;
             }
 
@@ -101,11 +101,20 @@ impl Node {
         let id = denials_of(self.table().hash(limit.name(), limit.origin(), key));
         let stage = self.reset_stage();
         bans::forget_denials(&mut self.table().lock(id), id, stage, now);
-        let lifting = match bans::lifting(&self.records, limit, key, now) {
-            None if self.limiter.is_clustered() => self.records.delete_in_transit(limit.ban_of(key), now),
-            known => known,
-        };
-        self.merge(vec![lifting?], Source::Own, now).updates.pop()
+        let lifting = bans::deletion(&self.records, limit.ban_of(key), self.limiter.is_clustered(), now)?;
+        self.merge(vec![lifting], Source::Own, now).updates.pop()
+    }
+
+    /// Makes the key's next automatic ban its first. Returns the record that the caller has to save, if there is one.
+    #[doc(hidden)]
+    pub fn forgive_bans(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
+        if limit.origin() == Origin::Inline {
+            return None;
+        }
+
+        let may_be_in_transit = self.limiter.is_clustered() && growth_of(&self.limits(), limit).is_some();
+        let forgiving = bans::deletion(&self.records, Subject::ban_step(limit.name(), key), may_be_in_transit, now)?;
+        self.merge(vec![forgiving], Source::Own, now).updates.pop()
     }
 
     /// Counts the final decision on a check toward a ban, if it is a denial for `over_limit` that the key's counts
@@ -113,6 +122,12 @@ impl Node {
     ///
     /// If that bans the key, extends the decision's `retry_after`, and returns the record that the caller has to save.
     pub fn note_denial(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
+        self.note_denial_with_steps(check, decision, now)?.into_iter().next()
+    }
+
+    /// Like [`Self::note_denial`], but the ban's record is followed by those that remember it, if the limit's bans grow.
+    #[doc(hidden)]
+    pub fn note_denial_with_steps(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Vec<Record>> {
         let lacks_tokens = matches!(decision.reason, Some(Reason::OverLimit | Reason::Unconfirmed | Reason::Partition));
         if decision.allowed || decision.cost == 0 || !lacks_tokens {
             return None;
@@ -131,11 +146,15 @@ impl Node {
         if !is_ban_due {
             return None;
         }
-        let ban = counter.ban(&self.records, check, decision, now)?;
+        let records = counter.ban(&self.records, check, growth_of(&self.limits(), check.limit), decision, now);
+        if records.is_empty() {
+            return None;
+        }
+
         let id = denials_of(hash);
         let stage = self.reset_stage();
         bans::forget_denials(&mut self.table().lock(id), id, stage, now);
-        self.merge(vec![ban], Source::Own, now).updates.pop()
+        Some(self.merge(records, Source::Own, now).updates)
     }
 
     /// Returns what a key has used, and under which rule. If `limit` names no plan, the plan of the key's last check
@@ -147,4 +166,8 @@ impl Node {
         validate(key, 0)?;
         self.table().usage(limit, key, now)
     }
+}
+
+fn growth_of<'l>(limits: &'l Limits, limit: LimitRef<'_>) -> Option<&'l BanGrowth> {
+    if limit.origin() == Origin::Inline { None } else { limits.find(limit.name())?.ban_growth() }
 }

@@ -9,10 +9,11 @@ use crate::cluster::summary::ClusterSummary;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, validate};
 use crate::model::key::{KeyHash, KeyId};
+pub use crate::model::limit::BanGrowth;
 use crate::model::limit::rate::Rate;
 use crate::model::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 pub use crate::model::records::Author;
-use crate::model::records::{BANS_MAX, Record, Records};
+use crate::model::records::{BANS_MAX, BanStep, Record, Records, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::pool::has_room;
 use crate::table::Shard;
@@ -31,6 +32,8 @@ pub enum BanError {
 /// Automatic bans, and those of applications, are only added while there are fewer bans than this. So a flood of them
 /// leaves room for an administrator's bans.
 const AUTOMATIC_MAX: usize = BANS_MAX / 2;
+/// By how many milliseconds two nodes may differ on when a key is full again. They hear of its grants at different times.
+const FULL_AT_TOLERANCE: u64 = 1000;
 
 /// Builds the record that bans `key` for `time`, in place of any earlier ban. The record is not stored yet.
 ///
@@ -79,9 +82,12 @@ fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, author: A
     all.make(limit.ban_of(key), vec![author as u8], Some(now.wall_millis() + time.as_millis_ceil()), now)
 }
 
-/// The record that lifts the ban of a key, if it has one.
-pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
-    all.get(limit.ban_of(key), now).map(|_| all.make(limit.ban_of(key), Vec::new(), Some(0), now))
+/// The record that deletes a ban, or the memory of one. `None` if there is none, and none `may_be_in_transit`.
+pub(crate) fn deletion(all: &Records, subject: Subject<'_>, may_be_in_transit: bool, now: Now) -> Option<Record> {
+    if all.get(subject, now).is_some() {
+        return Some(all.make(subject, Vec::new(), Some(0), now));
+    }
+    if may_be_in_transit { all.delete_in_transit(subject, now) } else { None }
 }
 
 /// The id under which the denials of `key` are counted.
@@ -123,16 +129,56 @@ impl DenialCounter {
         levels.remaining() <= 1
     }
 
-    /// Builds the record that bans the key of `check`, if there is room for another ban. Also extends `retry_after` and
-    /// `reset_after` in `decision` to the end of the ban.
-    pub fn ban(&self, all: &Records, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
+    /// Builds the record that bans the key of `check`, followed by those that remember the ban if there is a `growth`. Also
+    /// extends `retry_after` and `reset_after` in `decision` to the end of the ban.
+    ///
+    /// The result is empty if there is no room for another ban, or if [`next_step`] has none.
+    pub fn ban(
+        &self,
+        all: &Records,
+        check: &Check<'_>,
+        growth: Option<&BanGrowth>,
+        decision: &mut Decision,
+        now: Now,
+    ) -> Vec<Record> {
         if !has_automatic_room(all, check.limit) {
-            return None;
+            return Vec::new();
         }
-        decision.retry_after = decision.retry_after.max(self.ban.time);
-        decision.reset_after = decision.reset_after.max(self.ban.time);
-        Some(ban_for(all, check.limit, check.key, self.ban.time, Author::Program, now))
+
+        let mut time = self.ban.time;
+        let mut remembered = Vec::new();
+        if let Some(growth) = growth {
+            let full_at = now.wall_millis().saturating_add(decision.reset_after.as_millis_ceil());
+            let last = all.ban_step(check.limit.name(), check.key, now);
+            let Some(step) = next_step(last, decision.used, full_at, now) else { return Vec::new() };
+
+            let later_steps = growth.later.len().min(step as usize - 1);
+            time = growth.later[..later_steps].last().copied().unwrap_or(time);
+
+            let ends = now.wall_millis() + time.as_millis_ceil();
+            let step = BanStep { step: later_steps as u32 + 1, ends, used: decision.used, full_at };
+            let subject = Subject::ban_step(check.limit.name(), check.key);
+            remembered = all.remember_ban(subject, step, ends + growth.forget.as_millis_ceil(), now);
+        }
+
+        decision.retry_after = decision.retry_after.max(time);
+        decision.reset_after = decision.reset_after.max(time);
+        [ban_for(all, check.limit, check.key, time, Author::Program, now)].into_iter().chain(remembered).collect()
     }
+}
+
+/// The step of a key's next ban, after its `last` one. The key has `used` some tokens, and has them all again at `full_at`.
+///
+/// Returns `None` if the key has taken no token since its last ban. It is then still denied for what it was banned for.
+fn next_step(last: Option<BanStep>, used: u64, full_at: u64, now: Now) -> Option<u32> {
+    let Some(last) = last else { return Some(1) };
+    if now.wall_millis() < last.ends {
+        // another node has just banned the key, and the ban's own record is still on its way
+        return Some(last.step.max(1));
+    }
+
+    let has_taken_tokens = used > last.used || full_at > last.full_at.saturating_add(FULL_AT_TOLERANCE);
+    has_taken_tokens.then_some(last.step.saturating_add(1))
 }
 
 /// Resets a key's counter of denials, which has the id `id`.

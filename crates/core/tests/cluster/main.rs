@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
 mod backups;
+mod ban_steps;
 mod batches;
 mod broken_links;
 mod callers;

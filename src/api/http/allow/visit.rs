@@ -6,11 +6,11 @@ use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, Response};
 use bytes::Bytes;
 use smallvec::SmallVec;
-use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::internals::records::{self, Subject};
 use spillgate_core::limit::Limits;
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Effect, Forwarded, GatewayRule, Gateways, Listed, UNKNOWN_ADDRESS, Unavailable};
+use spillgate_gateways::{Effect, Forwarded, GatewayRule, Gateways, Listed, Statuses, UNKNOWN_ADDRESS, Unavailable};
 use tokio::time::timeout;
 
 use crate::api::decide::reached;
@@ -32,14 +32,31 @@ pub(super) struct Visit<'r> {
 }
 
 /// Why a request is denied without a check.
-enum Denial {
+pub(super) enum Denial {
     MissingLimit,
     TooManyKeys,
 }
 
+/// The node can't decide a request, or its limit has been deleted.
+pub(super) struct Undecided;
+
+/// The checks that a rule makes of a request.
+#[derive(Default)]
+pub(super) struct Checks<'r> {
+    pub now: Vec<CheckRequest<'r>>,
+    /// Those of entries with a `status`, which take their tokens after the response.
+    pub later: Vec<CheckRequest<'r>>,
+}
+
+impl Checks<'_> {
+    fn all(&self) -> impl Iterator<Item = &CheckRequest<'_>> {
+        self.now.iter().chain(&self.later)
+    }
+}
+
 impl<'r> Visit<'r> {
     pub fn respond_by_list(&self, listed: Listed) -> Response<Bytes> {
-        self.warn_if_without_address(&[]);
+        self.warn_if_without_address(&Checks::default());
         match listed {
             Listed::Exempt => Response::default(),
             Listed::Denied => self.deny("deny_list"),
@@ -49,22 +66,27 @@ impl<'r> Visit<'r> {
     /// Also returns whether the response says how the rule treats other clients. It does not if no limit counts the
     /// request, or if its network is banned.
     pub async fn respond_by_limits(&self, effect: &mut Effect, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
-        let wanted = match self.checks(effect) {
+        let wanted = match self.checks(effect, |_| true) {
             Ok(wanted) => wanted,
             Err(Denial::MissingLimit) => return (self.undecided(effect), true),
             Err(Denial::TooManyKeys) => return (self.deny("too_many_keys"), true),
         };
         self.warn_if_without_address(&wanted);
 
-        match self.deny_banned_network(&wanted) {
-            Some(denial) => (denial, false),
-            None => (self.decide(&wanted, eof).await.unwrap_or_else(|| self.undecided(effect)), !wanted.is_empty()),
+        if let Some(denial) = self.deny_banned_network(&wanted) {
+            return (denial, false);
         }
+
+        let mut response = self.respond_by_checks(&wanted, eof).await.unwrap_or_else(|_| self.undecided(effect));
+        if !wanted.later.is_empty() {
+            self.ask_for_report(effect, &mut response);
+        }
+        (response, wanted.all().next().is_some())
     }
 
-    fn warn_if_without_address(&self, wanted: &[CheckRequest<'_>]) {
+    fn warn_if_without_address(&self, wanted: &Checks<'_>) {
         let Self { api, name, rule, headers, client, .. } = *self;
-        let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
+        let needs_address = !rule.addresses.is_empty() || wanted.all().any(|check| check.key == UNKNOWN_ADDRESS);
         if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
             let told =
                 headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
@@ -77,18 +99,24 @@ impl<'r> Visit<'r> {
         }
     }
 
-    /// The checks that the rule makes of the request. An entry whose limit can't decide it leaves the others in force.
-    fn checks(&self, effect: &mut Effect) -> Result<Vec<CheckRequest<'r>>, Denial> {
+    /// The checks of the entries that match the request, and whose `status` is wanted. An entry whose limit can't decide
+    /// the request leaves the others in force.
+    pub fn checks(
+        &self,
+        effect: &mut Effect,
+        is_wanted: impl Fn(Option<&Statuses>) -> bool,
+    ) -> Result<Checks<'r>, Denial> {
         let Self { api, rule, limits, client, .. } = *self;
         let is_known = |limit: &str, key: &str| {
             let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
             has(records::Kind::Settings) || has(records::Kind::Ban)
         };
 
-        let mut wanted = Vec::new();
-        for (index, counted) in rule.limits.iter().enumerate().filter(|(_, counted)| counted.applies(client)) {
+        let mut checks = Checks::default();
+        let entries = rule.limits.iter().enumerate().filter(|(_, counted)| is_wanted(counted.status.as_ref()));
+        for (index, counted) in entries.filter(|(_, counted)| counted.applies(client)) {
             let name = counted.limit.as_str();
-            let limit = match limits.find(name).filter(|limit| !limit.rule().is_concurrency()) {
+            let limit = match limits.find(name).filter(|limit| counted.can_use(limit)) {
                 Some(limit) => limit,
                 None if rule.unavailable == Unavailable::Deny => return Err(Denial::MissingLimit),
                 None => {
@@ -106,6 +134,7 @@ impl<'r> Visit<'r> {
             let plan = counted.plan_of(limit, client);
             let reserve = &limit.rule().spec().reserve;
             let priority = counted.priority_of(limit, client).map_or("normal", |index| &reserve[index].priority);
+            let wanted = if counted.status.is_some() { &mut checks.later } else { &mut checks.now };
             wanted.extend(keys.into_iter().map(|key| CheckRequest {
                 limit: plan.clone().map_or(Limit::Named(name.into()), |plan| Limit::Plan(name.into(), plan.into())),
                 key: Cow::Owned(key),
@@ -114,18 +143,18 @@ impl<'r> Visit<'r> {
                 priority: Cow::Borrowed(priority),
             }));
         }
-        Ok(wanted)
+        Ok(checks)
     }
 
     /// Returns a denial if the client's network is banned under a limit that counts the request.
-    fn deny_banned_network(&self, wanted: &[CheckRequest<'_>]) -> Option<Response<Bytes>> {
+    fn deny_banned_network(&self, wanted: &Checks<'_>) -> Option<Response<Bytes>> {
         let node = self.api.driver.node();
         if node.records().counts().bans == 0 {
             return None;
         }
 
         let address = self.client.address()?;
-        for check in wanted.iter().map(CheckRequest::check) {
+        for check in wanted.all().map(CheckRequest::check) {
             let Some((left, network)) = self.api.banned_network(check.limit.name(), address) else { continue };
             let is_dry_run = LimitKind::of(check.limit, self.limits) == LimitKind::DryRun;
             self.record_banned_network(check.limit.name(), &network, is_dry_run);
@@ -140,43 +169,66 @@ impl<'r> Visit<'r> {
         None
     }
 
-    /// Returns `None` if no decision is possible.
-    async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Option<Response<Bytes>> {
-        let Self { api, rule, headers, .. } = *self;
+    async fn respond_by_checks(&self, wanted: &Checks<'_>, eof: Option<&Eof>) -> Result<Response<Bytes>, Undecided> {
+        let Self { api, rule, .. } = *self;
         let readiness = api.control.readiness();
         // a node that waits for Redis can grant, but knows only its own counts
         let awaits_store = readiness == Readiness::Joining && api.driver.store_status().is_awaited;
         if readiness == Readiness::Draining || awaits_store && rule.unavailable == Unavailable::Deny {
-            return None;
+            return Err(Undecided);
         }
 
+        // boxed, so that other requests don't move its large future
+        if !wanted.later.is_empty()
+            && let Some(denial) = Box::pin(self.deny_if_used_up(&wanted.later, eof)).await?
+        {
+            return Ok(denial);
+        }
+
+        let decisions = self.decide(&wanted.now, eof).await?;
+        Ok(self.respond_to(&wanted.now, &decisions, eof).await)
+    }
+
+    /// Takes the tokens of all checks or of none, and records the decisions.
+    pub async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Result<Vec<Decision>, Undecided> {
+        let api = self.api;
         let checks: SmallVec<[Check<'_>; 2]> = wanted.iter().map(CheckRequest::check).collect();
         let decisions = match wanted {
-            [] => return Some(Response::default()),
+            [] => return Ok(Vec::new()),
             [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
             _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
         };
-        // the limit has been deleted, or the node is unavailable
-        let mut decisions = decisions?;
-        self.api.require_decisions(&mut decisions, Mode::All).ok()?;
-        self.record_decisions(wanted, &decisions);
 
+        let mut decisions = decisions.ok_or(Undecided)?;
+        api.require_decisions(&mut decisions, Mode::All).map_err(|_| Undecided)?;
+        self.record_decisions(wanted, &decisions);
+        Ok(decisions)
+    }
+
+    /// The response for the `decisions` on these checks. Waits for the delay of a leaky bucket.
+    pub async fn respond_to(
+        &self,
+        wanted: &[CheckRequest<'_>],
+        decisions: &[Decision],
+        eof: Option<&Eof>,
+    ) -> Response<Bytes> {
+        let Self { rule, headers, .. } = *self;
         let allowed = decisions.iter().all(|decision| decision.allowed);
         let mut response = if allowed { Response::default() } else { rule.denial.response(headers) };
         // clients must not notice a dry run
-        let enforced = checks.iter().zip(&decisions).filter(|(check, decision)| {
+        let enforced = wanted.iter().map(CheckRequest::check).zip(decisions).filter(|(check, decision)| {
             !decision.allowed && decision.reason.is_some() || self.kind_of(check.limit) != LimitKind::DryRun
         });
         let results: SmallVec<[_; 2]> =
             enforced.map(|(check, decision)| Decided { limit: check.limit, key: check.key, decision }).collect();
-        let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return Some(response) };
+        let Some(delay) = results.iter().map(|decided| decided.decision.delay).max() else { return response };
         render::describe_all(response.headers_mut(), &results, Mode::All, |limit| self.kind_of(limit));
 
         if allowed && rule.delays && delay > Nanos::ZERO {
             // ends early if the gateway has given up
             let _ = timeout(delay.into(), reached(eof)).await;
         }
-        Some(response)
+        response
     }
 
     fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {

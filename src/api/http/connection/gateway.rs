@@ -1,4 +1,4 @@
-//! Handles requests for `/v1/allow` over HTTP/1, whatever a client has put into them.
+//! Handles requests for `/v1/allow` and `/v1/report` over HTTP/1, whatever a client has put into them.
 //!
 //! Gateways copy parts of a client's request into their own, and accept more than hyper does: `>` or `"` in a query,
 //! control characters in a header, hundreds of headers, any `Host`. The client would get hyper's error, or pass
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::fast_path::Stopping;
 use super::wire::Writer;
 use crate::api::Api;
-use crate::api::http::allow;
+use crate::api::http::allow::{self, GatewayRequest, Route};
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::cork::{Corked, Eof};
 use crate::api::server::listen::Remote;
@@ -107,8 +107,9 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stoppin
 /// Handles a request, whose `head` is `None` if it is too large.
 async fn respond(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) -> (Response<Bytes>, Next) {
     let (answered, next) = match head {
-        Some(head) => {
-            (allow::respond(api, remote, &head.method, &head.headers, None, head.asked, Some(eof)).await, head.next)
+        Some(&Head { route, asked, ref method, ref headers, next }) => {
+            let request = GatewayRequest { route, asked, method, headers, authority: None, remote };
+            (allow::respond(api, request, Some(eof)).await, next)
         }
         None => {
             let detail = format!("the path and the headers have more than {HEAD_BYTES_MAX} bytes");
@@ -126,7 +127,10 @@ async fn respond(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) 
 /// Whether `input` begins with a request for a rule, or is too short to tell.
 fn may_be_for_rule(input: &[u8]) -> bool {
     let method = input.iter().take(METHOD_BYTES_MAX).take_while(|byte| byte.is_ascii_graphic()).count();
-    input[method..].iter().zip(b" ".iter().chain(allow::PATH.as_bytes())).all(|(found, expected)| found == expected)
+    Route::ALL.iter().any(|route| {
+        let expected = b" ".iter().chain(route.path().as_bytes());
+        input[method..].iter().zip(expected).all(|(found, expected)| found == expected)
+    })
 }
 
 /// The length of the head with its empty line, which does not begin before `from`.
@@ -149,7 +153,8 @@ enum Next {
 
 struct Head<'b> {
     method: Method,
-    /// The target after [`allow::PATH`].
+    route: Route,
+    /// The target after the route's path.
     asked: &'b [u8],
     headers: HeaderMap,
     next: Next,
@@ -161,7 +166,7 @@ impl<'b> Head<'b> {
         let mut lines = bytes.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
         let first = lines.next()?;
         let (method, rest) = first.split_at(first.iter().position(|byte| *byte == b' ')?);
-        let rest = rest[1..].strip_prefix(allow::PATH.as_bytes())?;
+        let (route, rest) = Route::of(&rest[1..])?;
         let (asked, mut next) = match rest.strip_suffix(b" HTTP/1.1") {
             Some(asked) => (asked, Next::Request),
             None => (rest.strip_suffix(b" HTTP/1.0")?, Next::End),
@@ -184,7 +189,7 @@ impl<'b> Head<'b> {
             headers.try_append(name, value).ok()?;
         }
 
-        Some(Self { method: Method::from_bytes(method).ok()?, asked, headers, next })
+        Some(Self { method: Method::from_bytes(method).ok()?, route, asked, headers, next })
     }
 }
 

@@ -26,7 +26,7 @@
  * @typedef {{ lease: string, limit: string, key: string, cost: number, holder: string | null, node: string, age_ms: number,
  *   expires_in_ms: number }} Lease
  */
-/** @typedef {{ limit: string, key: string, until: string, ends_in_ms: number, network?: true }} Ban */
+/** @typedef {{ limit: string, key: string, until: string, ends_in_ms: number, network?: true, automatic?: boolean, step?: number }} Ban */
 /**
  * @typedef {{ limit: string, key: string, denied: number, demand?: number, waiting?: number, longest_wait_ms?: number,
  *   secret?: boolean }} TopKey
@@ -38,7 +38,7 @@
 /** @typedef {{ denials: DenialRow[], most_denied: TopKey[], omitted: number, missing: string[], this_node_only: boolean }} Denials */
 /** @typedef {{ name: string, requests: number, percent: number }} BusyClient */
 /** @typedef {{ name: string, rate: string, allowed: number, denied: number, would_deny: number }} InlineLimit */
-/** @typedef {{ limits: { limit: string, counted: number }[], requests: { total: number, exempt: number, errors: number } }} Rule */
+/** @typedef {{ limits: { limit: string, counted: number, status?: (number | string)[], checked?: number }[], requests: { total: number, exempt: number, errors: number } }} Rule */
 /** @typedef {{ limit: string, inline: boolean }} OffLimit */
 /** @typedef {{ node: string, incarnation: number, recent: number, age_ms: number }} Replica */
 /**

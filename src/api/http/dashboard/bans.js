@@ -8,6 +8,14 @@ import { fill, find, more, say, table } from './page.js';
 
 const FEW = 10;
 
+/** @param {Ban} ban */
+function howMade({ automatic, step }) {
+  if (automatic === undefined) {
+    return 'unknown';
+  }
+  return automatic ? `automatically${step ? `, step ${step}` : ''}` : 'by hand';
+}
+
 export class Bans {
   /** The first bans; `next` is set if there are more. @type {{ bans: Ban[], next: string | null }} */
   page = { bans: [], next: null };
@@ -31,7 +39,7 @@ export class Bans {
     // two secret keys may have the same end, so only its place tells a row apart
     const name = (/** @type {Ban} */ ban) => String(bans.indexOf(ban));
     table('ban-list', this.more.cut(bans, 'bans'), name, (row, ban) => {
-      fill(row, [visible(ban.key) + (ban.network ? ' (network)' : ''), ban.limit, moment(ban.until), time(ban.ends_in_ms)]);
+      fill(row, [visible(ban.key) + (ban.network ? ' (network)' : ''), ban.limit, howMade(ban), moment(ban.until), time(ban.ends_in_ms)]);
     });
   }
 }

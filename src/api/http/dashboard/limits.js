@@ -55,7 +55,10 @@ function showRules(rules) {
   const all = Object.entries(rules);
   find('rules', HTMLElement).hidden = all.length === 0;
   table('rule-list', all, ([name]) => name, (row, [name, { limits, requests }]) => {
-    const entries = limits.map(({ limit, counted }) => `${visible(limit)}: ${counted > 0 ? number(counted) : 'nothing'}`);
+    const entries = limits.map(({ limit, counted, status, checked = 0 }) => {
+      const byStatus = status ? ` of ${number(checked)} with status ${status.join(' or ')}` : '';
+      return `${visible(limit)}: ${counted > 0 || status ? number(counted) : 'nothing'}${byStatus}`;
+    });
     fill(row, [name, entries.join(', '), ...[requests.total, requests.exempt, requests.errors].map(number)]);
   });
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::error::LimitError;
 use super::rate::Rate;
 use super::rule::{Origin, Rule, RuleSource, is_name};
-use super::spec::{KEY_BYTES_MAX, NAME_BYTES_MAX, RuleSpec};
+use super::spec::{BanGrowth, KEY_BYTES_MAX, NAME_BYTES_MAX, RuleSpec};
 use crate::model::key::fnv;
 
 /// An override for some keys, not yet validated.
@@ -63,6 +63,7 @@ pub struct Limit {
     count_tags: Vec<u64>,
     has_secret_keys: bool,
     protects_usage: bool,
+    ban_growth: Option<BanGrowth>,
     changed_at: Option<u64>,
 }
 
@@ -115,6 +116,7 @@ impl Limit {
             count_tags: Vec::new(),
             has_secret_keys: false,
             protects_usage: false,
+            ban_growth: None,
             changed_at: None,
         })
     }
@@ -154,6 +156,20 @@ impl Limit {
     #[must_use]
     pub const fn protects_usage(&self) -> bool {
         self.protects_usage
+    }
+
+    /// Sets how the automatic bans of a key grow.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_ban_growth(self, ban_growth: Option<BanGrowth>) -> Self {
+        Self { ban_growth, ..self }
+    }
+
+    /// `None` if all automatic bans are equally long.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn ban_growth(&self) -> Option<&BanGrowth> {
+        self.ban_growth.as_ref()
     }
 
     /// Adds a plan.

@@ -35,6 +35,8 @@ pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{Origin, Rule};
 pub(crate) use self::rule::{PARKED_FOR, PARKED_MAX};
 pub use self::settings::{KeySettings, SettingsError};
+#[doc(hidden)]
+pub use self::spec::BanGrowth;
 pub use self::spec::{
     Accuracy, Algorithm, Ban, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, COST_MAX, HISTORY_MAX,
     KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve,

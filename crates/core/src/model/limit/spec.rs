@@ -168,6 +168,15 @@ pub struct Ban {
     pub time: Nanos,
 }
 
+/// How the automatic bans of a key differ from its first, which is a [`Ban`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BanGrowth {
+    /// The times of the second ban and the following ones. The last time repeats.
+    pub later: Vec<Nanos>,
+    /// A key begins with the first time again once it has gone without a ban for this long.
+    pub forget: Nanos,
+}
+
 /// The settings of a rule, which [`super::Rule::new`] validates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleSpec {

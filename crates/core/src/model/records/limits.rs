@@ -34,6 +34,9 @@ pub struct LimitChange {
     ///
     /// The flag is stored beside the limit's text, because version 0.3.0 would reject a text that has it.
     pub protects_usage: bool,
+    /// If the limit's bans grow, a text that takes the place of the `ban` in the limit's text. It is stored beside that
+    /// text, because version 0.7.0 would reject it.
+    pub growing_ban: Option<String>,
 }
 
 /// Callers have set too many limits.
@@ -53,8 +56,10 @@ impl LimitChange {
         let Subject { kind: Kind::Limit, limit: name, key: "" } = record.subject()? else { return None };
         let Value { version, ends, content, .. } = record.value().ok()?;
         let ((node, limit, at, by, is_secret), rest) = decode_first(&content).ok()?;
-        let protects_usage = decode(rest).unwrap_or(false);
-        let change = Self { name: name.to_owned(), version, node, limit, at, by, is_secret, protects_usage };
+        let (protects_usage, rest) = decode_first(rest).unwrap_or_default();
+        let growing_ban = decode(rest).ok();
+        let name = name.to_owned();
+        let change = Self { name, version, node, limit, at, by, is_secret, protects_usage, growing_ban };
         let is_short = [&change.name, &change.node, &change.by].iter().all(|text| text.len() <= AUTHOR_BYTES_MAX);
         let has_valid_times = at <= TIME_MAX && ends == change.ends();
         (is_short && has_valid_times).then_some(change)
@@ -66,9 +71,11 @@ impl LimitChange {
         let Self { version, node, limit, at, by, is_secret, .. } = self;
         let ends = self.ends();
         let mut content = encode(&(node, limit, at, by, is_secret));
-        if self.protects_usage {
-            content.extend(encode(&true));
+        if self.protects_usage || self.growing_ban.is_some() {
+            content.extend(encode(&self.protects_usage));
         }
+        content.extend(self.growing_ban.iter().flat_map(encode));
+
         let kept_until = ends.map(|_| version.saturating_add(REMOVAL_REMEMBERED));
         Record {
             name: self.subject().name(),

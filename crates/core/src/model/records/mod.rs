@@ -11,6 +11,7 @@
 //!
 //! The store knows nothing about rules. [`crate::requests::key_changes`] and [`crate::requests::bans`] check a change against its limit.
 
+mod ban_steps;
 mod bucket;
 mod exchange;
 mod limits;
@@ -30,6 +31,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::RwLock;
 
+pub use self::ban_steps::BanStep;
 use self::bucket::Bucket;
 pub use self::bucket::{Counts, KeysByPlan};
 pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};
@@ -201,7 +203,7 @@ impl Records {
         let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
             Kind::Settings | Kind::Limit | Kind::Off => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
-            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::TopUp => {
+            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp => {
                 ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
             }
         });

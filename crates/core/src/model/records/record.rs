@@ -62,12 +62,22 @@ pub enum Kind {
     Off,
     /// The ban of a network under a configured limit. Its key is the network, like `203.0.113.0/24`.
     NetworkBan,
+    /// The last automatic ban of a key, under a limit whose bans grow.
+    BanStep,
 }
 
 impl Kind {
     /// All kinds, by their numbers.
-    const ALL: [Self; 7] =
-        [Self::Settings, Self::Ban, Self::InlineBan, Self::Limit, Self::TopUp, Self::Off, Self::NetworkBan];
+    const ALL: [Self; 8] = [
+        Self::Settings,
+        Self::Ban,
+        Self::InlineBan,
+        Self::Limit,
+        Self::TopUp,
+        Self::Off,
+        Self::NetworkBan,
+        Self::BanStep,
+    ];
 }
 
 /// What a record belongs to.

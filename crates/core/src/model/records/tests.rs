@@ -332,3 +332,22 @@ fn keys_are_counted_by_plan_while_their_settings_apply() {
     let expired = |key| records.expired_at(of(Kind::Settings, key), at(2 * DAY));
     assert_eq!(["stays", "trial", "deleted"].map(expired), [None, Some(2 * DAY), None]);
 }
+
+#[test]
+fn the_bans_that_ended_first_are_forgotten_when_too_many_are_remembered() {
+    let records = Records::default();
+    let keys = 130_000;
+    for n in 0..keys {
+        let step = BanStep { step: 1, ends: DAY + n, used: 0, full_at: 0 };
+        let made = records.remember_ban(Subject::ban_step("api", &n.to_string()), step, 30 * DAY, at(DAY));
+        assert_eq!(records.merge(made, at(DAY)).rejected, None);
+    }
+    while records.is_expiry_due(2 * DAY) {
+        records.expire(at(2 * DAY));
+    }
+
+    let is_remembered = |n: u64| records.ban_step("api", &n.to_string(), at(2 * DAY)).is_some();
+    assert!((100_000..=102_400).contains(&records.counts().records), "{:?}", records.counts());
+    assert!((0..100).all(|n| !is_remembered(n)) && (keys - 50_000..keys).all(is_remembered));
+    assert_eq!(records.counts().bans, 0);
+}

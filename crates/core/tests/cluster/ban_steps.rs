@@ -1,0 +1,111 @@
+//! Bans that grow, compared with what a central limiter would remember.
+
+use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::internals::bans::BanGrowth;
+use spillgate_core::internals::records::Record;
+use spillgate_core::limit::{Accuracy, Algorithm, Ban, Limit, Limits, RuleSpec};
+use spillgate_core::time::Nanos;
+
+use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
+
+const TIMES: [u64; 3] = [3 * SECOND, 5 * SECOND, 8 * SECOND];
+const FORGET: u64 = 25 * SECOND;
+const CHECK: Check<'static> = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
+
+fn growing(algorithm: Algorithm) -> Limits {
+    let ban = Some(Ban { after: 1, time: Nanos(TIMES[0]) });
+    let spec = RuleSpec { ban, ..limit(algorithm, "2/20s", Accuracy::Strict) };
+    let growth = BanGrowth { later: TIMES[1..].iter().copied().map(Nanos).collect(), forget: Nanos(FORGET) };
+    Limits::new([Limit::new("api", spec, &[]).unwrap().with_ban_growth(Some(growth))]).unwrap()
+}
+
+/// What a central limiter remembers of the key.
+#[derive(Debug, Default)]
+struct Memory {
+    bans: usize,
+    banned_until: u64,
+    has_taken_since: bool,
+}
+
+impl Memory {
+    /// Returns how long the key is banned for a denial.
+    fn deny(&mut self, now: u64) -> Option<u64> {
+        if now >= self.banned_until + FORGET {
+            self.bans = 0;
+        }
+        if self.bans > 0 && !self.has_taken_since {
+            return None;
+        }
+
+        let time = TIMES[self.bans.min(TIMES.len() - 1)];
+        *self = Self { bans: self.bans + 1, banned_until: now + time, has_taken_since: false };
+        Some(time)
+    }
+
+    /// Whether a ban or its memory ends so soon that a request may be decided on either side of that.
+    fn is_about_to_change(&self, now: u64) -> bool {
+        [self.banned_until, self.banned_until + FORGET].iter().any(|end| end.abs_diff(now) < 300 * MS)
+    }
+}
+
+/// Sends one request. If it is denied, some nodes count a denial before any of them hears of a ban.
+fn request(cluster: &mut Cluster, memory: &mut Memory) {
+    let first = cluster.random.below(3) as usize;
+    let decision = cluster.request(first, CHECK.key, 1, 0);
+    assert_eq!(decision.reason == Some(Reason::Banned), cluster.now < memory.banned_until, "{memory:?}");
+
+    memory.has_taken_since |= decision.allowed;
+    if decision.reason != Some(Reason::OverLimit) {
+        return;
+    }
+
+    let mut records: Vec<Record> = Vec::new();
+    for i in (first..=first + cluster.random.below(3) as usize).map(|i| i % 3) {
+        let mut decision = decision;
+        let made = cluster.call(i, |node, now, _| node.note_denial_with_steps(&CHECK, &mut decision, now));
+        records.extend(made.into_iter().flatten());
+    }
+    cluster.publish(records);
+
+    let expected = memory.deny(cluster.now).map(|time| (EPOCH + cluster.now + time) / SECOND);
+    for i in 0..3 {
+        let ban = cluster.node(i).records().get(CHECK.limit.ban_of(CHECK.key), cluster.present(i));
+        let ends = ban.and_then(|ban| ban.ends).map(|millis| millis / 1000);
+        assert!(ends.zip(expected).map_or(ends == expected, |(a, b)| a.abs_diff(b) <= 1), "{ends:?}, {memory:?}");
+    }
+}
+
+#[test]
+fn random_denials_restarts_and_pardons_give_the_bans_of_one_central_limiter() {
+    spillgate_seeds::run(0..30, |seed| {
+        let algorithm = [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow][seed as usize % 3];
+        let cluster = &mut Cluster::formed(3, growing(algorithm));
+        cluster.random.0 = seed;
+        let mut memory = Memory::default();
+
+        for _ in 0..120 {
+            let pause = [200 * MS, 200 * MS, SECOND, 4 * SECOND, 11 * SECOND][cluster.random.below(5) as usize];
+            cluster.run(pause);
+            while memory.is_about_to_change(cluster.now) {
+                cluster.run(100 * MS);
+            }
+
+            let i = cluster.random.below(3) as usize;
+            match cluster.random.below(25) {
+                0 => {
+                    let pardon = cluster.call(i, |node, now, _| {
+                        [node.lift_ban(CHECK.limit, CHECK.key, now), node.forgive_bans(CHECK.limit, CHECK.key, now)]
+                    });
+                    cluster.publish(pardon.into_iter().flatten().collect());
+                    memory = Memory::default();
+                }
+                1 => {
+                    cluster.leave(i);
+                    cluster.start(i);
+                    cluster.settle();
+                }
+                _ => request(cluster, &mut memory),
+            }
+        }
+    });
+}

@@ -1,0 +1,46 @@
+//! Reads the `ban` of a limit, and keeps the part that older nodes can't read apart from a stored limit's text.
+
+use serde_json::{Map, Value};
+use spillgate_core::internals::bans::BanGrowth;
+use spillgate_core::limit::Ban;
+
+use super::keys::known;
+use super::section::Section;
+
+/// Returns the first ban, and how later ones differ if `for` is a list.
+pub(super) fn read_ban(section: &Section<'_>) -> Option<(Ban, Option<BanGrowth>)> {
+    if !section.is_present() {
+        return None;
+    }
+
+    let after = section.count("after");
+    let times = section.durations("for");
+    let forget = section.duration("forget");
+    let times = times?.value;
+    let (first, later) = times.split_first()?;
+    let ban = Ban { after: after?.value, time: *first };
+
+    if !section.is_list("for") {
+        if forget.is_some() {
+            let text = r#"forget has no meaning for bans of one length: give for a list like ["15m", "4h"]"#;
+            section.report(section.place(known!("forget")), text);
+        }
+        return Some((ban, None));
+    }
+
+    let longest = *times.iter().max()?;
+    Some((ban, Some(BanGrowth { later: later.to_vec(), forget: forget.map_or(longest, |time| time.value) })))
+}
+
+/// If a limit's bans grow, leaves only the first ban in its `fields`, and returns the whole `ban` as a text.
+///
+/// A node of version 0.7.0 would reject the whole limit. This way it bans for the first time of the list.
+pub fn take_ban_growth(fields: &mut Map<String, Value>) -> Option<String> {
+    let ban = fields.get_mut("ban")?.as_object_mut()?;
+    let first = ban.get("for")?.as_array()?.first()?.clone();
+    let whole = Value::Object(ban.clone()).to_string();
+
+    ban.insert("for".to_owned(), first);
+    ban.retain(|field, _| field != "forget");
+    Some(whole)
+}

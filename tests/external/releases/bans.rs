@@ -1,0 +1,55 @@
+//! Bans that grow, in a cluster that has a node of the last release.
+
+use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, meet, program, until};
+use spillgate_harness::data_dir::keeping;
+use spillgate_harness::facts::change;
+
+use super::lower_rate::old_and_new;
+use super::upgrade::last_release;
+
+async fn ban_of(node: &Daemon) -> Value {
+    node.get("/v1/bans").await["bans"][0].take()
+}
+
+async fn provoke_ban(node: &Daemon) -> Value {
+    until("the key is banned", async || node.check("k", 1).await["reason"] == "banned").await;
+    ban_of(node).await
+}
+
+/// Stops the node, and starts that `program` on its data directory.
+async fn replace(mut node: Daemon, program: std::path::PathBuf) -> Daemon {
+    node.stop().await;
+    Daemon::start(&node.directory, Setup { program, seeds: Vec::new(), ..node.setup.clone() }).await
+}
+
+#[tokio::test]
+async fn an_old_node_obeys_each_ban_and_keeps_the_steps_through_a_rollback() {
+    let mut nodes = old_and_new("").await;
+    nodes[1].stop().await;
+    let setup = Setup { node: keeping(&nodes[1].directory, "b").node, ..nodes[1].setup.clone() };
+    nodes[1] = Daemon::start(&nodes[0].directory, setup).await;
+    meet(&nodes).await;
+    let Ok([mut old, new]) = <[Daemon; 2]>::try_from(nodes) else { unreachable!() };
+
+    let ban = json!({"after": 1, "for": ["2s", "4s", "1h"], "forget": "1d"});
+    change(&new, "PUT", "/v1/limits/api", json!({"rate": "2/s", "ban": ban})).await;
+    let first_only = json!({"after": 1, "for": "2s"});
+    until("the old node has the limit", async || old.get("/v1/limits").await["limits"][0]["ban"] == first_only).await;
+
+    for step in [1, 2] {
+        let ban = provoke_ban(&new).await;
+        assert_eq!(ban["step"], step);
+        until("the old node has the ban", async || ban_of(&old).await["until"] == ban["until"]).await;
+        assert_eq!(old.check("k", 0).await["reason"], "banned");
+        until("the ban has ended", async || ban_of(&new).await.is_null()).await;
+    }
+
+    old.stop().await;
+    let rolled_back = replace(new, last_release()).await;
+    change(&rolled_back, "PUT", "/v1/bans/api/other", json!({"for": "1s"})).await;
+    assert_eq!(rolled_back.get("/v1/cluster").await["health"]["files_set_aside"], json!([]));
+    until("that ban has ended", async || ban_of(&rolled_back).await.is_null()).await;
+
+    assert_eq!(provoke_ban(&replace(rolled_back, program().into()).await).await["step"], 3);
+}
