@@ -182,6 +182,12 @@ class Nginx(Gateway, unittest.TestCase):
             statuses = [request(app.ports["8469"], path, headers={"accept": "*/*"}).status for path in paths]
         self.assertEqual(statuses, [200, 403, 404])
 
+    def test_doctor_names_the_rule_if_the_server_for_a_second_node_rejects_reports(self):
+        edits = {"~ ^/v1/(allow|report)/": "/v1/allow/"}
+        app = Application(self.integration, self.enterContext(ExitStack()), "long timeout", "second", edits=edits)
+        with node(app):
+            until("the node notices", lambda: log_in(app, "eve") and lacks_reports(app))
+
 
 class Haproxy(Gateway, unittest.TestCase):
     integration = gateways.HAPROXY

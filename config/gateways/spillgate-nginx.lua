@@ -16,6 +16,10 @@ local RETURNED = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
 }
 
+-- What outlasts a request. While reports are rejected, the checks don't claim any, so that `spillgate doctor` names the rule.
+package.loaded.spillgate_worker = package.loaded.spillgate_worker or {}
+local worker = package.loaded.spillgate_worker
+
 local function lines_of(header)
     return type(header) == "table" and header or { header }
 end
@@ -33,7 +37,7 @@ local function describe()
     headers["x-forwarded-method"] = ngx.var.request_method
     headers["x-forwarded-uri"] = ngx.var.request_uri
     -- a configuration that does not report lacks this variable
-    headers["spillgate-reports"] = ngx.var.spillgate_reports
+    headers["spillgate-reports"] = not worker.is_report_rejected and ngx.var.spillgate_reports or nil
 
     local lines = {}
     for name, values in pairs(headers) do
@@ -133,7 +137,11 @@ local function send_report(_, path, description)
 
     local socket = ngx.socket.tcp()
     local head, cause = exchange(socket, path, description)
-    if not head or head:match(" (%d+)") ~= "200" then
+    local status = head and tonumber(head:match(" (%d+)"))
+    if status and status < 500 then
+        worker.is_report_rejected = status ~= 200
+    end
+    if status ~= 200 then
         socket:close()
         return warn_of_lost_report(path, cause or head:match("[^\r]*"))
     end

@@ -7,7 +7,7 @@ local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
 local NAMED = {
     "x-api-key", "x-tier", "user-agent", "authorization",
-    "origin", "access-control-request-method",
+    "origin", "access-control-request-method", "sec-fetch-site",
     "cf-connecting-ip", "fastly-client-ip", "true-client-ip", "x-real-ip",
     "cloudfront-viewer-address", "forwarded", "x-azure-socketip",
 }

@@ -22,7 +22,7 @@ pub(super) fn read_ban(section: &Section<'_>) -> Option<(Ban, Option<BanGrowth>)
 
     if !section.is_list("for") {
         if forget.is_some() {
-            let text = r#"forget has no meaning for bans of one length: give for a list like ["15m", "4h"]"#;
+            let text = r#"forget has no meaning unless bans grow, as with for = ["15m", "4h"]"#;
             section.report(section.place(known!("forget")), text);
         }
         return Some((ban, None));

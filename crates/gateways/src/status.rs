@@ -60,13 +60,18 @@ pub fn parse_status(text: &str) -> Option<u16> {
     text.parse().ok().filter(|status| text.len() == 3 && STATUSES.contains(status))
 }
 
-/// Whether a `peek` at the key of `check` shows that the check would be denied.
+/// Whether a `peek` at the key of `check` shows that the check may be denied. Only the check itself can tell for sure.
 #[must_use]
 pub fn is_used_up(limits: &Limits, check: &Check<'_>, peek: &Decision) -> bool {
-    let reserve = limits.find(check.limit.name()).map_or(&[][..], |limit| &limit.rule().spec().reserve);
-    let own = reserve.iter().find(|reserve| reserve.priority == check.priority);
-    let reserved = own.map_or(0.0, |reserve| (reserve.fraction * peek.capacity as f64).round());
-    peek.reason.is_some() || peek.remaining < check.cost + reserved as u64
+    let Some(spec) = limits.find(check.limit.name()).map(|limit| limit.rule().spec()) else { return true };
+    let capacity = peek.capacity as f64;
+
+    let own = spec.reserve.iter().find(|reserve| reserve.priority == check.priority);
+    let reserved = own.map_or(0.0, |reserve| (reserve.fraction * capacity).round());
+    // a leaky bucket keeps the tokens that would take longer than `max_delay`
+    let beyond_queue = spec.max_delay.map_or(0.0, |delay| capacity * (1.0 - delay.0 as f64 / peek.window.0 as f64));
+
+    peek.reason.is_some() || (peek.remaining as f64) < (check.cost as f64 + reserved).max(beyond_queue)
 }
 
 /// The `status` of an entry.

@@ -233,6 +233,9 @@ fn join_ban_times(fields: &mut Map<String, Value>) {
     if let (Some(first @ Value::String(_)), Some(Value::Array(later))) = (ban.get("for"), ban.get("then")) {
         let times = [first].into_iter().chain(later).cloned().collect();
         ban.insert("for".to_owned(), times);
+    }
+    // a client that sends a list of its own means the whole list
+    if ban.get("for").is_some_and(Value::is_array) {
         ban.remove("then");
     }
 }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use spillgate_harness::command::run_in;
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
-use spillgate_harness::nodes::{all_see, joining_with, meet_behind};
+use spillgate_harness::nodes::{joining_with, meet_behind};
 use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
 
@@ -36,6 +36,7 @@ limits = [
   { limit = "trial", path = "/login", status = 404 },
 ]
 "#;
+const LEAKY: &str = "60/h\"\nalgorithm = 'leaky-bucket'\nmax_delay = '4m'";
 const VISITOR: &str = "192.0.2.7";
 
 async fn start(config: &str) -> Daemon {
@@ -124,15 +125,17 @@ async fn a_report_takes_what_is_left_of_its_cost_and_a_key_that_lacks_the_cost_i
 
 #[tokio::test]
 async fn reports_that_arrive_together_at_three_nodes_make_no_debt() {
-    let nodes = start_cluster(3, &CONFIG.replace("5/d\"", "5/d\"\naccuracy = 'strict'")).await;
-    let headers = headers(VISITOR, "/login");
+    for (path, rest) in [("/login", "web/401"), ("/search", "web/500")] {
+        let nodes = start_cluster(3, &CONFIG.replace("5/d\"", "5/d\"\naccuracy = 'strict'")).await;
+        let headers = headers(VISITOR, path);
 
-    let statuses = join_all(nodes.iter().cycle().take(90).map(|node| report(node, "web/401", &headers))).await;
+        let statuses = join_all(nodes.iter().cycle().take(90).map(|node| report(node, rest, &headers))).await;
 
-    assert_eq!(statuses, [200; 90]);
-    all_see(&nodes, VISITOR, 0.0).await;
-    for node in &nodes {
-        assert_eq!(used(node, "api").await, 5);
+        assert_eq!(statuses, [200; 90]);
+        for node in &nodes {
+            until("the node knows the reports", async || used(node, "api").await >= 5).await;
+            assert_eq!(used(node, "api").await, 5, "{path}");
+        }
     }
 }
 
@@ -233,4 +236,17 @@ async fn a_node_that_joins_or_drains_lets_the_gateway_report_to_another() {
     for node in [joining, draining] {
         assert_eq!(report(&node, "web/401", &headers(VISITOR, "/login")).await, 503);
     }
+}
+
+#[tokio::test]
+async fn a_leaky_bucket_allows_as_many_failures_as_its_queue_holds() {
+    let daemon = start(&CONFIG.replacen("5/d\"\nalgorithm = \"token-bucket\"", LEAKY, 1)).await;
+
+    let mut failures = 0;
+    while visit(&daemon, "/login", 401).await == 401 {
+        failures += 1;
+        assert!(failures <= 5);
+    }
+
+    assert_eq!([failures, used(&daemon, "api").await], [5, 5]);
 }

@@ -65,13 +65,33 @@ async fn a_step_survives_a_restart_and_a_ban_by_hand_is_none() {
 }
 
 #[tokio::test]
+async fn a_key_is_not_banned_again_for_the_same_tokens_but_for_those_of_a_higher_rate() {
+    let nodes = [Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&LIMITS.replace("2/s", "2/h"))).await];
+    provoke_ban(&nodes).await;
+    await_end_of_ban(&nodes).await;
+    for _ in 0..3 {
+        assert_eq!(nodes[0].check("k", 1).await["reason"], "over_limit");
+    }
+
+    nodes[0].command("limit set api 2/s").await.good();
+
+    assert_eq!(provoke_ban(&nodes).await["step"], 2);
+}
+
+#[tokio::test]
 async fn a_limit_that_is_set_or_sent_back_over_the_api_keeps_its_list_at_all_nodes() {
     let nodes = start_cluster(2, LIMITS).await;
     let in_file = json!({"after": 1, "for": "2s", "then": ["1h", "7d"], "forget": "7d"});
     assert_eq!(nodes[0].get("/v1/limits").await["limits"][0]["ban"], in_file);
 
     nodes[0].command("limit set api 3/s").await.good();
-    change(&nodes[0], "PUT", "/v1/limits/new", json!({"rate": "1/s", "ban": {"after": 2, "for": ["1m", "5m"]}})).await;
+    change(
+        &nodes[0],
+        "PUT",
+        "/v1/limits/new",
+        json!({"rate": "1/s", "ban": {"after": 2, "for": ["1m", "5m"], "then": ["1h"]}}),
+    )
+    .await;
 
     let set = json!({"after": 2, "for": "1m", "then": ["5m"], "forget": "5m"});
     until("the other node has both", async || {

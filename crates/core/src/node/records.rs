@@ -139,14 +139,18 @@ impl Node {
             return None;
         }
         let rule = shard.rule(count, check.limit, check.key, now).ok()?.into_owned();
-        drop(shard);
         let hash = count.key_hash(rule.count_tag());
         let counter = DenialCounter::new(hash, &rule)?;
+        let entry = shard.entry(count).filter(|_| self.limiter.is_clustered());
+        let counted_at = entry.and_then(|entry| bans::last_counted_at(entry, now));
+        drop(shard);
+
         let is_ban_due = counter.count(&mut self.table().lock(denials_of(hash)), now);
         if !is_ban_due {
             return None;
         }
-        let records = counter.ban(&self.records, check, growth_of(&self.limits(), check.limit), decision, now);
+        let records =
+            counter.ban(&self.records, check, growth_of(&self.limits(), check.limit), counted_at, decision, now);
         if records.is_empty() {
             return None;
         }

@@ -16,7 +16,7 @@ pub use crate::model::records::Author;
 use crate::model::records::{BANS_MAX, BanStep, Record, Records, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::pool::has_room;
-use crate::table::Shard;
+use crate::table::{Entry, Shard};
 
 /// Why a key was not banned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,6 +138,7 @@ impl DenialCounter {
         all: &Records,
         check: &Check<'_>,
         growth: Option<&BanGrowth>,
+        counted_at: Option<u64>,
         decision: &mut Decision,
         now: Now,
     ) -> Vec<Record> {
@@ -150,7 +151,7 @@ impl DenialCounter {
         if let Some(growth) = growth {
             let full_at = now.wall_millis().saturating_add(decision.reset_after.as_millis_ceil());
             let last = all.ban_step(check.limit.name(), check.key, now);
-            let Some(step) = next_step(last, decision.used, full_at, now) else { return Vec::new() };
+            let Some(step) = next_step(last, decision.used, full_at, counted_at, now) else { return Vec::new() };
 
             let later_steps = growth.later.len().min(step as usize - 1);
             time = growth.later[..later_steps].last().copied().unwrap_or(time);
@@ -168,17 +169,33 @@ impl DenialCounter {
 }
 
 /// The step of a key's next ban, after its `last` one. The key has `used` some tokens, and has them all again at `full_at`.
+/// For `counted_at`, see [`last_counted_at`].
 ///
 /// Returns `None` if the key has taken no token since its last ban. It is then still denied for what it was banned for.
-fn next_step(last: Option<BanStep>, used: u64, full_at: u64, now: Now) -> Option<u32> {
+fn next_step(last: Option<BanStep>, used: u64, full_at: u64, counted_at: Option<u64>, now: Now) -> Option<u32> {
     let Some(last) = last else { return Some(1) };
     if now.wall_millis() < last.ends {
         // another node has just banned the key, and the ban's own record is still on its way
         return Some(last.step.max(1));
     }
 
-    let has_taken_tokens = used > last.used || full_at > last.full_at.saturating_add(FULL_AT_TOLERANCE);
-    has_taken_tokens.then_some(last.step.saturating_add(1))
+    // a refill changes neither, but a grant or another rate does
+    let has_other_usage = used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE;
+    // the grants of peers that arrive during the ban were made before it
+    let has_later_grant = counted_at.is_none_or(|counted_at| counted_at >= last.ends);
+    (has_other_usage && has_later_grant).then_some(last.step.saturating_add(1))
+}
+
+/// When the grants under a key last changed at a node with peers, in milliseconds since the Unix epoch. `None` if the
+/// entry does not show that.
+pub(crate) fn last_counted_at(entry: &Entry, now: Now) -> Option<u64> {
+    if entry.pending().next().is_some() {
+        return Some(now.wall_millis());
+    }
+
+    // a cell's time is rounded down to a tenth of a second
+    let ago = entry.counter().changed_ago(now.at).since(Nanos::from_millis(100));
+    (!entry.counter().is_empty()).then(|| Nanos(now.wall).since(ago).as_millis_ceil())
 }
 
 /// Resets a key's counter of denials, which has the id `id`.

@@ -109,3 +109,20 @@ fn random_denials_restarts_and_pardons_give_the_bans_of_one_central_limiter() {
         }
     });
 }
+
+#[test]
+fn a_grant_that_arrives_during_a_ban_makes_no_step() {
+    let cluster = &mut Cluster::formed(3, growing(Algorithm::TokenBucket));
+    let mut memory = Memory::default();
+    while memory.bans == 0 {
+        request(cluster, &mut memory);
+        cluster.run(200 * MS);
+    }
+
+    // as if a peer had granted beyond the limit just before the ban
+    cluster.call(1, |node, now, _| node.charge(CHECK.limit, CHECK.key, 1, now)).unwrap();
+    cluster.run(TIMES[0] + SECOND);
+
+    (0..10).for_each(|_| request(cluster, &mut memory));
+    assert_eq!(memory.bans, 1);
+}

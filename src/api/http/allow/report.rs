@@ -3,11 +3,14 @@
 //! Before the request, such an entry takes no tokens. The node keeps nothing between the check and the report, so any
 //! node can take the report.
 
+use std::time::Duration;
+
 use axum::http::{HeaderMap, HeaderName, Response};
 use bytes::Bytes;
 use spillgate_core::decision::{Check, Decision, Reason};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Effect, Statuses, is_used_up};
+use tokio::time::{Instant, sleep};
 
 use super::visit::{Undecided, Visit};
 use crate::api::gate::Operation;
@@ -19,6 +22,9 @@ use crate::api::server::cork::Eof;
 const REPORT: HeaderName = HeaderName::from_static("spillgate-report");
 /// In a request, says that the gateway reports. A web page can't send this header to another origin without its consent.
 const REPORTS: HeaderName = HeaderName::from_static("spillgate-reports");
+/// How long a report waits for the tokens that peers have. A gateway gives up after a second.
+const PEERS_AWAITED: Duration = Duration::from_millis(700);
+const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// Whether a request comes from a gateway that reports statuses.
 pub(super) fn is_from_reporting_gateway(headers: &HeaderMap) -> bool {
@@ -94,20 +100,36 @@ impl Visit<'_> {
     ///
     /// A debt would outlast a ban. The first correct login after that ban would then be denied, and banned again.
     async fn take_without_debt(&self, check: Check<'_>) -> Result<(), Problem> {
-        let cost = check.cost.min(self.peek(&check).await?.remaining);
-        if cost == 0 {
-            return Ok(());
+        let patient_until = Instant::now() + PEERS_AWAITED;
+        let mut cost = check.cost;
+        loop {
+            cost = cost.min(self.peek(&check).await?.remaining);
+            if cost == 0 {
+                return Ok(());
+            }
+
+            // unlike a charge, a check gives no token to two reports that arrive together
+            let decision = self.take(&check, cost).await?;
+            match decision.reason {
+                None => break,
+                Some(Reason::Unconfirmed) if Instant::now() < patient_until => sleep(RETRY_EVERY).await,
+                Some(Reason::Partition | Reason::Unconfirmed) => {
+                    self.charge_what_is_left(&check, cost).await?;
+                    break;
+                }
+                // another report has taken some of the tokens
+                Some(_) if decision.remaining < cost => cost = decision.remaining,
+                Some(_) => return Ok(()),
+            }
         }
 
-        // unlike a charge, a check gives no token to two reports that arrive together
-        let decision = self.take(&check, cost).await?;
         self.api.journal.busy_keys.add(check.limit, check.key, cost);
-        if decision.reason.is_none_or(|reason| reason == Reason::Banned) {
-            return Ok(());
-        }
+        Ok(())
+    }
 
-        // The tokens may be in the slice of a silent peer. They must go all the same, or the key would never be used up.
-        let cost = cost.min(self.peek(&check).await?.remaining);
+    /// Takes up to `cost` tokens that are in the slices of silent peers. Otherwise the key would never be used up.
+    async fn charge_what_is_left(&self, check: &Check<'_>, cost: u64) -> Result<(), Problem> {
+        let cost = cost.min(self.peek(check).await?.remaining);
         if cost > 0 {
             let _permit = self.api.admit_change()?;
             self.api.confirm(self.api.driver.charge(check.limit, check.key, cost).await)?;
