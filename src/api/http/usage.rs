@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
 use serde::Deserialize;
+use spillgate_core::internals::records::Source;
 use spillgate_core::limit::{CAPACITY_MAX, format_instant};
 use spillgate_core::metering::{Import, Row, USAGE_MAX, UsageError};
 use spillgate_core::time::Nanos;
@@ -153,6 +154,9 @@ impl Api {
                 result => break result,
             }
         };
+        if raised > 0 {
+            self.note_import(limit);
+        }
         self.driver.send_changes();
 
         let imported = match &result {
@@ -162,6 +166,14 @@ impl Api {
         };
         runtime.block_on(self.driver.after_import(limit, imported));
         result.map(|()| raised)
+    }
+
+    /// Lets all nodes remember an import, so that they add no backup to it.
+    fn note_import(&self, limit: &str) {
+        let note = self.driver.node().metering().prepare_import_note(limit, self.driver.now());
+        if let Err(error) = self.driver.merge(note.into_iter().collect(), Source::Own) {
+            tracing::error!(%error, limit, "an import can't be remembered, so a backup that joins may be added to it");
+        }
     }
 
     fn running_row(&self, limit: &str, key: String, plan: Option<&str>) -> HandlerResult {

@@ -70,16 +70,31 @@ impl Lineage {
         self.addition(other, 0) == Addition::Both && !has_common_ancestor
     }
 
+    /// Whether `cluster` is this one, or one of its ancestors.
+    pub(crate) fn has_cluster(&self, cluster: u64) -> bool {
+        self.cluster == cluster || self.included(cluster).is_some()
+    }
+
+    /// Whether this cluster includes a table that was saved before that wall-clock time.
+    pub(crate) fn has_disk_from_before(&self, time: WallNanos) -> bool {
+        self.ancestors().any(|ancestor| ancestor.saved < time)
+    }
+
+    /// Whether this cluster began with the cells on a disk, and the `other` has that disk's usage only as totals.
+    pub(crate) fn has_cells_for_totals_of(&self, other: &Self) -> bool {
+        let is_related = self.ancestors().any(|ancestor| other.included(ancestor.cluster).is_some());
+        is_related && self.has_begun_with_cells() && !other.shares_cells_with(self)
+    }
+
     /// Whether this cluster has kept the cells of one of the `other`'s ancestors.
-    pub(crate) fn shares_cells_with(&self, other: &Self) -> bool {
+    fn shares_cells_with(&self, other: &Self) -> bool {
         let mut theirs = other.ancestors().map(|ancestor| Self { cluster: ancestor.cluster, ancestors: Vec::new() });
         theirs.any(|ancestor| self.has_cells_of(&ancestor) && self.has_kept_cells_since(&ancestor))
     }
 
     /// Whether this cluster includes nothing but the cells of the `other` and of its ancestors.
     pub(crate) fn includes_only(&self, other: &Self) -> bool {
-        let is_theirs = |cluster: u64| cluster == other.cluster || other.included(cluster).is_some();
-        self.ancestors().all(|ancestor| ancestor.has_cells && is_theirs(ancestor.cluster))
+        self.ancestors().all(|ancestor| ancestor.has_cells && other.has_cluster(ancestor.cluster))
     }
 
     /// Whether a table of the lineage `other` was saved after the last state of it that this cluster includes.

@@ -167,8 +167,12 @@ impl Runs {
     /// A folded run has no cells left to compare with, so applying one of its reports again would count tokens twice.
     /// For such a run, a report that has arrived only in part is therefore treated as complete.
     pub fn may_lack(&self, cell: &Cell) -> bool {
-        let known = if self.is_folded(cell.run) { self.highest(cell.run) } else { self.complete(cell.run) };
-        self.id(cell.run).is_some() && cell.report > known
+        self.id(cell.run).is_some() && cell.report > self.known_until(cell.run)
+    }
+
+    /// The last report of a run whose cells [`Self::may_lack`] rejects.
+    pub fn known_until(&self, run: RunIndex) -> u64 {
+        if self.is_folded(run) { self.highest(run) } else { self.complete(run) }
     }
 
     /// Whether the run is settled but not yet folded. Its node may then only be cut off, and come back with higher

@@ -222,6 +222,15 @@ impl Metering<'_> {
         Ok(())
     }
 
+    /// Makes the record that keeps a backup from being added to the usage that was just imported under `limit`. `None` at a
+    /// node without a cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prepare_import_note(&self, limit: &str, now: Now) -> Option<Record> {
+        let cluster = self.0.lock().replication.lineage().cluster;
+        self.0.limiter.is_clustered().then(|| self.0.records.note_import(limit, cluster, now))
+    }
+
     /// Validates an import, and returns its rule. `None` if the key is blocked and has no usage to import.
     fn import_rule(&self, limit: &str, import: &Import<'_>, now: Now) -> Result<Option<Arc<Rule>>, UsageError> {
         let rule = self.rule(limit, import.key, import.plan, now);

@@ -77,7 +77,7 @@ impl Node {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
-            if matches!(kind, Kind::Off | Kind::NetworkBan | Kind::BanStep) {
+            if matches!(kind, Kind::Off | Kind::NetworkBan | Kind::BanStep | Kind::Import) {
                 continue;
             }
 

@@ -54,6 +54,8 @@ impl Site {
     fn import(&mut self, i: usize, used: u64) {
         let import = [Import { key: "k", plan: None, used }];
         self.cluster.call(i, |node, now, _| node.metering().import("api", &import, now, &mut 0)).unwrap();
+        let note = self.cluster.call(i, |node, now, _| node.metering().prepare_import_note("api", now));
+        self.cluster.publish(note.into_iter().collect());
         self.cluster.run(500 * MS);
     }
 
@@ -68,6 +70,19 @@ impl Site {
                 let disk = self.stop(i);
                 self.start(i, &disk);
             }
+        }
+    }
+
+    /// Stops all nodes, and starts them again on their disks. With a `backup`, one more node starts on that before them.
+    fn restart_all(&mut self, backup: Option<&Backup>) {
+        let disks = Vec::from_iter(self.cluster.up().into_iter().map(|i| (i, self.stop(i))));
+        self.cluster.run(2 * SECOND);
+        if let Some(backup) = backup {
+            self.start(MACHINES - 1, &backup.disk);
+        }
+
+        for (i, disk) in disks.iter().rev().filter(|(i, _)| backup.is_none() || *i < MACHINES - 1) {
+            self.start(*i, disk);
         }
     }
 
@@ -116,10 +131,9 @@ impl Site {
 
 /// What the cluster has before the backup is restored.
 #[derive(Clone, Copy, Debug)]
-enum Beginning {
-    Empty,
-    Import,
-    OlderBackup,
+struct Beginning {
+    has_older_backup: bool,
+    has_import: bool,
 }
 
 #[test]
@@ -128,20 +142,24 @@ fn random_restores_bill_no_token_twice_and_report_each_token_that_they_lose() {
         let site = &mut Site::new(seed);
         (0..3).for_each(|i| site.start(i, &Snapshot::default()));
         let [older, backup] = [(); 2].map(|()| {
+            if site.pick(&[false, false, true]) {
+                site.restart_all(None);
+            }
             site.serve();
             let i = site.pick(&[0, 1, 2]);
             site.back_up(i)
         });
         site.lose_all_disks();
 
-        let beginning = site.pick(&[Beginning::Empty, Beginning::Import, Beginning::OlderBackup]);
-        let first_disk = if matches!(beginning, Beginning::OlderBackup) { older.disk } else { Snapshot::default() };
+        let beginning =
+            Beginning { has_older_backup: site.pick(&[false, true]), has_import: site.pick(&[false, true]) };
+        let first_disk = if beginning.has_older_backup { older.disk } else { Snapshot::default() };
         site.start(0, &first_disk);
         // a backup replaces a cluster that has few of its members
         for i in site.pick(&[&[][..], &[1], &[1, 2], &[1, 3], &[1, 2, 3]]) {
             site.start(*i, &Snapshot::default());
         }
-        if matches!(beginning, Beginning::Import) {
+        if beginning.has_import {
             let i = site.pick(&site.cluster.up());
             site.import(i, backup.tokens);
         }
@@ -149,7 +167,9 @@ fn random_restores_bill_no_token_twice_and_report_each_token_that_they_lose() {
 
         for _ in 0..site.pick(&[1, 2, 3]) {
             let machines = site.pick(&[&[1][..], &[2], &[3], &[1, 2], &[2, 3]]);
-            if !site.cluster.up().contains(&machines[0]) && site.pick(&[false, true]) {
+            if site.pick(&[false, false, false, true]) {
+                site.restart_all(Some(&backup));
+            } else if !site.cluster.up().contains(&machines[0]) && site.pick(&[false, true]) {
                 site.restore_apart(machines[0], &backup);
             } else {
                 site.restore(machines, &backup);
@@ -163,4 +183,21 @@ fn random_restores_bill_no_token_twice_and_report_each_token_that_they_lose() {
             assert!(bill + reported >= used, "{beginning:?}: {bill} of {used} are billed, and {reported} reported");
         }
     });
+}
+
+#[test]
+fn a_disk_that_returns_to_a_cluster_without_imports_is_added_to_its_totals() {
+    let site = &mut Site::new(0);
+    (0..3).for_each(|i| site.start(i, &Snapshot::default()));
+    site.charge(0, 300);
+    let disk = site.back_up(0);
+    site.lose_all_disks();
+
+    (1..3).for_each(|i| site.start(i, &Snapshot::default()));
+    site.charge(2, 500);
+    let restarted = site.stop(2);
+    site.start(2, &restarted);
+    site.restore_apart(0, &disk);
+
+    assert_eq!((billed(&site.cluster, "k"), site.reported()), (807, 0));
 }

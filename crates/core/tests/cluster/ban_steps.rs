@@ -55,7 +55,8 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
     assert_eq!(decision.reason == Some(Reason::Banned), cluster.now < memory.banned_until, "{memory:?}");
 
     memory.has_taken_since |= decision.allowed;
-    if decision.reason != Some(Reason::OverLimit) {
+    // a denial counts toward no ban while the key's level has the token
+    if decision.reason != Some(Reason::OverLimit) || decision.has_tokens {
         return;
     }
 

@@ -24,6 +24,8 @@ const REPORT: HeaderName = HeaderName::from_static("spillgate-report");
 const REPORTS: HeaderName = HeaderName::from_static("spillgate-reports");
 /// How long a report waits for the tokens that peers have. A gateway gives up after a second.
 const PEERS_AWAITED: Duration = Duration::from_millis(700);
+/// The time in which a node hears of its peers' grants.
+const GRANTS_AWAITED: Duration = Duration::from_millis(250);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// Whether a request comes from a gateway that reports statuses.
@@ -117,6 +119,12 @@ impl Visit<'_> {
                     self.charge_what_is_left(&check, cost).await?;
                     break;
                 }
+                Some(Reason::OverLimit) if decision.has_tokens => {
+                    // either a peer has just taken the tokens, or the slices lag behind the key's level
+                    sleep(GRANTS_AWAITED).await;
+                    self.charge_what_is_left(&check, cost).await?;
+                    break;
+                }
                 // another report has taken some of the tokens
                 Some(_) if decision.remaining < cost => cost = decision.remaining,
                 Some(_) => return Ok(()),
@@ -127,7 +135,7 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// Takes up to `cost` tokens that are in the slices of silent peers. Otherwise the key would never be used up.
+    /// Takes up to `cost` tokens that no check can get, like those of silent peers. Otherwise the key would never be used up.
     async fn charge_what_is_left(&self, check: &Check<'_>, cost: u64) -> Result<(), Problem> {
         let cost = cost.min(self.peek(check).await?.remaining);
         if cost > 0 {

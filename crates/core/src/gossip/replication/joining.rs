@@ -171,7 +171,7 @@ impl Replication {
     /// Begins a cluster, asks for a copy, or waits for another node to begin one.
     fn look_for_table(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
         let has_usage_from_disk = joining.has_saved_usage && joining.previous.is_none();
-        if has_usage_from_disk && self.awaits_folding(joining.saved, peers, now) {
+        if self.must_let_members_agree(joining.saved, peers, table, now) {
             return;
         }
 
@@ -205,7 +205,7 @@ impl Replication {
             // entries are added back like those of any previous table.
             self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
 
-            joining.metered = Some(self.metered_addition(Addition::Both, joining.origin_of(previous), now));
+            joining.metered = Some(self.metered_addition(Addition::Both, joining.origin_of(previous), table, now));
         }
 
         // The cluster gets a new id, unless the table has reports from an earlier run of this process. Such a table
@@ -344,7 +344,7 @@ impl Replication {
         joining.stage = Stage::Adding(id, unmetered.unwrap_or(Addition::Nothing));
         joining.metered = previous
             .zip(addition)
-            .map(|(previous, addition)| self.metered_addition(addition, joining.origin_of(previous), now));
+            .map(|(previous, addition)| self.metered_addition(addition, joining.origin_of(previous), table, now));
         // Leases from an old snapshot are out of date. They may have ended since, and the cluster may no longer
         // remember that they have.
         let has_same_hashes = previous.is_some_and(|previous| previous.hash_key == table.hash_key());
@@ -362,10 +362,8 @@ impl Replication {
     fn addition_of(&self, previous: &PreviousTable, saved: WallNanos) -> Addition {
         let addition = self.lineage.addition(&previous.lineage, saved);
 
-        // The cells from a backup can't be added to a cluster that may have their tokens in its totals, from an import or
-        // from an earlier restore.
-        let is_backup = addition == Addition::Both && previous.lineage.has_begun_beside(&self.lineage);
-        let may_overlap = is_backup && !self.lineage.shares_cells_with(&previous.lineage);
+        // that is so if the cluster has met the same backup before
+        let may_overlap = addition == Addition::Both && previous.lineage.has_cells_for_totals_of(&self.lineage);
         if may_overlap && previous.shards.iter().flatten().any(Entry::is_billed) { Addition::Usage } else { addition }
     }
 
@@ -413,7 +411,7 @@ impl Replication {
                 entry.retain_cells(|cell| metered.merges(cell.run));
             }
 
-            let addition = if entry.is_billed() { metered.addition } else { addition };
+            let addition = if entry.is_billed() { metered.addition_under(entry.rule.limit()) } else { addition };
             if !entry.rule.is_concurrency() && addition != Addition::Nothing {
                 let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated, metered };
                 self.add_entry(peers, table, entry, of, now);

@@ -148,6 +148,7 @@ impl Replication {
     ///
     /// Otherwise the members would disagree on which tokens are in cells, and each would add a backup's totals differently.
     pub fn fold_like_peers(&mut self, peers: &Peers, now: Instant) {
+        // a peer settles all these runs at once, so one of them shows it
         let Some(run) = self.folding.first() else { return };
         let membership = peers.membership();
         let has_settled = |peer: &Peer| {

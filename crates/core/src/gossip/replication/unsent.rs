@@ -105,10 +105,11 @@ impl Replication {
         let has_import = metered.is_replaced
             && entry.counter().cells().any(|cell| is_import(&cell))
             && table.lock(key).find(key, now).is_some_and(|own| run_in_same_row(own, &entry));
-        let is_imported_again =
-            |cell: &Cell| has_import && is_import(cell) || metered.may_have_imported_all && cell.is_restored;
+        let is_imported_again = |cell: &Cell| {
+            has_import && is_import(cell) || metered.imports.are_in_previous(rule.limit()) && cell.is_restored
+        };
         let counts = all_counts(&entry, |cell| self.runs.may_lack(cell) && !is_imported_again(cell), now);
-        let was_known = |cell: &Cell| metered.may_have_in_totals(cell);
+        let was_known = |cell: &Cell| metered.may_have_in_totals(rule.limit(), cell);
         let dropped = table.lock(key).entry(key).map(|own| DroppedCells::find(&entry, own, was_known));
         let dropped = dropped.unwrap_or_default();
         let mut bases = Vec::new();

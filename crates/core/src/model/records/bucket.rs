@@ -167,7 +167,7 @@ impl Bucket {
                 }
                 self.limit_bytes = self.limit_bytes.wrapping_add_signed(change * record.size().cast_signed());
             }
-            Some(Subject { kind: Kind::TopUp | Kind::Off | Kind::BanStep, .. }) | None => {}
+            Some(Subject { kind: Kind::TopUp | Kind::Off | Kind::BanStep | Kind::Import, .. }) | None => {}
         }
     }
 

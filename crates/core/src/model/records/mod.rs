@@ -14,6 +14,7 @@
 mod ban_steps;
 mod bucket;
 mod exchange;
+mod imports;
 mod limits;
 mod message;
 mod networks;
@@ -203,7 +204,7 @@ impl Records {
         let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
             Kind::Settings | Kind::Limit | Kind::Off => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
-            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp => {
+            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp | Kind::Import => {
                 ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
             }
         });

@@ -64,11 +64,13 @@ pub enum Kind {
     NetworkBan,
     /// The last automatic ban of a key, under a limit whose bans grow.
     BanStep,
+    /// The last import of usage under a limit. Its key is the number of the cluster.
+    Import,
 }
 
 impl Kind {
     /// All kinds, by their numbers.
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Settings,
         Self::Ban,
         Self::InlineBan,
@@ -77,6 +79,7 @@ impl Kind {
         Self::Off,
         Self::NetworkBan,
         Self::BanStep,
+        Self::Import,
     ];
 }
 

@@ -26,23 +26,23 @@ pub struct HiddenUsage {
 
 /// Which tokens of a joining node's totals the cluster may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unknown {
+pub(crate) enum PossibleLoss {
     /// All of them, because the cluster's totals may be other tokens.
-    All,
+    WholeTotals,
     /// Those that exceed the cluster's totals. These come from an earlier state of the joining node's table.
     Excess,
 }
 
 impl Replication {
     /// Which of a previous table's totals the cluster may lack.
-    pub(super) fn unknown_usage(
+    pub(super) fn possible_loss(
         &self,
         previous: PreviousOrigin<'_>,
         metered: &MeteredAddition,
         now: Now,
-    ) -> Option<Unknown> {
+    ) -> Option<PossibleLoss> {
         if self.lineage.is_unrelated_to(previous.lineage) {
-            return Some(Unknown::All);
+            return Some(PossibleLoss::WholeTotals);
         }
 
         let is_new_total = |of: &Progress| {
@@ -60,7 +60,7 @@ impl Replication {
         let has_folded_own = self.runs.progress(now.at).any(|own| own.is_folded && !is_shared(&own));
         let may_have_forgotten = Nanos(now.wall).since(Nanos(self.lineage.cluster)) >= AWAY_MAX;
         let has_own_totals = has_folded_own || may_have_forgotten || !self.lineage.includes_only(previous.lineage);
-        Some(if has_own_totals { Unknown::All } else { Unknown::Excess })
+        Some(if has_own_totals { PossibleLoss::WholeTotals } else { PossibleLoss::Excess })
     }
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Totals(Vec<Total>);
 struct Total {
     rule: Arc<Rule>,
     part: u64,
-    /// The cluster's total after the join, if it lacks all unknown tokens and gets them.
+    /// The most that the cluster's total could rightly be after the join.
     most: u64,
 }
 
@@ -79,7 +79,7 @@ impl Totals {
     /// Must be called before the `previous` entry is added to the cluster's entry for `key`, which is in `shard`. The
     /// result is empty if the join is exact.
     pub fn find(previous: &mut Entry, shard: &mut Shard, key: KeyId, metered: &MeteredAddition, now: Now) -> Self {
-        let Some(unknown) = metered.unknown else { return Self::default() };
+        let Some(loss) = metered.possible_loss_under(previous.rule.limit()) else { return Self::default() };
         if !previous.is_billed() {
             return Self::default();
         }
@@ -92,7 +92,8 @@ impl Totals {
         for (rule, part) in rows_of(previous) {
             let stay = Numbered { rule: &rule, part };
             let brought = dropped.subtract_from(previous.base_of_row(stay, now).ceil(), previous, stay);
-            let other_tokens = if unknown == Unknown::All { total_of(own.as_deref_mut(), stay, now) } else { 0 };
+            let other_tokens =
+                if loss == PossibleLoss::WholeTotals { total_of(own.as_deref_mut(), stay, now) } else { 0 };
             totals.push(Total { most: brought.saturating_add(other_tokens), rule, part });
         }
         Self(totals)

@@ -2,6 +2,7 @@
 
 pub(super) mod finality;
 pub(super) mod hidden;
+mod overlap;
 mod receive;
 pub(super) mod saved_cells;
 mod send;

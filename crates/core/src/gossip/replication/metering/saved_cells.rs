@@ -16,7 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::hidden::Unknown;
+use super::hidden::PossibleLoss;
+use super::overlap::Imports;
 use crate::cluster::membership::{Status, TableId};
 use crate::cluster::wire::usage::{Counters, SavedDigest};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
@@ -68,13 +69,9 @@ pub(crate) struct MeteredAddition {
     /// Usage that an administrator has imported into the previous table may then already include the usage on that
     /// disk.
     pub is_replaced: bool,
-    /// Whether the cluster began on a backup, and the previous table on empty disks before that.
-    ///
-    /// The previous table's usage outside cells may then be an import of the backup's usage. An import leaves no lasting
-    /// mark, so all of that usage is treated as one.
-    pub may_have_imported_all: bool,
+    pub imports: Imports,
     /// Set if the cluster may lack usage that the previous table has only as totals.
-    pub unknown: Option<Unknown>,
+    possible_loss: Option<PossibleLoss>,
 }
 
 impl MeteredAddition {
@@ -88,10 +85,20 @@ impl MeteredAddition {
         self.progress.get(&cell.run).is_some_and(|of| cell.report <= of.highest)
     }
 
-    /// Whether the previous table's totals may have some tokens of a cell that it lacks.
-    pub fn may_have_in_totals(&self, cell: &Cell) -> bool {
+    /// Whether the previous table's totals under `limit` may have some tokens of a cell that it lacks.
+    pub fn may_have_in_totals(&self, limit: &str, cell: &Cell) -> bool {
         let may_have_folded_older = self.progress.get(&cell.run).is_some_and(|of| of.is_folded);
-        self.has_seen(cell) || may_have_folded_older || self.may_have_imported_all
+        self.has_seen(cell) || may_have_folded_older || self.imports.are_in_previous(limit)
+    }
+
+    /// What the previous table adds to the metered keys of `limit`.
+    pub fn addition_under(&self, limit: &str) -> Addition {
+        let may_overlap = self.addition != Addition::Nothing && self.imports.are_in_cluster(limit);
+        if may_overlap { Addition::Usage } else { self.addition }
+    }
+
+    pub fn possible_loss_under(&self, limit: &str) -> Option<PossibleLoss> {
+        if self.imports.are_in_cluster(limit) { Some(PossibleLoss::WholeTotals) } else { self.possible_loss }
     }
 }
 
@@ -177,14 +184,20 @@ impl Replication {
         }
     }
 
-    /// Whether this node must wait, because the cluster lacks its disk, which was written at the wall-clock time `saved`.
+    /// Whether this node must wait a moment before it brings usage that the cluster lacks. Its previous table was current
+    /// at the wall-clock time `saved`.
     ///
-    /// The node's arrival may have interrupted a recount. The members then need a moment to agree on which runs are
-    /// folded, see [`Self::fold_like_peers`].
-    pub(crate) fn awaits_folding(&self, saved: WallNanos, peers: &Peers, now: Now) -> bool {
-        let lacks_disk = |of: Lineage| of.is_unrelated_to(&self.lineage) || of.has_begun_without(&self.lineage, saved);
+    /// The node's arrival may have interrupted a recount, so the members must first agree on which runs are folded. See
+    /// [`Self::fold_like_peers`]. The node must also hear of the cluster's imports.
+    pub(crate) fn must_let_members_agree(&self, saved: WallNanos, peers: &Peers, table: &Table, now: Now) -> bool {
         let is_new_list = peers.membership().announcing_for(now.at).is_some_and(|time| time < peers.pace().stale_after);
-        is_new_list && peers.live_members(now.at).any(|(_, member)| lineage_of(&member.status).is_some_and(lacks_disk))
+        let lacks_usage = |of: Lineage| {
+            of.addition(&self.lineage, saved) == Addition::Both || of.has_begun_without(&self.lineage, saved)
+        };
+        let mut lineages = peers.live_members(now.at).filter_map(|(_, member)| lineage_of(&member.status));
+        let has_metered = || table.catalog().limits.iter().any(|(_, limit)| limit.rule().is_metered());
+
+        saved > 0 && is_new_list && lineages.any(lacks_usage) && has_metered()
     }
 
     /// Returns the id of the members' table if this node has to replace it with the table from its own disk.
@@ -236,7 +249,13 @@ impl Replication {
     }
 
     /// Decides how the metered keys of a previous table are added. `addition` is the decision for its other keys.
-    pub(crate) fn metered_addition(&self, addition: Addition, origin: PreviousOrigin<'_>, now: Now) -> MeteredAddition {
+    pub(crate) fn metered_addition(
+        &self,
+        addition: Addition,
+        origin: PreviousOrigin<'_>,
+        table: &Table,
+        now: Now,
+    ) -> MeteredAddition {
         let PreviousOrigin { lineage, digest, cells, .. } = origin;
         let is_known = |run: RunIndex| self.runs.highest(run) > 0;
         let runs = || digest.iter().filter_map(|of| Some((self.runs.find(&of.run)?, of)));
@@ -268,7 +287,8 @@ impl Replication {
         });
 
         let progress = runs().map(|(run, of)| (run, of.clone())).collect();
-        let may_have_imported_all = is_replaced && self.lineage.is_unrelated_to(lineage);
+        let has_new_cells = runs().any(|(run, of)| of.highest > self.runs.known_until(run));
+        let imports = Imports::find(&table.catalog().records, &self.lineage, origin, has_new_cells, now);
 
         // Two clusters that began from the same disks may have different versions of one cell. If this one has folded its
         // version, the other would be added in full.
@@ -282,10 +302,10 @@ impl Replication {
             progress,
             is_superseded,
             is_replaced,
-            may_have_imported_all,
-            unknown: None,
+            imports,
+            possible_loss: None,
         };
-        MeteredAddition { unknown: self.unknown_usage(origin, &metered, now), ..metered }
+        MeteredAddition { possible_loss: self.possible_loss(origin, &metered, now), ..metered }
     }
 }
 
