@@ -9,7 +9,7 @@ use super::lower_rate::old_and_new;
 use super::upgrade::last_release;
 
 async fn ban_of(node: &Daemon) -> Value {
-    node.get("/v1/bans").await["bans"][0].take()
+    node.get("/v1/bans").await["bans"][0].clone()
 }
 
 async fn provoke_ban(node: &Daemon) -> Value {
