@@ -33,7 +33,7 @@
 //! | count | The tokens that a key has used under one rule. Most keys have one count, and so one table entry. |
 //! | level | The tokens that are left. A key's level is that of the whole cluster, computed from its count. |
 //! | lapse | The end of a debt that a lower rate has caused. |
-//! | in debt | A key or a slice is in debt while its level is negative. This is unrelated to a `store::Debt`. |
+//! | in debt | A key or a slice is in debt while its level is negative. |
 //! | slow limit | A limit whose window, or whose empty bucket's time to fill, is a minute or more. Others are *fast*. |
 //! | share | A node's fraction of a key's limit. |
 //! | slice | A node's part of a key's limit: its share, together with the tokens in it. |

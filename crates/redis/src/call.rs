@@ -124,7 +124,8 @@ impl Caller {
 
         let Some(receipt) = query.receipt else { return };
 
-        let owner = query.inherited.as_ref().map_or_else(|| self.replica.to_string(), |debt| debt.owner.clone());
+        let owner =
+            query.inherited.as_ref().map_or_else(|| self.replica.to_string(), |handover| handover.owner.clone());
         fields.text("node", &owner);
         fields.integer("server", receipt.server);
     }
@@ -271,10 +272,10 @@ fn add_total(fields: &mut Fields, query: &StoreQuery) {
 
 /// Adds what the node has done without Redis.
 fn add_report(fields: &mut Fields, query: &StoreQuery) {
-    let debt = query.inherited.as_ref();
+    let handover = query.inherited.as_ref();
     // in a cluster, a reset cancels all grants that were made before their node had heard of it, whenever the outage was
     if query.episode.reset_stage.is_none() {
-        fields.nonzero("outage", debt.map_or(query.episode.outage.0, |debt| debt.saved) / 1000);
+        fields.nonzero("outage", handover.map_or(query.episode.outage.0, |handover| handover.saved) / 1000);
     }
     fields.flag("is_catching_up", query.episode.is_catching_up);
 
@@ -284,8 +285,8 @@ fn add_report(fields: &mut Fields, query: &StoreQuery) {
     if let Some(most) = query.most_added {
         fields.integer("most_added", most);
     }
-    if let Some(debt) = debt {
-        fields.integer("debt", debt.owed);
+    if let Some(handover) = handover {
+        fields.integer("handover", handover.owed);
     }
 
     let resting = query.resting.iter().map(|period| format!("@{}-{}", period.starts / 1000, period.ends / 1000));

@@ -1,6 +1,6 @@
 //! One central bucket for each limit and key, decided with the core's own arithmetic.
 
-use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::algorithm::Gauge;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::{Nanos, Now};
@@ -10,13 +10,13 @@ use crate::scenario::{KeyIndex, LimitIndex};
 
 /// The whole limit of one key, in the form that its algorithm counts by.
 #[derive(Clone, Debug)]
-pub struct Bucket(Meter);
+pub struct Bucket(Gauge);
 
 impl Bucket {
     /// Creates a bucket from which nothing has been used.
     #[must_use]
     pub fn full(rule: &Rule, now: Now) -> Self {
-        Self(Meter::full(rule, rule.whole(), now))
+        Self(Gauge::full(rule, rule.whole(), now))
     }
 
     /// The tokens that are left; negative if it is in debt.

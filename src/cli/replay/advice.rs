@@ -1,9 +1,9 @@
 //! Finds the smallest burst or quota that serves a key.
 //!
-//! Each request is charged to a meter, even if that goes into debt. The most tokens that the meter ever lacks of being
+//! Each request is charged to a gauge, even if that goes into debt. The most tokens that the gauge ever lacks of being
 //! full is the capacity that would have granted all of the key's requests.
 
-use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::algorithm::Gauge;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::Rule;
 use spillgate_core::rate::Rate;
@@ -20,7 +20,7 @@ pub(super) struct Needs(Vec<AtRate>);
 struct AtRate {
     rule: Rule,
     /// For each key, from its first request on.
-    meters: Vec<Option<Meter>>,
+    gauges: Vec<Option<Gauge>>,
     /// The capacity that each key needs.
     capacities: Vec<u64>,
 }
@@ -46,7 +46,7 @@ impl Needs {
     pub fn new(own: &Rule, keys: usize) -> Self {
         let at_rate = |rate| {
             let rule = Rule::new(own.limit(), own.origin(), own.spec().with_rate(Some(rate), None)).ok()?;
-            Some(AtRate { rule, meters: vec![None; keys], capacities: vec![0; keys] })
+            Some(AtRate { rule, gauges: vec![None; keys], capacities: vec![0; keys] })
         };
         Self(rates(own).into_iter().filter_map(at_rate).collect())
     }
@@ -57,12 +57,12 @@ impl Needs {
             return;
         }
         let cost = Amount::tokens(cost);
-        for AtRate { rule, meters, capacities } in &mut self.0 {
+        for AtRate { rule, gauges, capacities } in &mut self.0 {
             let whole = rule.whole();
-            let meter = meters[key].get_or_insert_with(|| Meter::full(rule, whole, now));
-            let level = meter.level(rule, whole, now);
+            let gauge = gauges[key].get_or_insert_with(|| Gauge::full(rule, whole, now));
+            let level = gauge.level(rule, whole, now);
             if takes_them {
-                meter.spend(rule, whole, now, level, cost);
+                gauge.spend(rule, whole, now, level, cost);
             }
             capacities[key] = capacities[key].max((whole - level + cost).ceil());
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use indicatif::ProgressBar;
-use spillgate_core::internals::algorithm::Meter;
+use spillgate_core::internals::algorithm::Gauge;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{COST_MAX, OverrideSpec};
 use spillgate_core::time::{Nanos, Now};
@@ -52,8 +52,8 @@ struct Sample {
     checks: Vec<LoggedCheck>,
     is_partial: bool,
     start: Nanos,
-    /// The denied keys' meters before the simulated time. A slow limit would deny nothing in two minutes without them.
-    earlier: BTreeMap<u32, Meter>,
+    /// The denied keys' gauges before the simulated time. A slow limit would deny nothing in two minutes without them.
+    earlier: BTreeMap<u32, Gauge>,
 }
 
 impl Sample {
@@ -66,11 +66,11 @@ impl Sample {
         }
 
         let now = Now { wall: check.time.0, ..Now::at(check.time) };
-        let meter = self.earlier.entry(check.key).or_insert_with(|| Meter::full(rule, rule.whole(), now));
-        let level = meter.level(rule, rule.whole(), now);
+        let gauge = self.earlier.entry(check.key).or_insert_with(|| Gauge::full(rule, rule.whole(), now));
+        let level = gauge.level(rule, rule.whole(), now);
         let cost = Amount::tokens(check.cost.into());
         if cost <= level {
-            meter.spend(rule, rule.whole(), now, level, cost);
+            gauge.spend(rule, rule.whole(), now, level, cost);
         }
     }
 
@@ -80,9 +80,9 @@ impl Sample {
         let time = limit.busiest.start.since(WARM_UP);
         let mut warm_up = Vec::new();
         for check in &self.checks {
-            let Some(meter) = self.earlier.remove(&check.key) else { continue };
+            let Some(gauge) = self.earlier.remove(&check.key) else { continue };
             let rule = limit.other_rules.get(&check.key).unwrap_or(&limit.rule);
-            let used = (rule.whole() - meter.level(rule, rule.whole(), now)).ceil().min(COST_MAX);
+            let used = (rule.whole() - gauge.level(rule, rule.whole(), now)).ceil().min(COST_MAX);
             if used > 0 {
                 warm_up.push(LoggedCheck { time, cost: used as u32, ..*check });
             }

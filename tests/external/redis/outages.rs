@@ -63,7 +63,7 @@ async fn change_and_restart(is_cluster: bool) {
     }
 
     let snapshot = daemons[0].directory.path().join("data/spillgate.snapshot");
-    let with_debts = std::fs::read(&snapshot).unwrap();
+    let with_handovers = std::fs::read(&snapshot).unwrap();
     redis.start_again().await;
     all_decide(&daemons, "redis").await;
     assert_left(&daemons[0], [("refund", 50), ("reset", 53)]).await;
@@ -74,7 +74,7 @@ async fn change_and_restart(is_cluster: bool) {
         check(&daemons[0], limit, "reset", 20).await;
     }
     daemons[0].kill().await;
-    std::fs::write(&snapshot, with_debts).unwrap();
+    std::fs::write(&snapshot, with_handovers).unwrap();
     let daemons = [daemons.remove(0).restart().await];
     until("the node is ready", async || daemons[0].ready().await).await;
     all_decide(&daemons, "redis").await;

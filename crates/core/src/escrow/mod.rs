@@ -22,7 +22,7 @@ pub use self::demand::Demand;
 pub use self::search::Search;
 use self::share::{Share, WHOLE, part_of};
 pub(crate) use self::steps::{Step, StepKind, Steps};
-use crate::model::algorithm::{Meter, Span};
+use crate::model::algorithm::{Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
@@ -30,7 +30,7 @@ use crate::model::time::{Nanos, Now};
 /// A share of a key's limit, and the tokens in it. It never holds more than its share of the capacity.
 #[derive(Clone, Debug)]
 pub(crate) struct Slice {
-    meter: Meter,
+    gauge: Gauge,
     share: Share,
     /// The demand for the key at this node.
     pub demand: Demand,
@@ -38,7 +38,7 @@ pub(crate) struct Slice {
 
 impl Slice {
     pub fn full(rule: &Rule, share: Share, now: Now) -> Self {
-        Self { meter: Meter::full(rule, part_of(rule.whole(), share), now), share, demand: Demand::default() }
+        Self { gauge: Gauge::full(rule, part_of(rule.whole(), share), now), share, demand: Demand::default() }
     }
 
     pub const fn share(&self) -> Share {
@@ -53,18 +53,18 @@ impl Slice {
     /// The tokens in the slice. Negative if it is in debt.
     #[inline(always)]
     pub fn level(&self, rule: &Rule, now: Now) -> Amount {
-        self.meter.level(rule, self.capacity(rule), now)
+        self.gauge.level(rule, self.capacity(rule), now)
     }
 
     /// The time until the slice holds `amount`.
     pub fn wait_for(&self, rule: &Rule, now: Now, amount: Amount) -> Nanos {
-        self.meter.wait_for(rule, self.capacity(rule), now, amount)
+        self.gauge.wait_for(rule, self.capacity(rule), now, amount)
     }
 
     /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
     #[inline(always)]
     pub fn spend(&mut self, rule: &Rule, now: Now, level: Amount, amount: Amount) {
-        self.meter.spend(rule, self.capacity(rule), now, level, amount);
+        self.gauge.spend(rule, self.capacity(rule), now, level, amount);
     }
 
     /// Takes `amount`, even if the slice holds less.
@@ -79,26 +79,26 @@ impl Slice {
 
     /// Gives `amount` back, and returns how much of it fits into the slice.
     pub fn give_back(&mut self, rule: &Rule, now: Now, amount: Amount) -> Amount {
-        self.meter.give_back(rule, self.capacity(rule), now, amount)
+        self.gauge.give_back(rule, self.capacity(rule), now, amount)
     }
 
     pub fn set_level(&mut self, rule: &Rule, now: Now, level: Amount) {
-        self.meter.set(rule, self.capacity(rule), now, level);
+        self.gauge.set(rule, self.capacity(rule), now, level);
     }
 
-    /// See [`Meter::roll`].
+    /// See [`Gauge::roll`].
     pub fn roll(&mut self, rule: &Rule, now: Now) {
-        self.meter.roll(rule, now);
+        self.gauge.roll(rule, now);
     }
 
-    /// See [`Meter::move_back`].
+    /// See [`Gauge::move_back`].
     pub fn move_back(&mut self, rule: &Rule, now: Now) {
-        self.meter.move_back(rule, now);
+        self.gauge.move_back(rule, now);
     }
 
-    /// See [`Meter::set_span`].
+    /// See [`Gauge::set_span`].
     pub fn set_span(&mut self, span: Span) {
-        self.meter.set_span(span);
+        self.gauge.set_span(span);
     }
 
     /// Removes `share` and `amount` tokens from the slice, to be sent to a peer as a piece. Returns the number of the
@@ -106,7 +106,7 @@ impl Slice {
     pub fn cut(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) -> u64 {
         debug_assert!(share <= self.share && amount <= part_of(rule.whole(), share));
         self.resize(rule, now, self.share - share, -amount);
-        self.meter.stamp(rule, now)
+        self.gauge.stamp(rule, now)
     }
 
     /// Adds a piece from a peer, which consists of `share` and `amount` tokens. The tokens can't be used before the
@@ -114,11 +114,11 @@ impl Slice {
     pub fn add(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount, stamp: u64) {
         debug_assert!(share <= WHOLE - self.share);
         self.resize(rule, now, self.share + share, amount);
-        self.meter.keep_for(rule, now, stamp, amount.max(Amount::ZERO));
+        self.gauge.keep_for(rule, now, stamp, amount.max(Amount::ZERO));
     }
 
     fn resize(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) {
-        self.meter.resize(rule, self.capacity(rule), part_of(rule.whole(), share), now, amount);
+        self.gauge.resize(rule, self.capacity(rule), part_of(rule.whole(), share), now, amount);
         self.share = share;
     }
 
@@ -126,7 +126,7 @@ impl Slice {
     /// it is.
     pub fn close(&mut self, rule: &Rule, now: Now, part: Share) {
         let level = self.level(rule, now);
-        self.meter.scale(rule, self.capacity(rule), now, |amount| part_of(amount, part));
+        self.gauge.scale(rule, self.capacity(rule), now, |amount| part_of(amount, part));
         self.share = ((u64::from(self.share) * u64::from(part)) / u64::from(WHOLE)) as Share;
         if level < Amount::ZERO {
             self.set_level(rule, now, level);
@@ -140,22 +140,22 @@ impl Slice {
         self.resize(rule, now, before.min(part.into()) as Share, Amount::ZERO);
     }
 
-    /// Replaces the slice with the fraction `share` of `whole`, which is a meter for the whole limit.
-    pub fn divide(&mut self, rule: &Rule, now: Now, share: Share, mut whole: Meter) {
+    /// Replaces the slice with the fraction `share` of `whole`, which is a gauge for the whole limit.
+    pub fn divide(&mut self, rule: &Rule, now: Now, share: Share, mut whole: Gauge) {
         whole.scale(rule, rule.whole(), now, |amount| part_of(amount, share));
-        self.meter = whole;
+        self.gauge = whole;
         self.share = share;
     }
 
     /// Takes over the used tokens of `other`, which is a slice under `rule`. The share stays the same.
     pub fn take_usage(&mut self, mut other: Self, rule: &Rule, now: Now) {
         other.resize(rule, now, self.share, self.capacity(rule) - other.capacity(rule));
-        self.meter = other.meter;
+        self.gauge = other.gauge;
     }
 
     /// Applies another rule. The share and the number of used tokens stay the same.
     pub fn convert(&mut self, from: &Rule, to: &Rule, now: Now) {
         let capacities = (self.capacity(from), self.capacity(to));
-        self.meter.convert((from, to), capacities, now);
+        self.gauge.convert((from, to), capacities, now);
     }
 }

@@ -54,8 +54,8 @@ pub struct SavedParts<'a> {
     lease: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
     unsent: (Cursor, usize),
-    /// How far the table has been searched for debts to a central store.
-    debts: Cursor,
+    /// How far the table has been searched for handovers to a central store.
+    handovers: Cursor,
     /// Whether the part with the members has yet to come.
     lacks_members: bool,
 }
@@ -85,7 +85,7 @@ impl SavedParts<'_> {
                 });
             if !has_more {
                 let next = self.next_leases(now).or_else(|| self.next_unsent(now));
-                return next.or_else(|| self.next_debts(now)).or_else(|| self.next_members(now));
+                return next.or_else(|| self.next_handovers(now)).or_else(|| self.next_members(now));
             }
             if let Some(bytes) = part.with_keys(&self.node.replica) {
                 return Some(bytes);
@@ -126,11 +126,11 @@ impl SavedParts<'_> {
 
     /// Returns the next part with refunds and resets that the central store may lack. These parts follow the unsent
     /// counts.
-    fn next_debts(&mut self, now: Now) -> Option<Vec<u8>> {
+    fn next_handovers(&mut self, now: Now) -> Option<Vec<u8>> {
         let store = self.node.store()?;
-        let debts = std::iter::from_fn(|| store.next_debts(&mut self.debts, self.is_last, now))
-            .find(|debts| !debts.is_empty())?;
-        Some(PartBuilder::new(now.wall).with_debts(&debts))
+        let handovers = std::iter::from_fn(|| store.next_handovers(&mut self.handovers, self.is_last, now))
+            .find(|handovers| !handovers.is_empty())?;
+        Some(PartBuilder::new(now.wall).with_handovers(&handovers))
     }
 
     /// Returns the part with the names of the members, which is the last part.
@@ -195,7 +195,7 @@ impl Node {
             is_last: false,
             lease: None,
             unsent: (cursor, 0),
-            debts: cursor,
+            handovers: cursor,
             lacks_members,
         }
     }
@@ -216,10 +216,10 @@ impl Node {
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
         let (part, leases, unsent) = saved::decode_all(bytes)?;
         if let Some(store) = self.store() {
-            for (rule, debt) in part.debts() {
+            for (rule, handover) in part.handovers() {
                 let rule = part.rule(rule, &self.table().catalog());
                 if let Some(rule) = rule {
-                    store.inherit(&rule, &debt, now);
+                    store.inherit(&rule, &handover, now);
                 }
             }
         }

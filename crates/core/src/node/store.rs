@@ -12,7 +12,7 @@ use crate::model::limit::Rule;
 use crate::model::time::Now;
 use crate::requests::StoreResponse;
 use crate::store::{
-    Changes, Connection, Debt, Decider, Episode, Heartbeat, Load, Presences, Scan, Settlement, Status, StoreOp,
+    Changes, Connection, Decider, Episode, Handover, Heartbeat, Load, Presences, Scan, Settlement, Status, StoreOp,
     StoreQuery, StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
@@ -342,21 +342,26 @@ impl Store<'_> {
     ///
     /// While the store responds, only the last snapshot of a process has them. Until then, the process may still sync
     /// them itself under the same receipt.
-    pub(super) fn next_debts(&self, cursor: &mut Cursor, is_last: bool, now: Now) -> Option<Vec<(Arc<Rule>, Debt)>> {
+    pub(super) fn next_handovers(
+        &self,
+        cursor: &mut Cursor,
+        is_last: bool,
+        now: Now,
+    ) -> Option<Vec<(Arc<Rule>, Handover)>> {
         let connection = self.connection.lock();
-        if !connection.keeps_debts(is_last) {
+        if !connection.keeps_handovers(is_last) {
             return None;
         }
         let episode = connection.episode();
         drop(connection);
-        self.node.limiter.search_debts(cursor, &self.node.replica().to_string(), &episode, now)
+        self.node.limiter.search_handovers(cursor, &self.node.replica().to_string(), &episode, now)
     }
 
     /// Takes over refunds and resets that an earlier process could not sync to the store. They are dropped unless the
     /// store decides.
-    pub(super) fn inherit(&self, rule: &Arc<Rule>, debt: &Debt, now: Now) {
+    pub(super) fn inherit(&self, rule: &Arc<Rule>, handover: &Handover, now: Now) {
         if self.node.limiter.store_decides() {
-            self.node.limiter.inherit_debt(rule, debt, &self.episode(), now);
+            self.node.limiter.inherit_handover(rule, handover, &self.episode(), now);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::MutexGuard;
 
 use super::Limiter;
-use super::check::{Attempt, Plan, Request, count, plan, reserved};
+use super::check::{Attempt, Draft, Request, count, draft, reserved};
 use super::response::Outcome;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, Reason, validate};
@@ -14,22 +14,22 @@ use crate::model::limit::Origin;
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, EntryIndex, Shard, ShardIndex};
 
-/// The planned outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
+/// The drafted outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
 #[derive(Clone, Copy, Debug)]
-enum Planned {
+enum Drafted {
     /// The check needs no entry. The fields are the decision, the limit's tally, and whether the rule is enforced.
     Decided(Decision, u16, bool),
     /// The check has an entry. `enforced` says whether a denial of this check denies the batch. `has_other_rule` says
-    /// whether the check was planned on a copy of the entry, because the entry has another rule than the check.
+    /// whether the check was drafted on a copy of the entry, because the entry has another rule than the check.
     /// `awaits_peers` says whether the check is denied only until tokens come from peers.
-    Entry { plan: Plan, enforced: bool, has_other_rule: bool, awaits_peers: bool },
+    Entry { draft: Draft, enforced: bool, has_other_rule: bool, awaits_peers: bool },
 }
 
-impl Planned {
+impl Drafted {
     const fn is_allowed(&self) -> bool {
         match self {
             Self::Decided(decision, ..) => decision.allowed,
-            Self::Entry { plan, enforced, .. } => plan.result.is_ok() || !*enforced,
+            Self::Entry { draft, enforced, .. } => draft.result.is_ok() || !*enforced,
         }
     }
 
@@ -132,38 +132,38 @@ impl Limiter {
         let mut shards: Vec<MutexGuard<'_, Shard>> = indices.iter().filter_map(|p| self.table.lock_shard(*p)).collect();
         let shard_of = |id: KeyId| indices.binary_search(&self.table.shard_of(id)).unwrap_or_default();
         let mut wanted = BTreeMap::new();
-        let mut planned = Vec::with_capacity(requests.len());
+        let mut drafted = Vec::with_capacity(requests.len());
         for (i, request) in requests.iter().enumerate() {
             let earlier = wanted.entry(request.id).or_insert(0);
-            planned.push(self.plan_one(&mut shards[shard_of(request.id)], request, earlier).map_err(|e| (i, e))?);
+            drafted.push(self.draft_one(&mut shards[shard_of(request.id)], request, earlier).map_err(|e| (i, e))?);
         }
-        let is_granted = !is_trial && planned.iter().all(Planned::is_allowed);
-        let is_ruled_out = planned.iter().any(Planned::is_ruled_out);
-        let finish = |(i, (request, planned)): (usize, (&Request<'_>, _))| {
+        let is_granted = !is_trial && drafted.iter().all(Drafted::is_allowed);
+        let is_ruled_out = drafted.iter().any(Drafted::is_ruled_out);
+        let finish = |(i, (request, drafted)): (usize, (&Request<'_>, _))| {
             let shard = &mut shards[shard_of(request.id)];
-            self.finish_one(shard, request, planned, is_granted, is_ruled_out).map_err(|e| (i, e))
+            self.finish_one(shard, request, drafted, is_granted, is_ruled_out).map_err(|e| (i, e))
         };
-        requests.iter().zip(planned).enumerate().map(finish).collect()
+        requests.iter().zip(drafted).enumerate().map(finish).collect()
     }
 
     /// Plans a check. `earlier` is the number of tokens that the batch's earlier checks take from the same key.
-    fn plan_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Planned, CheckError> {
+    fn draft_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Drafted, CheckError> {
         let Request { check, now, .. } = *request;
         if request.usable_entry(shard).is_none()
             && let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)?
         {
-            return Ok(Planned::Decided(decision, tally, enforced));
+            return Ok(Drafted::Decided(decision, tally, enforced));
         }
         let (index, copy) = self.locate_or_copy(shard, request)?;
         let (entry, queued) = shard.at_with_queued(index, now);
         let entry = copy.as_ref().unwrap_or(entry);
-        let plan = plan(entry, queued, index, request, if check.cost > 0 { *earlier } else { 0 })?;
-        if plan.result.is_ok() || plan.counts_denial {
+        let draft = draft(entry, queued, index, request, if check.cost > 0 { *earlier } else { 0 })?;
+        if draft.result.is_ok() || draft.counts_denial {
             *earlier += check.cost;
         }
 
-        let awaits_peers = plan.result.is_err_and(Reason::awaits_peers) && !self.skips_wait(entry, request, plan);
-        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some(), awaits_peers })
+        let awaits_peers = draft.result.is_err_and(Reason::awaits_peers) && !self.skips_wait(entry, request, draft);
+        Ok(Drafted::Entry { draft, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some(), awaits_peers })
     }
 
     /// Finds the entry for a check whose batch may yet be denied.
@@ -187,40 +187,44 @@ impl Limiter {
         Ok((self.locate(shard, id, limit, key, now)?, None))
     }
 
-    /// Carries out a planned check. In a denied batch, a check that could have been granted takes no tokens, and its
+    /// Carries out a drafted check. In a denied batch, a check that could have been granted takes no tokens, and its
     /// decision has no reason.
     fn finish_one(
         &self,
         shard: &mut Shard,
         request: &Request<'_>,
-        planned: Planned,
+        drafted: Drafted,
         is_granted: bool,
         is_ruled_out: bool,
     ) -> Result<Decision, CheckError> {
         let Request { check, id, now, attempt, summary, .. } = *request;
-        let (decision, tally, enforced) = match planned {
-            Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
-            Planned::Entry { mut plan, enforced, has_other_rule, awaits_peers } => {
+        let (decision, tally, enforced) = match drafted {
+            Drafted::Decided(decision, tally, enforced) => (decision, tally, enforced),
+            Drafted::Entry { mut draft, enforced, has_other_rule, awaits_peers } => {
                 // If another check denies the batch, nobody waits for the peers. So they have not failed to respond.
-                if is_ruled_out && awaits_peers && plan.result == Err(Reason::Unconfirmed) {
-                    plan.result = Ok(Amount::ZERO);
+                if is_ruled_out && awaits_peers && draft.result == Err(Reason::Unconfirmed) {
+                    draft.result = Ok(Amount::ZERO);
                 }
 
-                let takes_nothing = plan.result.is_err() && !plan.counts_denial;
+                let takes_nothing = draft.result.is_err() && !draft.counts_denial;
                 let must_keep_rule = has_other_rule && is_ruled_out;
                 let carries_out_denial = takes_nothing && !must_keep_rule;
                 if is_granted || carries_out_denial {
                     // Look the entry up again, because other checks of the batch may have changed its index or its
-                    // rule since it was planned.
+                    // rule since it was drafted.
                     let index = self.locate(shard, id, check.limit, check.key, now)?;
                     let levels = shard.at(index, now).levels(now);
-                    let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
-                    return Ok(self.carry_out(shard, request, Plan { index, levels, result, ..plan }));
+                    let result = draft.result.map(|paid| (paid - Amount::tokens(draft.earlier)).max(Amount::ZERO));
+                    return Ok(self.carry_out(shard, request, Draft { index, levels, result, ..draft }));
                 }
                 let (index, copy) = self.locate_or_copy(shard, request)?;
                 let entry = shard.at(index, now);
-                let outcome =
-                    Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err(), has_tokens: false };
+                let outcome = Outcome {
+                    cost: check.cost,
+                    reserved: draft.reserved,
+                    reason: draft.result.err(),
+                    has_tokens: false,
+                };
                 let shown = copy.as_ref().unwrap_or(entry);
                 let decision = self.decided(shown, shown.levels(now), outcome, now, summary);
                 entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);

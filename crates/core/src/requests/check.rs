@@ -71,7 +71,7 @@ impl Request<'_> {
 
 /// A decision that has not been carried out.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct Draft {
     /// The index of the key's entry.
     pub index: EntryIndex,
     pub levels: Levels,
@@ -121,8 +121,8 @@ impl Limiter {
             },
         };
         let (entry, queued) = shard.at_with_queued(index, now);
-        let plan = plan(entry, queued, index, &request, 0)?;
-        Ok(self.carry_out(shard, &request, plan))
+        let draft = draft(entry, queued, index, &request, 0)?;
+        Ok(self.carry_out(shard, &request, draft))
     }
 
     /// Like [`Shard::locate`]. If a change to a smaller rule leaves this node's slice in debt, asks the peers for
@@ -243,19 +243,19 @@ impl Limiter {
         Some(decision)
     }
 
-    /// Carries out a planned decision, and adds it to the limit's statistics.
+    /// Carries out a drafted decision, and adds it to the limit's statistics.
     ///
     /// A granted request takes its tokens. A search at the peers is requested if the request lacks tokens that they may
     /// have, or if the slice is about to run out.
     #[inline(always)]
-    pub(super) fn carry_out(&self, shard: &mut Shard, request: &Request<'_>, plan: Plan) -> Decision {
+    pub(super) fn carry_out(&self, shard: &mut Shard, request: &Request<'_>, draft: Draft) -> Decision {
         let Request { check, now, attempt, summary, .. } = *request;
-        let Plan { index, mut levels, reserved, .. } = plan;
+        let Draft { index, mut levels, reserved, .. } = draft;
         let cost = check.cost;
-        let reason = plan.result.err();
+        let reason = draft.result.err();
         let before = levels;
 
-        let paid = plan.result.ok().or(plan.counts_denial.then_some(Amount::tokens(cost)));
+        let paid = draft.result.ok().or(draft.counts_denial.then_some(Amount::tokens(cost)));
         if cost > 0
             && let Some(paid) = paid
         {
@@ -277,15 +277,15 @@ impl Limiter {
 
         let is_grant = reason.is_none() && cost > 0;
         let delay = if is_grant { delay(entry, before, summary) } else { Nanos::ZERO };
-        let needs_search = reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0;
+        let needs_search = reason.is_some_and(Reason::awaits_peers) && draft.ahead == 0;
         if needs_search && summary.may_grant() && !summary.is_closed {
-            self.request_search(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved), now.at);
+            self.request_search(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved), now.at);
             let backlog =
                 policy::backlog_to_ask_for(&entry.rule, Amount::tokens(backlog), summary.members, summary.trip());
             entry.search_mut().set_backlog(backlog);
         } else if is_grant && summary.members > 1 && entry.rule.is_sliced() {
             if attempt != Attempt::First {
-                end_need(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved));
+                end_need(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved));
             }
             if should_prefetch(entry, levels.own, delay, summary, now) {
                 self.request_search(entry, Amount::ZERO, now.at);
@@ -293,7 +293,7 @@ impl Limiter {
         }
 
         let decision = match reason {
-            Some(reason) => self.deny(entry, request, Plan { levels, ..plan }, reason),
+            Some(reason) => self.deny(entry, request, Draft { levels, ..draft }, reason),
             None => {
                 let outcome = Outcome { cost, reserved, reason, has_tokens: false };
                 Decision { delay, ..self.decided(entry, levels, outcome, now, summary) }
@@ -314,13 +314,13 @@ impl Limiter {
 /// Decides a request for `entry`, which is at `index`, without taking any tokens. `earlier` is the tokens that earlier
 /// checks of the same batch want of this key.
 #[inline(always)]
-pub(super) fn plan(
+pub(super) fn draft(
     entry: &Entry,
     queued: &QueuedTokens,
     index: EntryIndex,
     request: &Request<'_>,
     earlier: u64,
-) -> Result<Plan, CheckError> {
+) -> Result<Draft, CheckError> {
     let Request { check, now, summary, .. } = *request;
     let reserved = reserved(&entry.rule, check.priority)?;
     let levels = entry.levels(now);
@@ -339,7 +339,7 @@ pub(super) fn plan(
         result
     };
     let counts_denial = result.is_err() && entry.rule.counts_all();
-    Ok(Plan { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
+    Ok(Draft { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
 }
 
 /// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left `own` tokens in the slice.

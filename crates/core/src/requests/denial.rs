@@ -1,7 +1,7 @@
 //! Tells the denials that a key's counts justify from those that are due to the cluster.
 
 use super::Limiter;
-use super::check::{Attempt, Plan, Request};
+use super::check::{Attempt, Draft, Request};
 use super::decide::needed_level;
 use super::response::{Outcome, refilled_in};
 use super::throttle;
@@ -17,21 +17,21 @@ use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Shard};
 
 impl Limiter {
-    /// Makes the decision for a request that its `plan` denies for that `reason`.
+    /// Makes the decision for a request that its `draft` denies for that `reason`.
     #[inline(never)]
-    pub(super) fn deny(&self, entry: &mut Entry, request: &Request<'_>, plan: Plan, mut reason: Reason) -> Decision {
+    pub(super) fn deny(&self, entry: &mut Entry, request: &Request<'_>, draft: Draft, mut reason: Reason) -> Decision {
         let Request { check, now, summary, .. } = *request;
-        let cost = check.cost + plan.earlier;
-        let before = plan.ahead.saturating_add(plan.claimed);
-        let all = before.saturating_add(cost + plan.reserved);
+        let cost = check.cost + draft.earlier;
+        let before = draft.ahead.saturating_add(draft.claimed);
+        let all = before.saturating_add(cost + draft.reserved);
         let is_shared = self.clustered && entry.rule.is_sliced();
-        let has_tokens = self.has_tokens(entry, request, plan);
-        if self.skips_wait(entry, request, plan) {
+        let has_tokens = self.has_tokens(entry, request, draft);
+        if self.skips_wait(entry, request, draft) {
             reason = Reason::OverLimit;
         }
 
-        let outcome = Outcome { cost, reserved: plan.reserved, reason: Some(reason), has_tokens };
-        let mut decision = Decision { cost: check.cost, ..self.decided(entry, plan.levels, outcome, now, summary) };
+        let outcome = Outcome { cost, reserved: draft.reserved, reason: Some(reason), has_tokens };
+        let mut decision = Decision { cost: check.cost, ..self.decided(entry, draft.levels, outcome, now, summary) };
         // A window forgets its debt. So a flood that waited would pass through the timeouts again in each window.
         let is_flooded_window =
             entry.rule.algorithm().windowed() && entry.search().central().is_some_and(|key| key.is_flooded(now.at));
@@ -42,13 +42,13 @@ impl Limiter {
             return decision;
         }
 
-        decision.remaining = decision.remaining.saturating_sub(plan.claimed);
+        decision.remaining = decision.remaining.saturating_sub(draft.claimed);
         if before > 0 && !decision.allowed {
             decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
         }
-        let meets_no_queue = plan.ahead == 0 && request.ahead.is_none();
+        let meets_no_queue = draft.ahead == 0 && request.ahead.is_none();
         if meets_no_queue && check.cost > 0 {
-            throttle::note_denial(entry, &mut decision, Amount::tokens(cost + plan.reserved), summary, now);
+            throttle::note_denial(entry, &mut decision, Amount::tokens(cost + draft.reserved), summary, now);
             if is_shared && !decision.allowed {
                 decision.retry_after = decision.retry_after.plus(distance_margin(entry, summary, now));
             }
@@ -57,19 +57,19 @@ impl Limiter {
     }
 
     /// Whether the cluster has the tokens for a request, and for those that wait before it.
-    fn has_tokens(&self, entry: &Entry, request: &Request<'_>, plan: Plan) -> bool {
-        let before = plan.ahead.saturating_add(plan.claimed);
-        let all = before.saturating_add(request.check.cost + plan.earlier + plan.reserved);
-        self.clustered && entry.rule.is_sliced() && plan.levels.total.covers(needed_level(&entry.rule, all))
+    fn has_tokens(&self, entry: &Entry, request: &Request<'_>, draft: Draft) -> bool {
+        let before = draft.ahead.saturating_add(draft.claimed);
+        let all = before.saturating_add(request.check.cost + draft.earlier + draft.reserved);
+        self.clustered && entry.rule.is_sliced() && draft.levels.total.covers(needed_level(&entry.rule, all))
     }
 
     /// Whether a request that lacks tokens is denied as over the limit, and does not wait for the peers.
     ///
     /// Near peers soon show whether the level is too low. But a flood that waited for far ones would run into its
     /// callers' timeouts, and pass.
-    pub(super) fn skips_wait(&self, entry: &Entry, request: &Request<'_>, plan: Plan) -> bool {
-        let would_wait = plan.result == Err(Reason::Unconfirmed) && request.attempt == Attempt::First;
-        would_wait && request.summary.has_far_member() && !self.has_tokens(entry, request, plan)
+    pub(super) fn skips_wait(&self, entry: &Entry, request: &Request<'_>, draft: Draft) -> bool {
+        let would_wait = draft.result == Err(Reason::Unconfirmed) && request.attempt == Attempt::First;
+        would_wait && request.summary.has_far_member() && !self.has_tokens(entry, request, draft)
     }
 
     /// Notes a final denial under the key `id`, and returns whether one central limiter would surely have denied the

@@ -20,7 +20,7 @@
 //! | server | A number that stands for the store between two possible losses of writes. See [`Episode::server`]. |
 //! | receipt | A sum of one node's changes to a key that both sides keep, to detect lost writes. See [`Receipt`]. |
 //! | import | An administrator's request that raises a metered key's usage to a given number. |
-//! | debt | Refunds and resets that a stopping process still owes the store. See [`Debt`]. |
+//! | handover | Refunds and resets that a stopping process still owes the store. See [`Handover`]. |
 //!
 //! [`crate::node::Store`] has the calls. `account` has the state of one key, and `connection` that of the whole node.
 //!
@@ -42,10 +42,10 @@ pub(crate) use self::connection::{Connection, Scan, Surroundings};
 pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreLapse, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
-pub use crate::cluster::wire::debt::Debt;
+pub use crate::cluster::wire::handover::Handover;
 use crate::crdt::Counted;
 use crate::crdt::lease_state::LeaseId;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::decision::{Check, Decision, LimitRef, Reason};
 use crate::model::key::KeyId;
 use crate::model::limit::{Origin, Period, Rule};
@@ -279,7 +279,7 @@ pub struct StoreQuery {
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
     /// If the receipt is that of an earlier process of this node, what that process has left to sync.
-    pub inherited: Option<Debt>,
+    pub inherited: Option<Handover>,
     /// The id of the account that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,
     /// The episode in which the query was made.
@@ -291,7 +291,7 @@ impl StoreQuery {
     pub(crate) fn of_unused_key(key: KeyId, rule: Arc<Rule>, op: StoreOp, episode: Episode, now: Now) -> Self {
         Self {
             key,
-            known: StoreUsage::of(&Meter::full(&rule, rule.whole(), now), &rule, now),
+            known: StoreUsage::of(&Gauge::full(&rule, rule.whole(), now), &rule, now),
             rule,
             op,
             cost: 0,

@@ -6,7 +6,7 @@
 use bincode::{Decode, Encode};
 
 use super::StoreLapse;
-use crate::model::algorithm::{CLOCK_TOLERANCE, Meter, Span};
+use crate::model::algorithm::{CLOCK_TOLERANCE, Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now};
@@ -48,48 +48,48 @@ impl SharedUsage {
         self.rate == rate_of(rule)
     }
 
-    /// The meter of the whole limit under `rule`.
-    pub(crate) fn meter(&self, rule: &Rule, now: Now) -> Meter {
+    /// The gauge of the whole limit under `rule`.
+    pub(crate) fn gauge(&self, rule: &Rule, now: Now) -> Gauge {
         let whole = rule.whole();
         let may_lapse = !self.has_rate_of(rule) || !rule.algorithm().windowed();
         if may_lapse && self.full_at <= now.wall {
-            return Meter::full(rule, whole, now);
+            return Gauge::full(rule, whole, now);
         }
 
         let then = Now { at: Instant::after_start(Nanos::ZERO), wall: self.wall.min(now.wall) };
         let parts = self.used.iter().copied().map(Amount::from_millionths);
         let used: Amount = parts.clone().sum();
-        let mut meter = Meter::full(rule, whole, then);
+        let mut gauge = Gauge::full(rule, whole, then);
         if self.window_left > 0 {
-            meter.set_span(Span::ending_in(self.window_left, then));
+            gauge.set_span(Span::ending_in(self.window_left, then));
         } else if used > Amount::SLACK {
-            meter.set_span(Span::default().begun(rule, then));
+            gauge.set_span(Span::default().begun(rule, then));
         }
-        if matches!(meter, Meter::Sliding(_)) {
-            for (number, used) in (0..=meter.uses().0).rev().zip(parts) {
-                if let Some(part) = meter.used_in(number) {
+        if matches!(gauge, Gauge::Sliding(_)) {
+            for (number, used) in (0..=gauge.uses().0).rev().zip(parts) {
+                if let Some(part) = gauge.used_in(number) {
                     *part = used;
                 }
             }
         } else {
-            meter.set(rule, whole, then, whole - used);
+            gauge.set(rule, whole, then, whole - used);
         }
 
         if rule.algorithm().windowed() {
-            meter.roll(rule, now);
-            return meter;
+            gauge.roll(rule, now);
+            return gauge;
         }
 
         // a bucket runs on the node's own clock, which began after `then`
-        let mut level = meter.level(rule, whole, Now { at: then.at.plus(Nanos(now.wall - then.wall)), ..now });
+        let mut level = gauge.level(rule, whole, Now { at: then.at.plus(Nanos(now.wall - then.wall)), ..now });
         if !self.has_rate_of(rule) {
             let left = (self.full_at - now.wall) as f64 / (self.full_at - then.wall) as f64;
             level = level.max(whole - Amount::from_millionths((used.millionths() as f64 * left) as i64));
         } else if self.lapses_in(now) == Some(Nanos::ZERO) {
             level = level.max(whole - rule.fill().refilled(whole, self.full_in(now)));
         }
-        meter.set(rule, whole, now, level);
-        meter
+        gauge.set(rule, whole, now, level);
+        gauge
     }
 
     /// The time until all tokens are back.
@@ -103,10 +103,10 @@ impl SharedUsage {
         (self.window_left > 0).then(|| at.since(Nanos(now.wall)))
     }
 
-    /// The lapse of a bucket that has this `meter` now. It gets one if a lower rate has left it in debt.
-    pub(crate) fn lapse(&self, meter: &Meter, rule: &Rule, now: Now) -> StoreLapse {
+    /// The lapse of a bucket that has this `gauge` now. It gets one if a lower rate has left it in debt.
+    pub(crate) fn lapse(&self, gauge: &Gauge, rule: &Rule, now: Now) -> StoreLapse {
         let whole = rule.whole();
-        let missing = whole - meter.level(rule, whole, now);
+        let missing = whole - gauge.level(rule, whole, now);
         let full_in = self.full_in(now);
 
         let earlier = self.lapses_in(now).filter(|after| *after > Nanos::ZERO && self.has_rate_of(rule));
@@ -115,15 +115,15 @@ impl SharedUsage {
         StoreLapse { after: earlier.unwrap_or(full_in), tokens }
     }
 
-    /// Takes the state of `meter`, which is full in that time. A bucket may have a lapse before, after `lapses_in`.
-    pub(crate) fn set(&mut self, mut meter: Meter, rule: &Rule, full_in: Nanos, lapses_in: Nanos, now: Now) {
+    /// Takes the state of `gauge`, which is full in that time. A bucket may have a lapse before, after `lapses_in`.
+    pub(crate) fn set(&mut self, mut gauge: Gauge, rule: &Rule, full_in: Nanos, lapses_in: Nanos, now: Now) {
         let whole = rule.whole();
-        meter.roll(rule, now);
-        let total = [whole - meter.level(rule, whole, now)];
-        let parts = if matches!(meter, Meter::Sliding(_)) { meter.uses().1 } else { &total };
+        gauge.roll(rule, now);
+        let total = [whole - gauge.level(rule, whole, now)];
+        let parts = if matches!(gauge, Gauge::Sliding(_)) { gauge.uses().1 } else { &total };
         self.used = parts.iter().map(|used| used.millionths().max(0)).collect();
         self.wall = now.wall;
-        self.window_left = meter.span_left(now).max(lapses_in).as_millis_ceil();
+        self.window_left = gauge.span_left(now).max(lapses_in).as_millis_ceil();
         self.rate = rate_of(rule);
         self.full_at = now.wall.saturating_add(full_in.0);
         self.kept_until = self.kept_until.max(self.full_at).max(now.wall.saturating_add(rule.window_at(now.wall).0));

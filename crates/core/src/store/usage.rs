@@ -1,6 +1,6 @@
-//! The usage of a key in the terms of a central store, and its conversion from and to a meter.
+//! The usage of a key in the terms of a central store, and its conversion from and to a gauge.
 
-use crate::model::algorithm::{Meter, Span};
+use crate::model::algorithm::{Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::{Algorithm, Rule};
 use crate::model::time::{Nanos, Now};
@@ -40,20 +40,20 @@ pub struct StoreLapse {
 }
 
 impl StoreUsage {
-    /// The usage in a meter of the whole limit.
-    pub(crate) fn of(meter: &Meter, rule: &Rule, now: Now) -> Self {
-        let missing = (rule.whole() - meter.level(rule, rule.whole(), now)).max(Amount::ZERO);
-        match meter {
-            Meter::Bucket(_) => Self::Bucket(missing.as_f64()),
-            Meter::Fixed(_) => Self::Window { number: meter.stamp(rule, now), current: missing.ceil() },
-            Meter::Expiring(_) => {
-                let number = meter.span().map_or(0, |span| span.left(now).as_millis_ceil());
+    /// The usage in a gauge of the whole limit.
+    pub(crate) fn of(gauge: &Gauge, rule: &Rule, now: Now) -> Self {
+        let missing = (rule.whole() - gauge.level(rule, rule.whole(), now)).max(Amount::ZERO);
+        match gauge {
+            Gauge::Bucket(_) => Self::Bucket(missing.as_f64()),
+            Gauge::Fixed(_) => Self::Window { number: gauge.stamp(rule, now), current: missing.ceil() },
+            Gauge::Expiring(_) => {
+                let number = gauge.span().map_or(0, |span| span.left(now).as_millis_ceil());
                 Self::Window { number, current: missing.ceil() }
             }
-            Meter::Sliding(_) => {
-                let mut meter = meter.clone();
-                meter.roll(rule, now);
-                let (number, uses) = meter.uses();
+            Gauge::Sliding(_) => {
+                let mut gauge = gauge.clone();
+                gauge.roll(rule, now);
+                let (number, uses) = gauge.uses();
                 let parts = std::array::from_fn(|ago| uses.get(ago).map_or(0, |used| used.ceil()));
                 // a part is negative while a refund is ahead of its grant
                 let excess = parts.iter().sum::<u64>().saturating_sub(missing.ceil());
@@ -62,29 +62,29 @@ impl StoreUsage {
         }
     }
 
-    /// The meter of the whole limit that has this usage at `now`.
-    pub(crate) fn meter(self, rule: &Rule, now: Now) -> Meter {
-        let mut meter = Meter::full(rule, rule.whole(), now);
+    /// The gauge of the whole limit that has this usage at `now`.
+    pub(crate) fn gauge(self, rule: &Rule, now: Now) -> Gauge {
+        let mut gauge = Gauge::full(rule, rule.whole(), now);
         let used = match self {
             Self::Bucket(tokens) => Amount::from_f64(tokens),
             Self::Window { number, current } => {
                 if rule.algorithm() == Algorithm::ExpiringCounter && number > 0 {
-                    meter.set_span(Span::ending_in(number, now));
+                    gauge.set_span(Span::ending_in(number, now));
                 }
                 Amount::tokens(current)
             }
             Self::Sliding { number, parts } => {
-                let present = meter.uses().0;
+                let present = gauge.uses().0;
                 for (ago, tokens) in (0..).zip(parts) {
-                    if let Some(used) = meter.used_in(number.saturating_sub(ago).min(present)) {
+                    if let Some(used) = gauge.used_in(number.saturating_sub(ago).min(present)) {
                         *used += Amount::tokens(tokens);
                     }
                 }
-                return meter;
+                return gauge;
             }
         };
-        meter.set(rule, rule.whole(), now, rule.whole() - used);
-        meter
+        gauge.set(rule, rule.whole(), now, rule.whole() - used);
+        gauge
     }
 
     /// The usage without the newest `tokens`. A negative number adds tokens.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::shared_usage::SharedUsage;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::limit::{Origin, PARKED_FOR, PARKED_MAX, Rule, WireRule, describe};
 use crate::model::time::{Nanos, Now};
@@ -79,9 +79,9 @@ impl Windows {
             usage.reset_at = left.reset_at;
             usage.kept_until = left.kept_until;
         } else {
-            let mut meter = left.meter(&before, now);
-            meter.convert((&before, rule), (before.whole(), rule.whole()), now);
-            usage.set_within(meter, rule, left.full_in(now).min(rule.window()), now);
+            let mut gauge = left.gauge(&before, now);
+            gauge.convert((&before, rule), (before.whole(), rule.whole()), now);
+            usage.set_within(gauge, rule, left.full_in(now).min(rule.window()), now);
         }
 
         if parked.len() < PARKED_MAX {
@@ -95,9 +95,9 @@ impl Windows {
     pub fn count(&mut self, amount: Amount, now: Now) -> u64 {
         self.parked.retain(|parked| now.wall < parked.until);
         for Parked { rule, usage, .. } in &mut self.parked {
-            let mut meter = usage.meter(rule, now);
-            meter.count(rule, rule.whole(), now, amount);
-            usage.set_within(meter, rule, usage.full_in(now).max(rule.window()), now);
+            let mut gauge = usage.gauge(rule, now);
+            gauge.count(rule, rule.whole(), now, amount);
+            usage.set_within(gauge, rule, usage.full_in(now).max(rule.window()), now);
         }
         self.parked.iter().map(|parked| parked.usage.kept_until).max().unwrap_or(0)
     }
@@ -108,10 +108,10 @@ impl Windows {
 }
 
 impl SharedUsage {
-    /// Takes the state of `meter`, which has tokens of another window. A bucket is full within `longest`.
-    fn set_within(&mut self, meter: Meter, rule: &Rule, longest: Nanos, now: Now) {
-        let own = meter.wait_for(rule, rule.whole(), now, rule.whole()).max(meter.span_left(now));
+    /// Takes the state of `gauge`, which has tokens of another window. A bucket is full within `longest`.
+    fn set_within(&mut self, gauge: Gauge, rule: &Rule, longest: Nanos, now: Now) {
+        let own = gauge.wait_for(rule, rule.whole(), now, rule.whole()).max(gauge.span_left(now));
         let is_in_debt = !rule.algorithm().windowed() && own > rule.window();
-        self.set(meter, rule, if is_in_debt { own.min(longest) } else { own }, Nanos::ZERO, now);
+        self.set(gauge, rule, if is_in_debt { own.min(longest) } else { own }, Nanos::ZERO, now);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{EntryIndex, Flag, Shard};
 use crate::cluster::clock::Jump;
-use crate::model::algorithm::{CLOCK_TOLERANCE, Meter};
+use crate::model::algorithm::{CLOCK_TOLERANCE, Gauge};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{self, Rule};
@@ -25,7 +25,7 @@ const DISTRUSTED_FOR: Nanos = Nanos::from_secs(86_400);
 #[derive(Debug)]
 struct Period {
     rule: Arc<Rule>,
-    level: Meter,
+    level: Gauge,
     /// How much of the usage in the key's entry is already included in `level`. `catch_up` adds only the rest.
     included: Amount,
     /// When the period would have ended without the jump.
@@ -108,7 +108,7 @@ impl Shard {
             && entry.metered().edit_periods(now, |periods, running| periods.move_rows(running, is_future, now))
         {
             entry.metered().follow_carried(used, now);
-            self.rename(index);
+            self.announce_name(index);
             self.note_unsaved(index);
         }
     }
@@ -120,7 +120,7 @@ impl Shard {
     /// are not added twice if the clock returns.
     ///
     /// Nothing is kept for a full key, for a concurrency limit, or if periods are kept for `entries_max` keys already.
-    pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, before: Now, after: Now) {
+    pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Gauge, before: Now, after: Now) {
         let whole = rule.whole();
         let is_left = level.is_current(rule, before) && !level.is_current(rule, after);
         let until = after.at.plus(level.wait_for(rule, whole, before, whole));
@@ -181,7 +181,7 @@ impl Shard {
         for (key, wrong) in std::mem::take(&mut self.left_periods.wrong) {
             let Some(index) = self.index_of(key) else { continue };
             if self.at(index, now).metered().follow_return(wrong, now) {
-                self.rename(index);
+                self.announce_name(index);
             }
             self.note_unsaved(index);
         }

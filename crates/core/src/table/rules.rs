@@ -127,7 +127,7 @@ impl Shard {
             let entry = &mut self.entries[index];
             let named_at = now.wall.max(entry.named_at().saturating_add(1));
             entry.metered().set_named_at(named_at);
-            self.rename(index);
+            self.announce_name(index);
         }
         self.note_changed(index);
         self.note_latest(index);
@@ -160,8 +160,8 @@ impl Shard {
     }
 
     /// Queues a metered key for the next report, which then tells the peers its text, plan and moves.
-    pub(super) fn rename(&mut self, index: EntryIndex) {
-        self.entries[index].metered().rename();
+    pub(super) fn announce_name(&mut self, index: EntryIndex) {
+        self.entries[index].metered().announce_name();
         self.dirty.add(self.entries[index].key, Urgency::Urgent);
     }
 
@@ -186,7 +186,7 @@ impl Shard {
                 entry.text = Some(key.into());
                 entry.flags.set(Flag::Stale, true);
                 if entry.is_billed() && self.clustered {
-                    self.rename(index);
+                    self.announce_name(index);
                 }
                 self.note_changed(index);
             }
@@ -358,7 +358,7 @@ impl Shard {
             }
             if entry.text.replace(key.into()).is_none() {
                 if entry.is_billed() && self.clustered {
-                    self.rename(index);
+                    self.announce_name(index);
                 }
                 self.note_changed(index);
             }
@@ -419,7 +419,7 @@ impl Shard {
         self.metered().gather_rows(index, now);
         self.metered().leave_ended_row(index, now);
         self.metered().apply_top_up(index, now);
-        if self.entries[index].flags.has(Flag::Renamed) {
+        if self.entries[index].flags.has(Flag::NameDue) {
             self.dirty.add(self.entries[index].key, Urgency::Urgent);
         }
         index

@@ -8,7 +8,7 @@ use super::{Entry, Shard, ShardIndex, Table};
 use crate::crdt::Runs;
 use crate::escrow::policy::return_after;
 use crate::escrow::share::Share;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
 
@@ -201,7 +201,7 @@ impl Shard {
 /// The time until [`Entry::is_full`], if nothing is taken.
 fn full_in(entry: &Entry, now: Now) -> Nanos {
     let whole = entry.rule.whole();
-    let level_in = |meter: &Meter| meter.wait_for(&entry.rule, whole, now, whole - Amount::SLACK);
+    let level_in = |gauge: &Gauge| gauge.wait_for(&entry.rule, whole, now, whole - Amount::SLACK);
     let own_in = entry.wait_for(entry.capacity() - Amount::SLACK, now);
     let whole_in = level_in(entry.known()).max(level_in(entry.level()));
     own_in.max(whole_in).max(entry.level().span_left(now)).max(entry.parked_full_in(now))

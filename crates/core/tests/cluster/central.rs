@@ -1,4 +1,4 @@
-//! Compares the grants of a cluster to what one central meter would grant.
+//! Compares the grants of a cluster to what one central limiter would grant.
 
 use spillgate_core::limit::{Algorithm, Rule};
 
@@ -10,7 +10,7 @@ const ROUNDING: f64 = 1e-3;
 pub struct Grants(pub Vec<(u64, u64)>);
 
 impl Grants {
-    /// How many more tokens were granted than one central meter would grant.
+    /// How many more tokens were granted than one central limiter would grant.
     pub fn over(&self, rule: &Rule) -> f64 {
         let over = match rule.algorithm() {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => self.over_bucket(rule),

@@ -1,5 +1,5 @@
 //! Tests that shares never add up to more than the whole, and that all nodes together grant no more than one central
-//! meter, whatever happens to nodes and links. The last grants of a node are excepted if it crashes, or if it can't
+//! limiter, whatever happens to nodes and links. The last grants of a node are excepted if it crashes, or if it can't
 //! reach its peers while it leaves.
 
 use std::sync::Arc;
@@ -59,7 +59,7 @@ fn event(nodes: usize) -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A cluster to which events happen, and its grants, for comparison with one central meter.
+/// A cluster to which events happen, and its grants, for comparison with one central limiter.
 pub struct History {
     pub cluster: Cluster,
     rule: Arc<Rule>,
@@ -175,7 +175,7 @@ impl History {
             Event::Start(_) | Event::Crash(_) | Event::Leave(_) => {}
         }
 
-        // if no node with a share is left, the limit is full again, like a central meter after a restart
+        // if no node with a share is left, the limit is full again, like a central limiter after a restart
         if self.cluster.up().iter().all(|i| !self.cluster.node(*i).summary().has_share) {
             self.grants.0.clear();
         }
@@ -208,7 +208,7 @@ impl History {
 }
 
 #[test]
-fn random_events_never_let_a_cluster_grant_more_than_one_central_meter() {
+fn random_events_never_let_a_cluster_grant_more_than_one_central_limiter() {
     spillgate_seeds::run(0..60, |seed| {
         let rates = prop::sample::select(vec!["100/d", "100/s", "20/s", "5/s", "1000/m"]);
         let cases = (2..5usize, 0..4usize, rates, prop::collection::vec(event(4), 1..60));

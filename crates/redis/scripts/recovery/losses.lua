@@ -13,7 +13,7 @@ local function comparison_after_loss(n, a, has_lost_receipt)
 
   -- after a failover, the receipts make up the count, unless another node has restored it
   local takes_total = a.compare == 'if_missing' or a.compare == 'raise' or is_older and n.told_count
-  if not takes_total or a.server == 0 or a.debt then return nil end
+  if not takes_total or a.server == 0 or a.handover then return nil end
   if is_older then return 'restore' end
   if not has_lost_receipt then return nil end
 
@@ -23,7 +23,7 @@ local function comparison_after_loss(n, a, has_lost_receipt)
   return has_kept_count and 'if_missing' or nil
 end
 
--- Repeats what Redis has lost of the node's changes, and makes the node's reset. Also adds the debt of the node's earlier
+-- Repeats what Redis has lost of the node's changes, and makes the node's reset. Also adds the handover of the node's earlier
 -- process. Returns whether it has made a reset.
 local function catch_up(s, a, is_found)
   local n, missed, is_new = s.notes, 0, false
@@ -45,10 +45,10 @@ local function catch_up(s, a, is_found)
     -- a reset that was made during an outage spares what the other nodes have reported since
     reset(s, a, a.reset, n.resumed > a.reset * 1000 and math.min(n.fresh, s.used) or 0)
   end
-  if is_new and a.debt then
-    local debt = still_used(is_reset_since and math.max(0, a.debt) or a.debt)
-    owe(s, a, debt)
-    n.sum, n.fresh = n.sum + debt, math.max(0, n.fresh + debt)
+  if is_new and a.handover then
+    local handover = still_used(is_reset_since and math.max(0, a.handover) or a.handover)
+    owe(s, a, handover)
+    n.sum, n.fresh = n.sum + handover, math.max(0, n.fresh + handover)
     notes.keep(n, life_of(s, a))
   end
   return resets

@@ -62,7 +62,7 @@ function notes.read_receipt(n, a)
   local is_new = a.server > n.server
   n.server, n.has_receipt, n.sum_read = math.max(n.server, a.server), true, n.sum
   -- an earlier process can't know whether Redis has lost all its data, after which the totals have its changes
-  if not is_new or not a.sum or a.debt and not is_own then return 0, is_new end
+  if not is_new or not a.sum or a.handover and not is_own then return 0, is_new end
   local missed = a.sum - n.sum
   n.sum = a.sum
   -- the difference includes a lost reset, so no other node may repeat that

@@ -13,7 +13,7 @@ use spillgate_core::time::Nanos;
 
 use super::Strategy;
 use super::fluid::{rate, too_large};
-use super::meters::{Key, key_of};
+use super::gauges::{Key, key_of};
 use super::peers::Peers;
 use crate::observe::{Fault, Request, Verdict};
 use crate::random::Random;

@@ -10,7 +10,7 @@ use spillgate_core::time::Nanos;
 
 use super::Strategy;
 use super::fluid::{Fluid, rate, too_large};
-use super::meters::{Key, key_of};
+use super::gauges::{Key, key_of};
 use super::peers::Peers;
 use crate::observe::{Fault, Request};
 use crate::scenario::{Endpoint, Scenario};

@@ -6,7 +6,7 @@ use spillgate_core::limit::{Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 
 use super::Strategy;
-use super::meters::{Key, Meters};
+use super::gauges::{Gauges, Key};
 use crate::observe::{Fault, Reason, Request, Verdict};
 use crate::scenario::Scenario;
 use crate::world::World;
@@ -22,7 +22,7 @@ use crate::world::World;
 /// Simplified: the division stays the same when nodes come and go.
 #[derive(Debug)]
 pub(crate) struct FixedSplit {
-    nodes: Vec<Meters>,
+    nodes: Vec<Gauges>,
     /// The rule of each node, by limit, and by key if some keys have their own rule.
     rules: BTreeMap<Key, Vec<Option<Rule>>>,
 }
@@ -31,7 +31,7 @@ impl Strategy for FixedSplit {
     type Message = ();
 
     fn new(_name: &'static str, scenario: &Scenario) -> Self {
-        let nodes = scenario.nodes.all.iter().map(|_| Meters::default()).collect();
+        let nodes = scenario.nodes.all.iter().map(|_| Gauges::default()).collect();
         Self { nodes, rules: BTreeMap::new() }
     }
 
@@ -55,7 +55,7 @@ impl Strategy for FixedSplit {
 
     fn fault(&mut self, world: &mut World<'_, ()>, fault: Fault) {
         match fault {
-            Fault::Up(node) => self.nodes[node] = Meters::default(),
+            Fault::Up(node) => self.nodes[node] = Gauges::default(),
             Fault::Leaving(node) => world.end_leaving(node),
             _ => {}
         }

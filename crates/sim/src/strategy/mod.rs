@@ -7,7 +7,7 @@ pub(crate) mod demand_share;
 pub(crate) mod fixed_split;
 mod fluid;
 mod forgotten;
-mod meters;
+mod gauges;
 pub(crate) mod oracle;
 pub(crate) mod owner;
 pub(crate) mod owner_async;

@@ -3,7 +3,7 @@
 
 use super::Strategy;
 use super::calls::{CALL_TIMEOUT, Call, Calls, LEAVE};
-use super::meters::{Key, Meters, key_of};
+use super::gauges::{Gauges, Key, key_of};
 use super::peers::Peers;
 use crate::observe::{Fault, Request};
 use crate::scenario::{Endpoint, Scenario};
@@ -23,7 +23,7 @@ use crate::world::World;
 #[derive(Debug)]
 pub(crate) struct Owner {
     peers: Peers,
-    nodes: Vec<Meters>,
+    nodes: Vec<Gauges>,
     calls: Calls,
 }
 
@@ -32,7 +32,7 @@ impl Strategy for Owner {
 
     fn new(_name: &'static str, scenario: &Scenario) -> Self {
         let n = scenario.nodes.all.len();
-        Self { peers: Peers::new(n), nodes: (0..n).map(|_| Meters::default()).collect(), calls: Calls::default() }
+        Self { peers: Peers::new(n), nodes: (0..n).map(|_| Gauges::default()).collect(), calls: Calls::default() }
     }
 
     fn arrival(&mut self, world: &mut World<'_, Call>, request: &Request) {
@@ -63,7 +63,7 @@ impl Strategy for Owner {
     fn fault(&mut self, world: &mut World<'_, Call>, fault: Fault) {
         self.peers.note(fault);
         match fault {
-            Fault::Up(node) => self.nodes[node] = Meters::default(),
+            Fault::Up(node) => self.nodes[node] = Gauges::default(),
             // it continues to decide until its peers have heard that it leaves
             Fault::Leaving(node) => world.timer(node, CALL_TIMEOUT, LEAVE),
             Fault::Crashed(node) | Fault::Gone(node) => self.calls.drop_of(node),

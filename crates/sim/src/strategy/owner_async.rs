@@ -7,7 +7,7 @@ use std::sync::Arc;
 use spillgate_core::time::Nanos;
 
 use super::Strategy;
-use super::meters::{Key, Meters, key_of};
+use super::gauges::{Gauges, Key, key_of};
 use super::owner::owner_of;
 use super::peers::Peers;
 use crate::bucket::Bucket;
@@ -33,7 +33,7 @@ pub(crate) enum PeerMessage {
 
 #[derive(Debug, Default)]
 struct Process {
-    meters: Meters,
+    gauges: Gauges,
     /// Tokens that were granted but not reported yet.
     hits: BTreeMap<Key, u64>,
     /// Keys of this owner that have changed since the last broadcast.
@@ -71,7 +71,7 @@ impl Strategy for OwnerAsync {
         let node = request.node;
         let key = key_of(request);
         let process = &mut self.nodes[node];
-        let verdict = process.meters.decide(world.rule(request), world.clock(node), request);
+        let verdict = process.gauges.decide(world.rule(request), world.clock(node), request);
         world.decide(request, verdict);
         if !verdict.allowed {
             return;
@@ -94,16 +94,16 @@ impl Strategy for OwnerAsync {
             PeerMessage::Hits(hits) => {
                 for (key, tokens) in hits.iter() {
                     let rule = scenario.rule(key.0, key.1);
-                    process.meters.of(*key, rule, now).charge(rule, now, *tokens);
+                    process.gauges.of(*key, rule, now).charge(rule, now, *tokens);
                     process.change(world, to, *key);
                 }
             }
             PeerMessage::Used(used) => {
                 for (key, tokens) in used.iter() {
                     let rule = scenario.rule(key.0, key.1);
-                    let mut meter = Bucket::full(rule, now);
-                    meter.charge(rule, now, *tokens);
-                    *process.meters.of(*key, rule, now) = meter;
+                    let mut gauge = Bucket::full(rule, now);
+                    gauge.charge(rule, now, *tokens);
+                    *process.gauges.of(*key, rule, now) = gauge;
                 }
             }
         }
@@ -162,7 +162,7 @@ impl OwnerAsync {
         let mut used = Vec::new();
         for key in std::mem::take(&mut process.changed) {
             let rule = scenario.rule(key.0, key.1);
-            let level = process.meters.of(key, rule, now).level(rule, now);
+            let level = process.gauges.of(key, rule, now).level(rule, now);
             used.push((key, (rule.capacity() as f64 - level).round().max(0.0) as u64));
         }
         if used.is_empty() {

@@ -8,7 +8,7 @@ use spillgate_core::time::Nanos;
 
 use super::Strategy;
 use super::fluid::too_large;
-use super::meters::{Key, key_of};
+use super::gauges::{Key, key_of};
 use super::peers::Peers;
 use crate::observe::{Fault, Reason, Request, Verdict};
 use crate::scenario::{Endpoint, Scenario};

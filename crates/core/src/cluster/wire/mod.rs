@@ -9,7 +9,7 @@
 //!
 //! For *run*, *cell*, *report* and other words, see the terms in `internals.rs`.
 
-pub(crate) mod debt;
+pub(crate) mod handover;
 mod items;
 mod keys;
 pub mod saved;

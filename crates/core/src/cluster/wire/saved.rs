@@ -5,7 +5,7 @@
 //! - some keys with their usage
 //! - some leases
 //! - some counts that the cluster may lack
-//! - some [debts](crate::store::Debt) to a central store
+//! - some [handovers](crate::store::Handover) to a central store
 //! - the names of the cluster's members
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use bincode::config::{Configuration, Limit};
 use bincode::{Decode, Encode};
 
 pub use super::LastReset;
-use super::debt::Debt;
+use super::handover::Handover;
 use super::{COUNT_MAX, DecodeError, at_most, is_cell, validate_lease, within};
 use crate::cluster::view::ReplicaId;
 use crate::crdt::lease_state::LeaseState;
@@ -43,7 +43,7 @@ pub struct Part {
     /// - In a part with keys, the first item is the name and incarnation of the process that wrote the snapshot.
     /// - If [`Unsent`] follows the part, the list has the name and number of each run that the unsent cells refer to.
     /// - In a part without keys and rules, the list has the names of the members.
-    /// - Each debt to a central store is encoded as text, with a number that is no rule's index.
+    /// - Each handover to a central store is encoded as text, with a number that is no rule's index.
     /// - The [sources](super::WireSource) of the rules come last. Each is encoded as text, and has its rule's index as
     ///   the number. A snapshot of version 0.2.0 has none.
     ///
@@ -59,8 +59,8 @@ pub struct Part {
 ///
 /// No node's name has this character. Each further character stands for one byte of the value.
 const SOURCE_MARK: char = '\0';
-/// The number that marks an item of [`Part::replicas`] as a debt.
-const DEBT_NUMBER: u64 = u64::MAX;
+/// The number that marks an item of [`Part::replicas`] as a handover.
+const HANDOVER_NUMBER: u64 = u64::MAX;
 
 /// Encodes a value as a text for [`Part::replicas`].
 fn to_text(value: &impl Encode) -> String {
@@ -83,9 +83,9 @@ impl Part {
         has_only_names.then(|| self.runs().iter().map(|(name, _)| name.as_str().into()).collect())
     }
 
-    /// The debts to a central store, each with the index of its rule.
-    pub(crate) fn debts(&self) -> impl Iterator<Item = (u16, Debt)> {
-        self.replicas.iter().filter(|(_, number)| *number == DEBT_NUMBER).filter_map(|(text, _)| from_text(text))
+    /// The handovers to a central store, each with the index of its rule.
+    pub(crate) fn handovers(&self) -> impl Iterator<Item = (u16, Handover)> {
+        self.replicas.iter().filter(|(_, number)| *number == HANDOVER_NUMBER).filter_map(|(text, _)| from_text(text))
     }
 
     /// The rule with that index. `None` if there is none, or if it is invalid.
@@ -247,11 +247,11 @@ impl PartBuilder {
         encode_part(&self.part)
     }
 
-    /// Encodes debts to a central store, each with its rule.
-    pub fn with_debts(mut self, debts: &[(Arc<Rule>, Debt)]) -> Vec<u8> {
-        for (rule, debt) in debts {
-            let numbered = (self.number_rule(rule), debt);
-            self.part.replicas.push((to_text(&numbered), DEBT_NUMBER));
+    /// Encodes handovers to a central store, each with its rule.
+    pub fn with_handovers(mut self, handovers: &[(Arc<Rule>, Handover)]) -> Vec<u8> {
+        for (rule, handover) in handovers {
+            let numbered = (self.number_rule(rule), handover);
+            self.part.replicas.push((to_text(&numbered), HANDOVER_NUMBER));
         }
         encode_part(&self.finish())
     }

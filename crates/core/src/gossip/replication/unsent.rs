@@ -340,7 +340,7 @@ fn add_moves_and_cancellations(
     let mut shard = table.lock(key);
     let needs_moves = has_updates || shard.entry(key).is_some();
     if needs_moves && !moves.is_empty() && shard.metered().handle_moves(key, rule, moves, now) {
-        shard.entry_for(key, rule, now).metered().rename();
+        shard.entry_for(key, rule, now).metered().announce_name();
         shard.note_urgent(key);
     }
     if needs_moves {

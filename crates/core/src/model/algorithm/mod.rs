@@ -1,9 +1,9 @@
 //! The rate limiting algorithms: buckets, windows, and the expiring counter.
 //!
-//! A [`Meter`] counts the tokens of one key, either for the whole limit or for a *slice*, which is one node's part of
+//! A [`Gauge`] counts the tokens of one key, either for the whole limit or for a *slice*, which is one node's part of
 //! the limit. Its *level* is the tokens that are left, and is negative for a debt. The capacity is passed with every
-//! call, because it changes when nodes lend each other *pieces* of their slices. However a limit is divided, the meters
-//! of its slices together never grant more than one meter for the whole limit.
+//! call, because it changes when nodes lend each other *pieces* of their slices. However a limit is divided, the gauges
+//! of its slices together never grant more than one gauge for the whole limit.
 //!
 //! A window counts its used tokens in *parts*: intervals of wall time whose tokens expire together. A fixed window has
 //! one part for each period, and a sliding window has ten. Parts are numbered, so that nodes can name them in messages.
@@ -25,13 +25,13 @@ use crate::model::time::{Nanos, Now};
 
 /// The deepest debt that a message to a peer states.
 ///
-/// [`Meter::level`] stops at this debt too, except for a fixed or a calendar window. The usage of those may be billed,
+/// [`Gauge::level`] stops at this debt too, except for a fixed or a calendar window. The usage of those may be billed,
 /// so it must stay exact.
 pub(crate) const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 
 /// Counts the tokens in a slice, or in a whole limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Meter {
+pub enum Gauge {
     /// Token bucket and leaky bucket.
     Bucket(Bucket),
     /// Fixed window and calendar window: one part as long as the window.
@@ -42,8 +42,8 @@ pub enum Meter {
     Expiring(Expiring),
 }
 
-impl Meter {
-    /// The meter of a full slice.
+impl Gauge {
+    /// The gauge of a full slice.
     #[must_use]
     pub fn full(rule: &Rule, capacity: Amount, now: Now) -> Self {
         match rule.algorithm() {
@@ -99,7 +99,7 @@ impl Meter {
         self.span().map_or(Nanos::ZERO, |span| span.left(now))
     }
 
-    /// Whether this meter of a whole limit has used tokens that apply at `now`. That is false if they have expired, or
+    /// Whether this gauge of a whole limit has used tokens that apply at `now`. That is false if they have expired, or
     /// if their window has not begun yet.
     #[must_use]
     pub fn counts_at(&self, rule: &Rule, now: Now) -> bool {
@@ -157,7 +157,7 @@ impl Meter {
         self.set(rule, to, now, level);
     }
 
-    /// Converts the meter from the rule `from` to the rule `to`. `capacities` are its capacities under these two rules.
+    /// Converts the gauge from the rule `from` to the rule `to`. `capacities` are its capacities under these two rules.
     /// The number of used tokens stays the same: from 100/s to 50/s, a bucket with 70 tokens left then has 20.
     pub fn convert(&mut self, (from, to): (&Rule, &Rule), capacities: (Amount, Amount), now: Now) {
         if from.algorithm().windowed() && from.has_same_parts(to) {
@@ -226,7 +226,7 @@ impl Meter {
         }
     }
 
-    /// Whether the meter is in the part of its window that includes `now`, so that it needs no [`Self::roll`].
+    /// Whether the gauge is in the part of its window that includes `now`, so that it needs no [`Self::roll`].
     #[must_use]
     #[inline(always)]
     pub fn is_current(&self, rule: &Rule, now: Now) -> bool {
@@ -265,7 +265,7 @@ impl Meter {
         uses.get_mut(usize::try_from(newest.checked_sub(part)?).ok()?)
     }
 
-    /// Scales this meter of a slice with `capacity` down to a fraction of the slice. `part_of` returns that fraction of
+    /// Scales this gauge of a slice with `capacity` down to a fraction of the slice. `part_of` returns that fraction of
     /// an amount. The tokens of a window come back at the same times as before.
     pub fn scale(&mut self, rule: &Rule, capacity: Amount, now: Now, part_of: impl Fn(Amount) -> Amount) {
         if let Self::Bucket(m) = self {

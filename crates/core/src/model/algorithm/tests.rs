@@ -1,4 +1,4 @@
-//! Tests of the meters: exact boundaries, clocks that jump, extreme numbers, and slices that move between nodes.
+//! Tests of the gauges: exact boundaries, clocks that jump, extreme numbers, and slices that move between nodes.
 
 use proptest::prelude::*;
 
@@ -31,19 +31,19 @@ fn after(now: Now, wait: u64) -> Now {
     Now { at: now.at.plus(Nanos(wait)), wall: now.wall + wait }
 }
 
-/// The meter of a whole limit, in tokens.
+/// The gauge of a whole limit, in tokens.
 struct Whole {
     rule: Rule,
-    meter: Meter,
+    gauge: Gauge,
 }
 
 impl Whole {
     fn new(rule: Rule, now: Now) -> Self {
-        Self { meter: Meter::full(&rule, rule.whole(), now), rule }
+        Self { gauge: Gauge::full(&rule, rule.whole(), now), rule }
     }
 
     fn level(&self, now: Now) -> i64 {
-        self.meter.level(&self.rule, self.rule.whole(), now).millionths()
+        self.gauge.level(&self.rule, self.rule.whole(), now).millionths()
     }
 
     /// Whole tokens, rounded down.
@@ -53,15 +53,15 @@ impl Whole {
 
     fn spend(&mut self, now: Now, tokens: i64) {
         let level = Amount::from_millionths(self.level(now));
-        self.meter.spend(&self.rule, self.rule.whole(), now, level, Amount::from_millionths(tokens * TOKEN));
+        self.gauge.spend(&self.rule, self.rule.whole(), now, level, Amount::from_millionths(tokens * TOKEN));
     }
 
     fn give_back(&mut self, now: Now, tokens: i64) -> i64 {
-        self.meter.give_back(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN)).floor()
+        self.gauge.give_back(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN)).floor()
     }
 
     fn wait(&self, now: Now, tokens: i64) -> Nanos {
-        self.meter.wait_for(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN))
+        self.gauge.wait_for(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN))
     }
 }
 
@@ -129,12 +129,12 @@ fn a_fixed_window_starts_anew_at_its_boundary() {
     window.spend(ms(1500), 10);
     assert_eq!([ms(1500), Now::at(Nanos(1_999_999_999)), ms(2000)].map(|now| window.tokens(now)), [0, 0, 10]);
     assert_eq!([1, 10, 11].map(|n| window.wait(ms(1500), n)), [Nanos(500_000_000), Nanos(500_000_000), Nanos::MAX]);
-    assert_eq!([1500, 2000].map(|at| window.meter.window(&window.rule, ms(at))), [Some(1), Some(2)]);
+    assert_eq!([1500, 2000].map(|at| window.gauge.window(&window.rule, ms(at))), [Some(1), Some(2)]);
     // windows are aligned to the wall clock, and not to the node's start
     let now = Now { at: Instant::START, wall: 1_700_000_000_500_000_000 };
     let window = Whole::new(rule(Algorithm::FixedWindow, "10/s", None), now);
     assert_eq!(
-        (window.meter.window(&window.rule, now), window.meter.stamp(&window.rule, now)),
+        (window.gauge.window(&window.rule, now), window.gauge.stamp(&window.rule, now)),
         (Some(1_700_000_000), 1_700_000_000)
     );
 }
@@ -166,14 +166,14 @@ fn a_clock_that_is_set_back_a_little_stays_in_the_window() {
 }
 
 /// After the correction, used tokens stay used for one window and then come back. That also holds if all tokens were
-/// used, so that no grant updates the meter meanwhile.
+/// used, so that no grant updates the gauge meanwhile.
 #[test]
 fn a_window_follows_a_clock_that_is_set_back_far() {
     for algorithm in WINDOWED {
         for used in [7, 10] {
             let mut window = Whole::new(rule(algorithm, "10/m", None), secs(1_000_000));
             window.spend(secs(1_000_000), used);
-            window.meter.roll(&window.rule, secs(600));
+            window.gauge.roll(&window.rule, secs(600));
             assert!(window.wait(secs(600), 10) <= Nanos::from_secs(66), "{algorithm:?}, {used} used");
             assert_eq!([600, 670].map(|at| window.tokens(secs(at))), [10 - used, 10], "{algorithm:?}, {used} used");
         }
@@ -206,10 +206,10 @@ fn tokens_of_a_later_part_count_once_the_receivers_clock_reaches_it() {
         // a fixed window counts only its current part
         for ahead in if algorithm == Algorithm::FixedWindow { vec![1] } else { vec![1, 3, 10] } {
             let (there, here) = (ms(10_000 + ahead * part), ms(10_000));
-            let mut own = Meter::full(&rule, half, here);
+            let mut own = Gauge::full(&rule, half, here);
             own.spend(&rule, half, here, half, half);
             // the sender's clock is ahead, so its tokens belong to a part that has not begun here
-            let stamp = Meter::full(&rule, half, there).stamp(&rule, there);
+            let stamp = Gauge::full(&rule, half, there).stamp(&rule, there);
             own.resize(&rule, half, rule.whole(), here, half);
             own.keep_for(&rule, here, stamp, half);
             let level = |at| own.level(&rule, rule.whole(), ms(at)).floor();
@@ -242,38 +242,38 @@ proptest! {
 
     /// With any numbers, nothing panics, a slice never holds more than its capacity, and waits are exact.
     #[test]
-    fn meters_do_not_overflow_on_extreme_amounts_and_times(
+    fn gauges_do_not_overflow_on_extreme_amounts_and_times(
         rule in any_rule(),
         steps in prop::collection::vec((0u8..5, any_u64(), any_u64(), any_u64(), 0..=WHOLE), 0..30),
     ) {
         let mut capacity = rule.whole();
-        let mut meter = Meter::full(&rule, capacity, Now::default());
+        let mut gauge = Gauge::full(&rule, capacity, Now::default());
 
         for (step, at, wall, amount, share) in steps {
             let now = Now { at: Instant::after_start(Nanos(at)), wall };
-            let level = meter.level(&rule, capacity, now);
+            let level = gauge.level(&rule, capacity, now);
             // the shift keeps the amount near the capacity of the largest limit, or below it
             let amount = Amount::from_millionths(amount.cast_signed() >> 3);
             match step {
-                0 => meter.spend(&rule, capacity, now, level, amount.max(-amount)),
-                1 => prop_assert!(meter.give_back(&rule, capacity, now, amount) <= amount.max(Amount::ZERO)),
-                2 => meter.set(&rule, capacity, now, amount),
-                3 => meter.keep_for(&rule, now, wall, amount.max(-amount)),
+                0 => gauge.spend(&rule, capacity, now, level, amount.max(-amount)),
+                1 => prop_assert!(gauge.give_back(&rule, capacity, now, amount) <= amount.max(Amount::ZERO)),
+                2 => gauge.set(&rule, capacity, now, amount),
+                3 => gauge.keep_for(&rule, now, wall, amount.max(-amount)),
                 _ => {
                     let to = part_of(rule.whole(), share);
-                    meter.resize(&rule, capacity, to, now, amount);
+                    gauge.resize(&rule, capacity, to, now, amount);
                     capacity = to;
                 }
             }
 
-            prop_assert!(meter.level(&rule, capacity, now) <= capacity);
-            prop_assert_eq!(meter.wait_for(&rule, capacity, now, capacity + Amount::from_millionths(1)), Nanos::MAX);
+            prop_assert!(gauge.level(&rule, capacity, now) <= capacity);
+            prop_assert_eq!(gauge.wait_for(&rule, capacity, now, capacity + Amount::from_millionths(1)), Nanos::MAX);
             let need = capacity.scaled(1, 2);
-            let wait = meter.wait_for(&rule, capacity, now, need).0;
+            let wait = gauge.wait_for(&rule, capacity, now, need).0;
             // waits are exact only while the clocks and the debt are within their ranges
-            if at.max(wall).max(wait) < 1 << 62 && meter.level(&rule, capacity, now) > -DEBT_MAX {
-                prop_assert!(meter.level(&rule, capacity, after(now, wait)) >= need);
-                prop_assert!(wait == 0 || meter.level(&rule, capacity, after(now, wait - 1)) < need);
+            if at.max(wall).max(wait) < 1 << 62 && gauge.level(&rule, capacity, now) > -DEBT_MAX {
+                prop_assert!(gauge.level(&rule, capacity, after(now, wait)) >= need);
+                prop_assert!(wait == 0 || gauge.level(&rule, capacity, after(now, wait - 1)) < need);
             }
         }
     }
@@ -297,7 +297,7 @@ proptest! {
     }
 }
 
-/// Checks that the grants, which are ordered by time, are no more than one central meter allows.
+/// Checks that the grants, which are ordered by time, are no more than one central gauge allows.
 fn assert_central(rule: &Rule, grants: &[(Now, i64)]) -> Result<(), TestCaseError> {
     let (rate, capacity) = (rule.rate(), rule.whole().millionths());
     for (i, (first, _)) in grants.iter().enumerate() {

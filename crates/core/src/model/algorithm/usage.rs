@@ -1,16 +1,16 @@
 //! The usage of a limit in forms that can leave the process: for snapshots, and for a node that joins.
 //!
-//! A bucket's meter holds an instant of the monotonic clock, which means nothing to another process. These forms have
+//! A bucket's gauge holds an instant of the monotonic clock, which means nothing to another process. These forms have
 //! no such instant.
 
 use bincode::{Decode, Encode};
 
-use super::{Bucket, Expiring, Meter, Span};
+use super::{Bucket, Expiring, Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::{Algorithm, Rule};
 use crate::model::time::{Nanos, Now};
 
-/// The exact state of a meter for a whole limit.
+/// The exact state of a gauge for a whole limit.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reading {
     /// The tokens that are left.
@@ -23,28 +23,28 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Reads a meter for the whole limit.
+    /// Reads a gauge for the whole limit.
     #[must_use]
-    pub fn of(meter: &Meter, rule: &Rule, now: Now) -> Self {
-        let (part, uses) = meter.uses();
-        Self { level: meter.level(rule, rule.whole(), now), part, uses: uses.to_vec() }
+    pub fn of(gauge: &Gauge, rule: &Rule, now: Now) -> Self {
+        let (part, uses) = gauge.uses();
+        Self { level: gauge.level(rule, rule.whole(), now), part, uses: uses.to_vec() }
     }
 
-    /// A meter in this state.
+    /// A gauge in this state.
     #[must_use]
-    pub fn meter(&self, rule: &Rule, now: Now) -> Meter {
+    pub fn gauge(&self, rule: &Rule, now: Now) -> Gauge {
         if !rule.algorithm().windowed() {
-            return Meter::Bucket(Bucket::new(self.level.min(rule.whole()), now.at));
+            return Gauge::Bucket(Bucket::new(self.level.min(rule.whole()), now.at));
         }
         if rule.algorithm() == Algorithm::ExpiringCounter {
-            return Meter::Expiring(Expiring::new(Span(self.part), self.uses.first().copied().unwrap_or_default()));
+            return Gauge::Expiring(Expiring::new(Span(self.part), self.uses.first().copied().unwrap_or_default()));
         }
-        let mut meter = Meter::full(rule, rule.whole(), Now { wall: rule.part_start(self.part), ..now });
-        let (_, uses) = meter.uses_mut();
+        let mut gauge = Gauge::full(rule, rule.whole(), Now { wall: rule.part_start(self.part), ..now });
+        let (_, uses) = gauge.uses_mut();
         for (used, read) in uses.iter_mut().zip(&self.uses) {
             *used = *read;
         }
-        meter
+        gauge
     }
 }
 
@@ -59,17 +59,17 @@ pub enum Used {
     Window(u64, u64, u64),
 }
 
-/// The usage of a limit whose `meter` shows `level`.
+/// The usage of a limit whose `gauge` shows `level`.
 #[must_use]
-pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
+pub fn used(gauge: &Gauge, rule: &Rule, now: Now, level: Amount) -> Used {
     let missing = (rule.whole() - level).max(Amount::ZERO);
     let period = rule.window().0;
     let number = now.wall / period;
-    match meter {
-        Meter::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
-        Meter::Fixed(_) => Used::Window(rule.part_at(now.wall), missing.ceil(), 0),
-        Meter::Expiring(m) => Used::Window(m.span.0, missing.ceil(), 0),
-        Meter::Sliding(m) => {
+    match gauge {
+        Gauge::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
+        Gauge::Fixed(_) => Used::Window(rule.part_at(now.wall), missing.ceil(), 0),
+        Gauge::Expiring(m) => Used::Window(m.span.0, missing.ceil(), 0),
+        Gauge::Sliding(m) => {
             let first = (number * period).div_ceil(rule.part());
             let present = m.used_from(rule, now, first).min(missing);
             Used::Window(number, present.ceil(), (missing - present).ceil())
@@ -77,23 +77,23 @@ pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
     }
 }
 
-/// A meter for a whole limit with this usage. `None` if the usage belongs to another kind of algorithm.
+/// A gauge for a whole limit with this usage. `None` if the usage belongs to another kind of algorithm.
 #[must_use]
-pub fn meter_for(rule: &Rule, now: Now, used: Used) -> Option<Meter> {
+pub fn gauge_for(rule: &Rule, now: Now, used: Used) -> Option<Gauge> {
     let whole = rule.whole();
-    let mut meter = Meter::full(rule, whole, now);
-    match (&mut meter, used) {
-        (Meter::Bucket(m), Used::Bucket(full_in)) => {
+    let mut gauge = Gauge::full(rule, whole, now);
+    match (&mut gauge, used) {
+        (Gauge::Bucket(m), Used::Bucket(full_in)) => {
             *m = Bucket::new(whole - rule.fill().refilled(whole, Nanos(full_in)), now.at);
         }
-        (Meter::Fixed(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
-        (Meter::Sliding(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
-        (Meter::Expiring(m), Used::Window(span, used, _)) => {
+        (Gauge::Fixed(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
+        (Gauge::Sliding(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
+        (Gauge::Expiring(m), Used::Window(span, used, _)) => {
             *m = Expiring::new(Span(span).at(rule, now), Amount::tokens(used));
         }
         _ => return None,
     }
-    Some(meter)
+    Some(gauge)
 }
 
 #[cfg(test)]
@@ -119,16 +119,16 @@ mod tests {
             let rule = Rule::new("r", Origin::Configured, spec).expect("a rule");
             let whole = rule.whole();
             let before = Now { at: Instant::after_start(Nanos(up)), wall: NOON };
-            let mut meter = Meter::full(&rule, whole, before);
-            meter.spend(&rule, whole, before, whole, Amount::tokens(spent));
-            let kept = match used(&meter, &rule, before, meter.level(&rule, whole, before)) {
+            let mut gauge = Gauge::full(&rule, whole, before);
+            gauge.spend(&rule, whole, before, whole, Amount::tokens(spent));
+            let kept = match used(&gauge, &rule, before, gauge.level(&rule, whole, before)) {
                 Used::Bucket(full_in) => Used::Bucket(full_in.saturating_sub(down)),
                 window => window,
             };
             // the new process has another monotonic clock
             let after = Now { at: Instant::after_start(Nanos(7)), wall: NOON + down };
-            let restored = meter_for(&rule, after, kept).expect("the same algorithm").level(&rule, whole, after);
-            let lasting = meter.level(&rule, whole, Now { at: Instant::after_start(Nanos(up + down)), wall: NOON + down });
+            let restored = gauge_for(&rule, after, kept).expect("the same algorithm").level(&rule, whole, after);
+            let lasting = gauge.level(&rule, whole, Now { at: Instant::after_start(Nanos(up + down)), wall: NOON + down });
             let (restored, lasting) = (restored.millionths(), lasting.millionths());
             prop_assert!(restored <= lasting + 1, "the restart added tokens: {restored}, not {lasting}");
             prop_assert!(algorithm == Algorithm::SlidingWindow || lasting - restored < 100_000, "{restored} {lasting}");

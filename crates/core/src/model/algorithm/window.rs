@@ -24,7 +24,7 @@ pub fn is_far_ahead(rule: &Rule, number: u64, now: Now) -> bool {
     rule.part_start(number) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part()))
 }
 
-/// The parts of a sliding window. They are boxed, because most meters don't need them.
+/// The parts of a sliding window. They are boxed, because most gauges don't need them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts(Box<[Amount; SLIDING_PARTS]>);
 

@@ -1,8 +1,7 @@
 //! What a node has done without its central store (Redis), and has yet to sync to it.
 //!
-//! A key's *account* has what the node *owes* the store: grants, refunds, resets and imports. A `Debt` is what a
-//! process still owes when it writes a snapshot, and the next process inherits it. It is unrelated to being *in debt*,
-//! which means having a negative level. See [`crate::store`].
+//! A key's *account* has what the node *owes* the store: grants, refunds, resets and imports. A `Handover` is what a
+//! process still owes when it writes a snapshot, and the next process inherits it. See [`crate::store`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +13,7 @@ use crate::model::decision::{CheckError, LimitRef};
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Now};
 use crate::requests::Limiter;
-use crate::store::{Debt, Episode, limit_of};
+use crate::store::{Episode, Handover, limit_of};
 use crate::table::{AtStore, Cursor, Entry};
 
 /// A scan for keys to sync locks a shard for this many entries at a time.
@@ -216,31 +215,31 @@ impl Limiter {
         Ok(())
     }
 
-    /// Scans the next keys after `cursor`, and returns a `Debt` with the key's rule for each key of a slow limit that
+    /// Scans the next keys after `cursor`, and returns a `Handover` with the key's rule for each key of a slow limit that
     /// owes the store a refund or a reset. Returns `None` at the end of the table. `owner` names this process.
-    pub(crate) fn search_debts(
+    pub(crate) fn search_handovers(
         &self,
         cursor: &mut Cursor,
         owner: &str,
         episode: &Episode,
         now: Now,
-    ) -> Option<Vec<(Arc<Rule>, Debt)>> {
+    ) -> Option<Vec<(Arc<Rule>, Handover)>> {
         let mut shard = self.table.lock_shard(cursor.shard())?;
-        let mut debts = Vec::new();
+        let mut handovers = Vec::new();
         for index in cursor.advance(shard.len(), KEYS_MAX) {
             let entry = shard.at(index, now);
-            if let Some(debt) = AtStore(entry).debt(owner, episode, now) {
-                debts.push((Arc::clone(&entry.rule), debt));
+            if let Some(handover) = AtStore(entry).handover(owner, episode, now) {
+                handovers.push((Arc::clone(&entry.rule), handover));
             }
         }
-        Some(debts)
+        Some(handovers)
     }
 
     /// Takes over what an earlier process of this node still owed the store. Nothing is owed for a limit that has been
     /// removed meanwhile.
-    pub(crate) fn inherit_debt(&self, rule: &Arc<Rule>, debt: &Debt, episode: &Episode, now: Now) {
-        let _ = self.with_account(limit_of(rule), &debt.key, episode, now, |entry| {
-            AtStore(entry).inherit(debt.clone(), episode, now)
+    pub(crate) fn inherit_handover(&self, rule: &Arc<Rule>, handover: &Handover, episode: &Episode, now: Now) {
+        let _ = self.with_account(limit_of(rule), &handover.key, episode, now, |entry| {
+            AtStore(entry).inherit(handover.clone(), episode, now)
         });
     }
 

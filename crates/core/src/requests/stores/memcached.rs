@@ -9,7 +9,7 @@ use super::redis::locate;
 use crate::cluster::summary::ClusterSummary;
 use crate::escrow::Steps;
 use crate::escrow::share::WHOLE;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, Reason, validate, validate_change};
 use crate::model::key::KeyId;
@@ -65,46 +65,46 @@ impl SharedRequest {
         }
     }
 
-    /// The entry of a single node that has this meter and this lapse.
-    fn entry(&self, meter: &Meter, lapse: StoreLapse, now: Now) -> Entry {
+    /// The entry of a single node that has this gauge and this lapse.
+    fn entry(&self, gauge: &Gauge, lapse: StoreLapse, now: Now) -> Entry {
         let mut entry = Entry::new(self.id, Arc::clone(&self.rule), WHOLE, &Steps::new(WHOLE), now);
-        entry.restore(meter.clone(), now);
+        entry.restore(gauge.clone(), now);
         entry.restore_lapse(lapse.tokens, lapse.after, now);
         entry
     }
 
     /// Carries out a refund or a reset, and returns the tokens that it has given back.
-    fn give_back(&self, meter: &mut Meter, reset_at: &mut u64, now: Now) -> u64 {
+    fn give_back(&self, gauge: &mut Gauge, reset_at: &mut u64, now: Now) -> u64 {
         let rule = &self.rule;
         let whole = self.rule.whole();
-        let used = (whole - meter.level(rule, whole, now)).ceil();
-        let has_parts = matches!(meter, Meter::Fixed(_) | Meter::Sliding(_));
+        let used = (whole - gauge.level(rule, whole, now)).ceil();
+        let has_parts = matches!(gauge, Gauge::Fixed(_) | Gauge::Sliding(_));
         match self.op {
             StoreOp::Reset => {
-                *meter = Meter::full(rule, whole, now);
+                *gauge = Gauge::full(rule, whole, now);
                 *reset_at = now.wall;
                 used
             }
             StoreOp::RefundLease { granted, .. } if granted < *reset_at / 1_000_000 => 0,
-            StoreOp::RefundLease { part, .. } if has_parts && part < meter.uses().0 => {
-                let Some(used) = meter.used_in(part) else { return 0 };
+            StoreOp::RefundLease { part, .. } if has_parts && part < gauge.uses().0 => {
+                let Some(used) = gauge.used_in(part) else { return 0 };
                 let given = (*used).min(Amount::tokens(self.cost));
                 *used -= given;
                 given.ceil()
             }
-            _ => meter.give_back(rule, whole, now, Amount::tokens(self.cost)).ceil(),
+            _ => gauge.give_back(rule, whole, now, Amount::tokens(self.cost)).ceil(),
         }
     }
 }
 
-/// The meter and the lapse that `shared` has under `rule`.
-fn read(shared: &SharedCount, rule: &Arc<Rule>, now: Now) -> (Meter, StoreLapse) {
+/// The gauge and the lapse that `shared` has under `rule`.
+fn read(shared: &SharedCount, rule: &Arc<Rule>, now: Now) -> (Gauge, StoreLapse) {
     let mut count = shared.clone();
     count.follow_definition(rule, now);
 
-    let meter = count.usage.meter(rule, now);
-    let lapse = count.usage.lapse(&meter, rule, now);
-    (meter, lapse)
+    let gauge = count.usage.gauge(rule, now);
+    let lapse = count.usage.lapse(&gauge, rule, now);
+    (gauge, lapse)
 }
 
 /// Gives `shared` the usage of `entry`.
@@ -169,9 +169,9 @@ impl Limiter {
         let now = shared.usage.time(now);
         let mut count = shared.clone();
         let is_new_window = count.follow_definition(rule, now);
-        let mut meter = count.usage.meter(rule, now);
-        let lapse = count.usage.lapse(&meter, rule, now);
-        let before = request.entry(&meter, lapse, now);
+        let mut gauge = count.usage.gauge(rule, now);
+        let lapse = count.usage.lapse(&gauge, rule, now);
+        let before = request.entry(&gauge, lapse, now);
         let levels = before.levels(now);
         let denial = if *op == StoreOp::Check {
             decide(&before, levels, *cost, *reserved, now, single_node()).err()
@@ -181,16 +181,16 @@ impl Limiter {
 
         let takes = op.takes() && denial.is_none() && *cost > 0;
         if takes {
-            meter.spend(rule, rule.whole(), now, levels.total, Amount::tokens(*cost));
+            gauge.spend(rule, rule.whole(), now, levels.total, Amount::tokens(*cost));
         }
-        let refunded = if op.lowers() { request.give_back(&mut meter, &mut count.usage.reset_at, now) } else { 0 };
+        let refunded = if op.lowers() { request.give_back(&mut gauge, &mut count.usage.reset_at, now) } else { 0 };
 
         let reason = if let StoreOp::ChargeDenied(reason) = op { Some(*reason) } else { denial };
-        let after = request.entry(&meter, lapse, now);
+        let after = request.entry(&gauge, lapse, now);
         let mut decision = self.describe(request, &after, reason, now);
         decision.delay =
             if takes && *op == StoreOp::Check { delay(&before, levels, single_node()) } else { Nanos::ZERO };
-        let level = meter.level(rule, rule.whole(), now).as_f64();
+        let level = gauge.level(rule, rule.whole(), now).as_f64();
 
         let has_other_rule = is_new_window || !count.usage.has_rate_of(rule);
         let brings_rule = denial == Some(Reason::OverLimit) && *cost > 0 && has_other_rule;
@@ -216,8 +216,8 @@ impl Limiter {
         now: Now,
     ) -> Decision {
         let now = shared.usage.time(now);
-        let (meter, lapse) = read(shared, &request.rule, now);
-        let entry = request.entry(&meter, lapse, now);
+        let (gauge, lapse) = read(shared, &request.rule, now);
+        let entry = request.entry(&gauge, lapse, now);
         let decision = self.describe(request, &entry, reason, now);
         Decision { allowed: decision.allowed && reason.is_some(), ..decision }
     }
@@ -251,12 +251,12 @@ impl Limiter {
         }
         let rule = &entry.rule;
         let whole = entry.rule.whole();
-        let (mut meter, lapse) = read(shared, rule, now);
-        let level = meter.level(rule, whole, now);
+        let (mut gauge, lapse) = read(shared, rule, now);
+        let level = gauge.level(rule, whole, now);
         let pending = Amount::tokens(unbooked.unsigned_abs());
-        meter.set(rule, whole, now, if unbooked < 0 { level - pending } else { level + pending });
+        gauge.set(rule, whole, now, if unbooked < 0 { level - pending } else { level + pending });
         if is_written || level < entry.levels(now).total {
-            entry.restore(meter, now);
+            entry.restore(gauge, now);
             entry.restore_lapse(lapse.tokens, lapse.after, now);
         }
     }

@@ -377,13 +377,13 @@ impl Limiter {
             let refund = if is_reset { 0 } else { reply.taken.min(0) };
             // If responses have arrived out of order, the level from the newer one already includes this grant. So go
             // back to that level.
-            let meter = if is_newest {
-                Some(at_store.meter_of(reply.lasting().less(refund), reply.wall, now))
+            let gauge = if is_newest {
+                Some(at_store.gauge_of(reply.lasting().less(refund), reply.wall, now))
             } else {
                 adopted
             };
-            if let Some(meter) = meter {
-                at_store.align(meter, self.clustered, now);
+            if let Some(gauge) = gauge {
+                at_store.align(gauge, self.clustered, now);
             }
         }
         Ok(Some(index))
@@ -394,7 +394,7 @@ impl Limiter {
         let rule = &query.rule;
         let now = Now { wall: reply.wall, ..now };
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
-        entry.restore(reply.used.meter(rule, now), now);
+        entry.restore(reply.used.gauge(rule, now), now);
         if let Some(lapse) = reply.lapse {
             entry.restore_lapse(lapse.tokens, lapse.after, now);
         }

@@ -183,10 +183,10 @@ impl UsedUp {
             }
         };
 
-        let meter = used.meter(rule, then);
+        let gauge = used.gauge(rule, then);
         let passed = now.at.since(then.at);
         let at_store = Now { at: now.at, wall: then.wall.saturating_add(passed.0) };
-        let level = meter.level(rule, rule.whole(), at_store);
+        let level = gauge.level(rule, rule.whole(), at_store);
         // a peek is denied only for a debt
         let has_tokens = if query.cost == 0 {
             level + Amount::tokens(1) > Amount::ZERO
@@ -201,7 +201,7 @@ impl UsedUp {
         StoreReply {
             granted: has_tokens || !is_known || !may_be_denied,
             taken: 0,
-            used: StoreUsage::of(&meter, rule, at_store),
+            used: StoreUsage::of(&gauge, rule, at_store),
             lapse: last
                 .and_then(|last| last.lapse)
                 .map(|lapse| StoreLapse { after: lapse.after.since(passed), ..lapse }),

@@ -2,7 +2,7 @@
 
 use super::Account;
 use super::imports::Imports;
-use crate::store::{Debt, StoreReply};
+use crate::store::{Handover, StoreReply};
 
 /// What the store has yet to hear of, apart from the owed tokens and the [`Imports`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub(super) struct Pending {
     /// See [`crate::store::StoreQuery::merged`].
     pub merged: Vec<u64>,
     /// What an earlier process has left for this one to sync.
-    pub inherited: Option<Box<Debt>>,
+    pub inherited: Option<Box<Handover>>,
     /// Whether this node has made a refund, a reset or an import without the store. The key's entry must be kept until
     /// the store has heard of it.
     pub is_urgent: bool,

@@ -5,7 +5,7 @@
 //! The difference is what the node owes. Both numbers may wrap around.
 
 mod changes;
-mod debt;
+mod handover;
 mod imports;
 mod query;
 mod receipt;
@@ -19,7 +19,7 @@ use self::receipt::OwnReceipt;
 pub use self::receipt::receipt_part;
 use self::response::Response;
 use super::{Episode, StoreQuery, StoreUsage};
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::time::Now;
 
 /// What a central store has counted of this node's requests for a key.
@@ -43,7 +43,7 @@ pub struct Account {
     /// The [`Episode::server`] of the newest response. Before the first, the one at which the account began.
     answered_by: u32,
     /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.
-    level: Option<Meter>,
+    level: Option<Gauge>,
     /// In fallback mode, the usage in the newest response, unless the node has adopted it as `level`.
     unadopted: Option<Box<StoreUsage>>,
     receipt: OwnReceipt,
@@ -128,15 +128,15 @@ impl Account {
     }
 
     /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.
-    pub const fn level(&self) -> Option<&Meter> {
+    pub const fn level(&self) -> Option<&Gauge> {
         self.level.as_ref()
     }
 
-    pub const fn level_mut(&mut self) -> Option<&mut Meter> {
+    pub const fn level_mut(&mut self) -> Option<&mut Gauge> {
         self.level.as_mut()
     }
 
-    pub fn set_level(&mut self, level: Meter) {
+    pub fn set_level(&mut self, level: Gauge) {
         self.level = Some(level);
     }
 

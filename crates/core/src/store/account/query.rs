@@ -6,7 +6,7 @@ use super::receipt::receipt_part;
 use crate::crdt::reset::Reset;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Now};
-use crate::store::{Agreement, Compare, Debt, Episode, Receipt, StoreOp, StoreQuery, StoreUsage};
+use crate::store::{Agreement, Compare, Episode, Handover, Receipt, StoreOp, StoreQuery, StoreUsage};
 
 /// The queries that an account has sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,13 +114,13 @@ impl Account {
         }
     }
 
-    /// Adds the receipt for the period `part`. That of an inherited debt takes the place of this account's.
+    /// Adds the receipt for the period `part`. That of an inherited handover takes the place of this account's.
     fn add_receipt(&mut self, query: &mut StoreQuery, has_receipt: bool, part: u64, now: Instant) {
         query.receipt = if has_receipt { Some(self.next_receipt(&query.episode, part, now)) } else { None };
-        self.pending.inherited.take_if(|debt| debt.part != part);
-        if let Some(debt) = &self.pending.inherited {
-            query.receipt = Some(Receipt { id: debt.id, server: debt.server, sum: debt.sum });
-            query.inherited = Some(Debt::clone(debt));
+        self.pending.inherited.take_if(|handover| handover.part != part);
+        if let Some(handover) = &self.pending.inherited {
+            query.receipt = Some(Receipt { id: handover.id, server: handover.server, sum: handover.sum });
+            query.inherited = Some(Handover::clone(handover));
         }
     }
 

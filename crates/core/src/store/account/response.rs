@@ -123,12 +123,12 @@ impl Account {
             // the store has returned the time that was left, which runs on this node's clock
             then.wall = now.wall.saturating_sub(now.at.since(response.arrived).0);
         }
-        let meter = used.meter(rule, then);
-        if is_counter && meter.span_left(now) == Nanos::ZERO {
+        let gauge = used.gauge(rule, then);
+        if is_counter && gauge.span_left(now) == Nanos::ZERO {
             // the store needs this node's window for the owed tokens
             return;
         }
-        query.known = StoreUsage::of(&meter, rule, now);
+        query.known = StoreUsage::of(&gauge, rule, now);
     }
 
     /// Notes whether the node decides by the usage in the newest response.

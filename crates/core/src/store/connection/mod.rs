@@ -158,7 +158,7 @@ impl Connection {
     ///
     /// Always false in fallback mode. Otherwise true if the process stops, or if the store is down and answers no
     /// heartbeats.
-    pub const fn keeps_debts(&self, is_last: bool) -> bool {
+    pub const fn keeps_handovers(&self, is_last: bool) -> bool {
         let cannot_scan = is_last || self.breaker.is_away();
         matches!(self.when, When::Always { .. }) && cannot_scan
     }

@@ -3,15 +3,15 @@
 //! **The latest definition applies, and used tokens stay used.** A definition comes with a request, or with a peer's
 //! message about its requests. So each slice grants and refills at most its share of the largest definition.
 //!
-//! A definition with another window counts the same tokens for another time, which one meter can't do. With 10/s and
+//! A definition with another window counts the same tokens for another time, which one gauge can't do. With 10/s and
 //! 100/m, either the first would erase the usage of the second, or no usage would ever expire. So the entry *parks* the
-//! meters of the window that it leaves. They go on counting, and are used again if that window returns.
+//! gauges of the window that it leaves. They go on counting, and are used again if that window returns.
 
 use std::sync::Arc;
 
 use super::{Entry, Flag};
 use crate::escrow::Slice;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::limit::{Origin, PARKED_FOR, PARKED_MAX, Rule};
 use crate::model::time::{Instant, Nanos, Now};
@@ -19,11 +19,11 @@ use crate::model::time::{Instant, Nanos, Now};
 /// Each change of the window keeps all cells from expiring. So a change drops those that have been the same for this long.
 const CELLS_KEPT_FOR: Nanos = Nanos::from_secs(60);
 
-/// A key's meters under a definition that does not apply now.
+/// A key's gauges under a definition that does not apply now.
 #[derive(Clone, Debug)]
 pub(super) struct Parked {
     rule: Arc<Rule>,
-    level: Meter,
+    level: Gauge,
     slice: Slice,
     /// When the tokens that were granted under `rule` are back.
     full_at: Instant,
@@ -69,7 +69,7 @@ impl Entry {
     }
 
     fn parked(&self) -> &[Parked] {
-        self.cold().filter(|_| self.flags.has(Flag::MoreMeters)).map_or(&[], |cold| &cold.parked)
+        self.cold().filter(|_| self.flags.has(Flag::MoreGauges)).map_or(&[], |cold| &cold.parked)
     }
 
     /// Whether the level may have been parked lately. Its debts are then real, because the slices don't bound the grants.
@@ -82,11 +82,11 @@ impl Entry {
         self.parked().iter().map(|parked| parked.full_at.since(now.at)).max().unwrap_or_default()
     }
 
-    /// Parks the meters of the rule `before`, and takes out those for the window of the entry's new rule, if there are any.
+    /// Parks the gauges of the rule `before`, and takes out those for the window of the entry's new rule, if there are any.
     ///
     /// The key is `full_in` that time under `before`. Returns the rule that the level and the slice belong to afterwards,
     /// and the same time for them.
-    pub(super) fn exchange_meters(&mut self, before: &Arc<Rule>, full_in: Nanos, now: Now) -> (Arc<Rule>, Nanos) {
+    pub(super) fn exchange_gauges(&mut self, before: &Arc<Rule>, full_in: Nanos, now: Now) -> (Arc<Rule>, Nanos) {
         if before.origin() != Origin::Inline || before.has_same_parts(&self.rule) {
             return (Arc::clone(before), full_in);
         }
@@ -109,7 +109,7 @@ impl Entry {
             all.reserve_exact(1);
             all.push(left);
         }
-        self.note_meters();
+        self.note_gauges();
 
         match resumed {
             Some(parked) => self.resume(parked, before, now),
@@ -187,7 +187,7 @@ impl Entry {
     pub(super) fn drop_expired_windows(&mut self, now: Now) {
         if let Some(cold) = self.cold_if_any().filter(|cold| !cold.parked.is_empty()) {
             cold.parked.retain(|parked| now.at.since(parked.full_at) < PARKED_FOR);
-            self.note_meters();
+            self.note_gauges();
         }
     }
 

@@ -6,7 +6,7 @@
 
 use super::level::{Timing, Use};
 use crate::escrow::share::WHOLE;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::Now;
@@ -20,7 +20,7 @@ pub(super) struct Division {
     /// node has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for these
     /// grants in full. For example, with a share of a third, a grant of 2 tokens lowers this level by 6, and so the new
     /// slice by 2.
-    level: Option<(u32, Meter)>,
+    level: Option<(u32, Gauge)>,
     /// The number of a recount that gives this node no share, and what the node has granted since it closed its slices
     /// for that recount.
     owed: (u32, Amount),
@@ -36,7 +36,7 @@ impl Division {
         self.level.is_some()
     }
 
-    pub fn level_mut(&mut self) -> Option<&mut Meter> {
+    pub fn level_mut(&mut self) -> Option<&mut Gauge> {
         self.level.as_mut().map(|(_, level)| level)
     }
 
@@ -46,7 +46,7 @@ impl Division {
     }
 
     /// Applies a grant or refund. `whole` is the key's level before it.
-    pub fn count(&mut self, used: Use, timing: Timing, whole: &Meter, rule: &Rule, now: Now) {
+    pub fn count(&mut self, used: Use, timing: Timing, whole: &Gauge, rule: &Rule, now: Now) {
         match timing {
             // The guard fails if a peer has already closed for a later recount than this node. This node will then
             // close again, so its grant belongs before that recount, and the last arm handles it.
@@ -70,13 +70,13 @@ impl Division {
     }
 
     /// The level that the given recount will divide. It begins as a copy of `whole`.
-    fn level_for(&mut self, recount: u32, whole: &Meter) -> &mut Meter {
+    fn level_for(&mut self, recount: u32, whole: &Gauge) -> &mut Gauge {
         self.level.take_if(|(of, _)| *of != recount);
         &mut self.level.get_or_insert_with(|| (recount, whole.clone())).1
     }
 
     /// Takes out the level that the given recount divides. `None` if that is the key's level.
-    pub fn take_level(&mut self, recount: u32) -> Option<Meter> {
+    pub fn take_level(&mut self, recount: u32) -> Option<Gauge> {
         self.level.take().filter(|(of, _)| *of == recount).map(|(_, level)| level)
     }
 

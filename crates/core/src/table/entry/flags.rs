@@ -3,9 +3,9 @@
 /// A flag of an [`Entry`](super::Entry).
 #[derive(Clone, Copy, Debug)]
 pub enum Flag {
-    /// The entry may have further meters of the whole limit: that of a central store, or that of a recount under way.
+    /// The entry may have further gauges of the whole limit: that of a central store, or that of a recount under way.
     /// A lapse, an old debt and a parked window set it too. If the flag is clear, a grant reads no memory outside the entry.
-    MoreMeters = 1,
+    MoreGauges = 1,
     /// The entry's rule may be out of date. The next request or sweep looks it up again in this node's limits and
     /// settings.
     Stale = 2,
@@ -14,7 +14,7 @@ pub enum Flag {
     /// The entry's metered usage has changed since it was last saved, and the key is on the shard's list of such keys.
     Unsaved = 8,
     /// The next report must tell the peers this metered key's text, plan and moves.
-    Renamed = 16,
+    NameDue = 16,
     /// The node has peers.
     Clustered = 32,
     /// The clock was set back, and has taken this metered key into a period that already had usage.

@@ -36,7 +36,7 @@ pub(super) fn in_same_time(tokens: Amount, from: &Rule, to: &Rule) -> Amount {
 impl Entry {
     #[inline]
     pub fn lapse(&self) -> Option<Lapse> {
-        if self.flags.has(Flag::MoreMeters) { self.cold()?.lapse.as_deref().copied() } else { None }
+        if self.flags.has(Flag::MoreGauges) { self.cold()?.lapse.as_deref().copied() } else { None }
     }
 
     /// The tokens that are missing from the level, and will lapse.
@@ -59,7 +59,7 @@ impl Entry {
         let lapse = lapse.filter(|lapse| lapse.tokens > Amount::SLACK && !self.rule.algorithm().windowed());
         if lapse != self.lapse() {
             self.cold_mut().lapse = lapse.map(Box::new);
-            self.note_meters();
+            self.note_gauges();
         }
     }
 

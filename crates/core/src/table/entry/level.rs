@@ -10,7 +10,7 @@ use crate::crdt::{CellUpdate, Counted};
 use crate::escrow::Step;
 use crate::escrow::policy::overshoot_max;
 use crate::escrow::share::Share;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
@@ -77,7 +77,7 @@ impl Use {
         Self { part: 0, amount: if rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }
     }
 
-    /// Applies the change to `meter`.
+    /// Applies the change to `gauge`.
     ///
     /// A bucket subtracts a peer's grant only when the update arrives. If the bucket was full here in the meantime, it
     /// has discarded refill that would have made up for the grant. Its level is then too low.
@@ -86,15 +86,15 @@ impl Use {
     /// `error_max`. The floor is low enough to preserve the debts that overdrafts under `bounded` can cause. If the
     /// level is in a deeper debt, as after a charge, later updates are forgiven in part. A slow limit would keep the
     /// forgiven tokens for a long time, so it ignores the floor.
-    pub fn apply(self, meter: &mut Meter, rule: &Rule, now: Now) {
+    pub fn apply(self, gauge: &mut Gauge, rule: &Rule, now: Now) {
         if rule.algorithm().windowed() {
-            meter.roll(rule, now);
-            if let Some(used) = meter.used_in(self.part) {
+            gauge.roll(rule, now);
+            if let Some(used) = gauge.used_in(self.part) {
                 *used += self.amount;
             }
             return;
         }
-        let level = meter.level(rule, rule.whole(), now);
+        let level = gauge.level(rule, rule.whole(), now);
         let mut left = level - self.amount;
         if let Some(floor) = self.floor.map(|floor| floor.min(level))
             && left < floor
@@ -103,9 +103,9 @@ impl Use {
             left = floor.min(left + error_max(rule));
         }
         if left > level {
-            meter.set(rule, rule.whole(), now, left);
+            gauge.set(rule, rule.whole(), now, left);
         } else {
-            meter.spend(rule, rule.whole(), now, level, level - left);
+            gauge.spend(rule, rule.whole(), now, level, level - left);
         }
     }
 }
@@ -181,7 +181,7 @@ impl Entry {
         if is_sliced {
             self.slice.spend(&self.rule, now, levels.own, paid);
         }
-        let changes_only_level = timing == Timing::Open && !self.flags.has(Flag::MoreMeters);
+        let changes_only_level = timing == Timing::Open && !self.flags.has(Flag::MoreGauges);
         if changes_only_level && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
@@ -213,7 +213,7 @@ impl Entry {
             let division = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().division;
             division.count(used, timing, &self.level, &self.rule, now);
             if division.has_level() {
-                self.flags.set(Flag::MoreMeters, true);
+                self.flags.set(Flag::MoreGauges, true);
             }
         }
         used.apply(&mut self.level, &self.rule, now);

@@ -1,6 +1,6 @@
 //! A node's state for one key: what is left of the whole limit, and the node's own part of it.
 //!
-//! An entry has two meters. The *level* says how many tokens are left of the whole limit, after all grants and refunds
+//! An entry has two gauges. The *level* says how many tokens are left of the whole limit, after all grants and refunds
 //! that this node knows of. The *slice* is the part of the limit that this node may grant without asking its peers.
 //! [`crate::table`] says where the other terms are defined.
 
@@ -40,7 +40,7 @@ use crate::crdt::reset::Reset;
 use crate::crdt::{Counter, Pending};
 use crate::escrow::share::Share;
 use crate::escrow::{Search, Slice, Steps};
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Origin, Rule, TallyId};
@@ -59,7 +59,7 @@ pub struct Entry {
     /// instead.
     pub slice: Slice,
     /// What is left of the whole limit after all grants and refunds that this node knows of.
-    level: Meter,
+    level: Gauge,
     /// Tokens granted here since the entry was made.
     pub granted: u64,
     pub denials: Denials,
@@ -111,7 +111,7 @@ struct ColdState {
     lapse: Option<Box<Lapse>>,
     /// What the slice lacks, if a lower rate or burst has left it in debt.
     old_debt: Option<Box<Lapse>>,
-    /// The meters for other windows that the key's requests have defined.
+    /// The gauges for other windows that the key's requests have defined.
     parked: Vec<Parked>,
     /// Beside parked windows, `Entry::granted` without the unreported grants under the current window.
     granted_before: u64,
@@ -172,7 +172,7 @@ impl Entry {
     pub fn new(key: KeyId, rule: Arc<Rule>, share: Share, steps: &Steps, now: Now) -> Self {
         let begun = if steps.closed().is_some() { steps.division().at } else { now };
         let mut entry = Self {
-            level: Meter::full(&rule, rule.whole(), now),
+            level: Gauge::full(&rule, rule.whole(), now),
             slice: Slice::full(&rule, share, begun),
             key,
             rule,
@@ -275,29 +275,29 @@ impl Entry {
     #[inline(always)]
     pub fn wait_for_level(&self, amount: Amount, now: Now) -> Nanos {
         let wait = self.known().wait_for(&self.rule, self.rule.whole(), now, amount);
-        if self.flags.has(Flag::MoreMeters) { self.shorten_by_lapse(wait, amount, now) } else { wait }
+        if self.flags.has(Flag::MoreGauges) { self.shorten_by_lapse(wait, amount, now) } else { wait }
     }
 
-    /// Sets [`Flag::MoreMeters`] according to the entry's state.
-    fn note_meters(&mut self) {
+    /// Sets [`Flag::MoreGauges`] according to the entry's state.
+    fn note_gauges(&mut self) {
         let has_more = self.cold().is_some_and(|cold| {
             let is_stored = cold.account.as_ref().is_some_and(|account| account.level().is_some());
             let has_lapse = cold.lapse.is_some() || cold.old_debt.is_some();
             is_stored || cold.division.has_level() || has_lapse || !cold.parked.is_empty()
         });
-        self.flags.set(Flag::MoreMeters, has_more);
+        self.flags.set(Flag::MoreGauges, has_more);
     }
 
-    /// The meter for the whole limit, according to the counts that this node knows.
-    pub const fn level(&self) -> &Meter {
+    /// The gauge for the whole limit, according to the counts that this node knows.
+    pub const fn level(&self) -> &Gauge {
         &self.level
     }
 
-    /// The meter that best describes the whole limit. That is the central store's if the entry has one, and otherwise
+    /// The gauge that best describes the whole limit. That is the central store's if the entry has one, and otherwise
     /// the level that follows from the counts.
     #[inline]
-    pub fn known(&self) -> &Meter {
-        if self.flags.has(Flag::MoreMeters) { self.stored().unwrap_or(&self.level) } else { &self.level }
+    pub fn known(&self) -> &Gauge {
+        if self.flags.has(Flag::MoreGauges) { self.stored().unwrap_or(&self.level) } else { &self.level }
     }
 
     /// Switches the entry to another rule, which has been the key's since the wall-clock time `since`.
@@ -323,7 +323,7 @@ impl Entry {
         }
     }
 
-    /// Replaces the rule, and converts all meters to it. The usage so far goes into the window that is current under
+    /// Replaces the rule, and converts all gauges to it. The usage so far goes into the window that is current under
     /// the new rule. If the rule differs from the old one, a central store's level and the throttle are dropped.
     ///
     /// For example, a key has used 30 tokens of 100/h when its limit becomes 50/min. The 30 tokens now count in the
@@ -347,7 +347,7 @@ impl Entry {
         }
 
         // Convert what is left in the whole cluster.
-        let (counted_under, full_in) = self.exchange_meters(&before, full_in, now);
+        let (counted_under, full_in) = self.exchange_gauges(&before, full_in, now);
         self.level.convert((&counted_under, &self.rule), (counted_under.whole(), self.rule.whole()), now);
         if !before.has_same_parts(&self.rule) {
             // the counts are labelled with the old rule's windows
@@ -394,7 +394,7 @@ impl Entry {
         let levels = self.levels(now);
         let whole = self.rule.whole();
         let is_full_by_counts =
-            || !self.flags.has(Flag::MoreMeters) || self.level.level(&self.rule, whole, now).covers(whole);
+            || !self.flags.has(Flag::MoreGauges) || self.level.level(&self.rule, whole, now).covers(whole);
         levels.own.covers(self.capacity())
             && levels.total.covers(whole)
             && self.level.span_left(now) == Nanos::ZERO

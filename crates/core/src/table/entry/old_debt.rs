@@ -15,7 +15,7 @@ const REPORTED_WITHIN: Nanos = Nanos::from_secs(2);
 impl Entry {
     #[inline]
     pub(super) fn old_debt(&self) -> Option<Lapse> {
-        if self.flags.has(Flag::MoreMeters) { self.cold()?.old_debt.as_deref().copied() } else { None }
+        if self.flags.has(Flag::MoreGauges) { self.cold()?.old_debt.as_deref().copied() } else { None }
     }
 
     pub(super) fn is_slice_in_debt(&self, now: Now) -> bool {
@@ -39,7 +39,7 @@ impl Entry {
     pub(super) fn set_old_debt(&mut self, debt: Option<Lapse>) {
         if debt != self.old_debt() {
             self.cold_mut().old_debt = debt.map(Box::new);
-            self.note_meters();
+            self.note_gauges();
         }
     }
 

@@ -15,7 +15,7 @@ impl Entry {
     pub fn touch(&mut self, steps: &Steps, now: Now) {
         if self.steps_taken != steps.taken()
             || !self.level.is_current(&self.rule, now)
-            || self.flags.has(Flag::MoreMeters)
+            || self.flags.has(Flag::MoreGauges)
         {
             self.apply_missed(steps, now);
         }
@@ -52,7 +52,7 @@ impl Entry {
         self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
         self.divide_parked(at);
         self.set_old_debt(None);
-        self.note_meters();
+        self.note_gauges();
         if share == 0
             && let Some(owed) = self.cold().and_then(|cold| cold.division.owed(recount))
         {

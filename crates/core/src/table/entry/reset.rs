@@ -7,7 +7,7 @@ use super::{Entry, Flag};
 use crate::cluster::wire::LastReset;
 use crate::crdt::reset::Reset;
 use crate::crdt::{Counted, Counter};
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::time::{Nanos, Now};
 
@@ -75,12 +75,12 @@ impl Entry {
 
     /// Gives the key all its tokens back at this node, and drops its PN-counter and its unreported tokens.
     pub fn fill(&mut self, now: Now) {
-        self.level = Meter::full(&self.rule, self.rule.whole(), now);
+        self.level = Gauge::full(&self.rule, self.rule.whole(), now);
         self.metered().edit_periods_only(|periods, running| periods.reset_carried(running, now));
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         self.share_window();
         self.unreported = 0;
-        self.flags.set(Flag::MoreMeters, false);
+        self.flags.set(Flag::MoreGauges, false);
         self.forget_search_results();
         let Some(shared) = &mut self.shared else { return };
         shared.counter = Counter::default();

@@ -3,7 +3,7 @@
 use super::Entry;
 use super::level::Use;
 use crate::crdt::Counted;
-use crate::model::algorithm::{Meter, is_far_ahead};
+use crate::model::algorithm::{Gauge, is_far_ahead};
 use crate::model::limit::Rule;
 use crate::model::time::Now;
 
@@ -95,7 +95,7 @@ impl Entry {
     ///
     /// Does nothing if the key is metered, or was metered under `of`. Such a key keeps that usage among its ended
     /// periods, see `metering/clock.rs`.
-    pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
+    pub fn return_to(&mut self, of: &Rule, mut level: Gauge, now: Now) {
         level.roll(of, now);
         let is_either_metered = self.rule.is_metered() || of.is_metered();
         if is_either_metered || !self.rule.has_same_parts(of) {

@@ -4,17 +4,17 @@
 //! An account belongs to one *episode*. A new episode begins when what was owed no longer matters, because the store
 //! will get the cluster's totals instead. A bucket is *fast* if it refills in less than a minute. See [`crate::store`].
 //!
-//! A `Debt` is what a snapshot keeps of an account. It is unrelated to a slice's *debt*, which is a negative level.
+//! A `Handover` is what a snapshot keeps of an account.
 
 use std::sync::Arc;
 
 use super::{Entry, Flag, Levels};
-use crate::model::algorithm::{Meter, Span};
+use crate::model::algorithm::{Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::store::{
-    Account, Agreement, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part,
+    Account, Agreement, Doubt, Episode, Handover, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part,
 };
 
 /// A key's entry, for the steps that only a central store needs.
@@ -48,8 +48,8 @@ impl Entry {
     /// What is left of the whole limit according to a central store, if the entry has adopted the store's level.
     ///
     /// While it has, other nodes may have spent tokens that this node's slice still holds.
-    pub fn stored(&self) -> Option<&Meter> {
-        if !self.flags.has(Flag::MoreMeters) {
+    pub fn stored(&self) -> Option<&Gauge> {
+        if !self.flags.has(Flag::MoreGauges) {
             return None;
         }
         self.account()?.level()
@@ -68,8 +68,8 @@ impl Entry {
     /// Drops the central store's level, so that decisions use the level from the replicated counts again.
     pub fn forget_stored(&mut self) {
         self.edit_account(|account, _| account.drop_level());
-        if self.flags.has(Flag::MoreMeters) {
-            self.note_meters();
+        if self.flags.has(Flag::MoreGauges) {
+            self.note_gauges();
             self.edit_account(|account, _| account.set_adopted(false));
         }
     }
@@ -164,46 +164,46 @@ impl AtStore<'_> {
         account.is_urgent() || must_repeat || owes_refunds || owes_grants
     }
 
-    /// Converts the usage that the store returns into a meter, and adds the tokens that this node still owes the store.
+    /// Converts the usage that the store returns into a gauge, and adds the tokens that this node still owes the store.
     /// `wall` is the store's clock.
-    pub fn meter_of(&self, used: StoreUsage, wall: WallNanos, now: Now) -> Meter {
+    pub fn gauge_of(&self, used: StoreUsage, wall: WallNanos, now: Now) -> Gauge {
         let owed = self.0.account().map_or(0, |account| {
-            // A node without peers replaces its own level with this meter. So the meter must include the imports that
+            // A node without peers replaces its own level with this gauge. So the gauge must include the imports that
             // the store has not heard of, or they would be undone.
             let imported = if self.0.flags.has(Flag::Clustered) { 0 } else { account.imported() };
             account.uncounted(self.0.granted.cast_signed()).wrapping_add(imported)
         });
         // for an expiring counter, the store returns the time that is left, so the store's clock is not needed
         let wall = if self.0.level.span().is_some() { now.wall } else { wall };
-        used.less(-owed).meter(&self.0.rule, Now { wall, ..now })
+        used.less(-owed).gauge(&self.0.rule, Now { wall, ..now })
     }
 
-    /// Adopts the store's `meter` of the whole limit. Only valid while the store is the only source of information
+    /// Adopts the store's `gauge` of the whole limit. Only valid while the store is the only source of information
     /// about the other nodes.
     ///
-    /// A node without peers replaces its level with the meter. A node with peers keeps the meter beside its level,
+    /// A node without peers replaces its level with the gauge. A node with peers keeps the gauge beside its level,
     /// because the peers will report the same grants later. It also adjusts its slice:
     ///
     /// - If the store has granted more at this node than the slice held, the slice is in debt. That debt is limited to
     ///   what the peers' slices can hold, because tokens that have been refilled need no repayment.
     /// - If the store has granted less at this node, the slice of a fast bucket keeps only its share of the store's
     ///   level. The peers have spent the other tokens, and this node would grant them again if the store failed.
-    pub fn align(&mut self, mut meter: Meter, has_peers: bool, now: Now) {
+    pub fn align(&mut self, mut gauge: Gauge, has_peers: bool, now: Now) {
         // At the end of a period, the store and this node are in different periods for a moment. The store's usage must
         // then neither replace that of the running period nor be added to an ended one.
-        let is_other_period = self.0.rule.is_metered() && meter.uses().0 != self.0.part();
+        let is_other_period = self.0.rule.is_metered() && gauge.uses().0 != self.0.part();
         if is_other_period && !has_peers {
             return;
         }
 
         self.0.edit_account(|account, _| account.set_adopted(true));
         if !has_peers {
-            return self.0.restore(meter, now);
+            return self.0.restore(gauge, now);
         }
 
         let rule = &self.0.rule;
         let whole = self.0.rule.whole();
-        let level = meter.level(rule, whole, now);
+        let level = gauge.level(rule, whole, now);
         let rest = whole - self.0.slice.capacity(rule);
         // For a fast bucket, the store's level may cancel a debt of the slice but adds no tokens to it. After an
         // outage, the store's bucket looks full until the peers have synced their grants.
@@ -215,9 +215,9 @@ impl AtStore<'_> {
             self.0.slice.set_level(rule, now, own);
         }
 
-        meter.set_span(self.0.level.span().unwrap_or_default());
-        self.0.edit_account(|account, _| account.set_level(meter));
-        self.0.flags.set(Flag::MoreMeters, true);
+        gauge.set_span(self.0.level.span().unwrap_or_default());
+        self.0.edit_account(|account, _| account.set_level(gauge));
+        self.0.flags.set(Flag::MoreGauges, true);
         self.drop_spent_tokens(now);
     }
 
@@ -252,21 +252,21 @@ impl AtStore<'_> {
     /// What this node owes the store for the key, in the form that a snapshot keeps. `owner` names this process.
     ///
     /// `None` unless the limit is slow, and a refund or a reset is owed.
-    pub fn debt(&self, owner: &str, episode: &Episode, now: Now) -> Option<Debt> {
+    pub fn handover(&self, owner: &str, episode: &Episode, now: Now) -> Option<Handover> {
         let entry = &*self.0;
         if !entry.rule.is_slow() {
             return None;
         }
         let key = entry.text.as_deref()?;
         let part = receipt_part(&entry.rule, entry.part());
-        entry.account()?.debt(owner, key, part, episode, entry.granted.cast_signed(), now)
+        entry.account()?.handover(owner, key, part, episode, entry.granted.cast_signed(), now)
     }
 
     /// Takes over what an earlier process of this node still owed the store for the key, unless that belongs to a
     /// period which has ended.
-    pub fn inherit(&mut self, debt: Debt, episode: &Episode, now: Now) {
-        if debt.part == receipt_part(&self.0.rule, self.0.part()) {
-            self.open_account(episode, Instant::NEVER, now).inherit(debt);
+    pub fn inherit(&mut self, handover: Handover, episode: &Episode, now: Now) {
+        if handover.part == receipt_part(&self.0.rule, self.0.part()) {
+            self.open_account(episode, Instant::NEVER, now).inherit(handover);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::cluster::wire::Copied;
 use crate::crdt::reset::Reset;
 use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::Numbered;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::algorithm::usage::Reading;
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
@@ -50,7 +50,7 @@ impl Entry {
         if let Some(cold) = self.cold_if_any() {
             cold.pending.clear();
         }
-        self.level = copied.level.meter(&self.rule, now);
+        self.level = copied.level.gauge(&self.rule, now);
         let lapsing = copied.level.uses.get(1).copied().unwrap_or_default();
         self.restore_lapse(lapsing, Nanos::from_millis(1).times(copied.level.part), now);
         self.metered().edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
@@ -69,7 +69,7 @@ impl Entry {
     }
 
     /// Sets the level to the level from a snapshot. The slice gets its share of the restored level.
-    pub fn restore(&mut self, level: Meter, now: Now) {
+    pub fn restore(&mut self, level: Gauge, now: Now) {
         self.slice.divide(&self.rule, now, self.slice.share(), level.clone());
         self.level = level;
         self.set_lapse(None);

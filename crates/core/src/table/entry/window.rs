@@ -1,6 +1,6 @@
 //! The window of an expiring counter, which begins with a key's first grant.
 //!
-//! All meters and all PN-counter cells of an entry belong to the same window. `model/algorithm/counter.rs` explains how the
+//! All gauges and all PN-counter cells of an entry belong to the same window. `model/algorithm/counter.rs` explains how the
 //! windows of several nodes are merged.
 
 use super::Entry;
@@ -47,7 +47,7 @@ impl Entry {
         }
     }
 
-    /// Copies the level's window to the entry's other meters: those of the slice, of a recount, and of a central store.
+    /// Copies the level's window to the entry's other gauges: those of the slice, of a recount, and of a central store.
     pub(super) fn share_window(&mut self) {
         let Some(span) = self.level.span() else { return };
         self.slice.set_span(span);

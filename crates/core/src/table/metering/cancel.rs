@@ -31,7 +31,7 @@ impl MeteredKeys<'_> {
         }
         for index in Vec::from_iter(self.shard.entries_of_key(id, of)) {
             if self.shard.at(index, now).metered().cancel(cancellations, now) {
-                self.shard.entries[index].metered().rename();
+                self.shard.entries[index].metered().announce_name();
                 self.shard.note_urgent(self.shard.entries[index].key);
             }
         }

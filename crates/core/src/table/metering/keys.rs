@@ -69,7 +69,7 @@ impl MeteredKeys<'_> {
             index = self.shard.apply(index, rule, name.named_at, now);
         } else if name.named_at < self.shard.entries[index].named_at() && self.shard.entries[index].rule.is_metered() {
             // The peer has missed the later choice, for example because its limit was not metered then.
-            self.shard.rename(index);
+            self.shard.announce_name(index);
         }
 
         let index = self.shard.renew_if_stale(index, now);
@@ -88,7 +88,7 @@ impl MeteredKeys<'_> {
         if self.shard.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
             self.handle_name(key, of, name, now);
             if let Some(index) = self.shard.index_of(key) {
-                self.shard.rename(index);
+                self.shard.announce_name(index);
             }
         }
     }
@@ -121,7 +121,7 @@ impl MeteredKeys<'_> {
         let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
         if top_up.count_tag == entry.rule.count_tag() && entry.metered().top_up(top_up.tokens, period, now) {
             // a peer that gets the record only after the period learns of the row from this report
-            entry.metered().rename();
+            entry.metered().announce_name();
             self.shard.note_urgent(self.shard.entries[index].key);
         }
     }

@@ -163,7 +163,7 @@ impl MeteredKeys<'_> {
         let rule = running.rule();
         let part = running.part();
         let uses = vec![running.used()];
-        let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses }.meter(rule, now));
+        let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses }.gauge(rule, now));
 
         self.discard(key);
         self.shard.forget_periods(key);

@@ -67,7 +67,7 @@ pub fn rule_for_merge<'p>(
 #[inline]
 pub fn after_merge(entry: &mut Entry, place: &Place<'_>) {
     if entry.periods().is_cancelled(place.stay()) {
-        entry.metered().rename();
+        entry.metered().announce_name();
     }
 }
 

@@ -50,13 +50,13 @@ pub fn before_report(
 fn take_metadata_due(entry: &mut Entry, own: RunIndex) -> bool {
     let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
     let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
-    let was_renamed = entry.flags.set(Flag::Renamed, false);
-    is_first || is_late || was_renamed
+    let is_name_due = entry.flags.set(Flag::NameDue, false);
+    is_first || is_late || is_name_due
 }
 
 /// If a request has just switched the key to another plan, sends that change. The peer then cuts its piece under the new plan.
 pub fn before_ask(link: &mut Link, entry: &Entry) {
-    if entry.flags.has(Flag::Renamed)
+    if entry.flags.has(Flag::NameDue)
         && let Some(name) = entry.name()
     {
         link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));

@@ -46,7 +46,7 @@ impl Entry {
         let latest = if is_own_later { &self.rule } else { &other.rule };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
 
-        for flag in [Flag::Renamed, Flag::BeginsCell] {
+        for flag in [Flag::NameDue, Flag::BeginsCell] {
             self.flags.set(flag, self.flags.has(flag) || other.flags.has(flag));
         }
         let named_at = self.named_at().max(other.named_at());
@@ -75,7 +75,7 @@ impl MeteredKey<'_> {
     /// Shows the plan and the rate of `rule` in the rows that have ended after the wall-clock time `since`.
     pub(in crate::table) fn apply_late_rule(&mut self, rule: &Arc<Rule>, since: WallNanos, now: Now) {
         if self.edit_periods_only(|periods, running| periods.apply_late_rule(running, rule, since, now)) {
-            self.rename();
+            self.announce_name();
         }
     }
 
@@ -104,7 +104,7 @@ impl MeteredKey<'_> {
         if must_set_terms
             && self.edit_periods_only(|periods, running| periods.set_terms(running, running, before, since))
         {
-            self.rename();
+            self.announce_name();
         }
     }
 
@@ -143,7 +143,7 @@ impl MeteredKey<'_> {
             self.enter_period(since, now);
             let paid = if begins_anew { self.entry.periods().foreign(self.entry.running(), now) } else { used };
             if self.edit_periods(now, |periods, running| periods.move_into(running, left, since, now)) {
-                self.rename();
+                self.announce_name();
             }
             self.follow_carried(paid, now);
         }
@@ -162,7 +162,7 @@ impl MeteredKey<'_> {
     pub fn enter_period(&mut self, since: WallNanos, now: Now) {
         if self.entry.periods().is_moved_away(self.entry.running()) {
             self.begin_stay(self.entry.periods().next_time(since), now);
-            self.rename();
+            self.announce_name();
         }
     }
 

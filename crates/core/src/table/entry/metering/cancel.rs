@@ -58,7 +58,7 @@ impl MeteredKey<'_> {
             mark > 0 && !of.is_metered() && self.entry.is_billed() && self.entry.flags.has(Flag::Clustered);
         if may_be_mistaken && !self.entry.periods().knows_reset(mark) {
             self.edit_periods_only(|periods, running| periods.cancel_nothing(running, mark));
-            self.rename();
+            self.announce_name();
         }
     }
 

@@ -5,7 +5,7 @@
 //! the past, their row could be dropped for its age. So tokens only move once the node knows which time is right.
 
 use super::MeteredKey;
-use crate::model::algorithm::Meter;
+use crate::model::algorithm::Gauge;
 use crate::model::limit::Period;
 use crate::model::time::Now;
 use crate::table::entry::Flag;
@@ -20,7 +20,7 @@ impl MeteredKey<'_> {
         let used = self.entry.missing(now);
         let left = self.entry.periods().row_of(self.entry.running()).period();
         self.end_period();
-        self.entry.level = Meter::full(&self.entry.rule, self.entry.rule.whole(), now);
+        self.entry.level = Gauge::full(&self.entry.rule, self.entry.rule.whole(), now);
         self.entry.slice.move_back(&self.entry.rule, now);
         if let Some(cold) = self.entry.cold_if_any() {
             cold.division.drop_level();

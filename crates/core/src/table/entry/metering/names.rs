@@ -43,9 +43,9 @@ impl Entry {
 
 impl MeteredKey<'_> {
     /// Makes the next report tell the peers the key's text, plan and moves. The caller must list the key for a report.
-    pub fn rename(&mut self) {
+    pub fn announce_name(&mut self) {
         if self.entry.flags.has(Flag::Clustered) {
-            self.entry.flags.set(Flag::Renamed, true);
+            self.entry.flags.set(Flag::NameDue, true);
             // Also queue an update of zero tokens. A peer that misses this report catches up only on the keys whose
             // cells have changed.
             self.entry.add_pending(self.entry.part(), Counted::default(), false);

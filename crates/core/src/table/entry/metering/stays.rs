@@ -164,7 +164,7 @@ impl MeteredKey<'_> {
         let is_other = holder.is_some() || is_new_in_other();
         if let Some(in_place) = self.entry.periods().move_for_dispute(self.entry.running(), stay, is_other) {
             self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
-            self.rename();
+            self.announce_name();
         }
         holder.or_else(|| is_other.then(|| (Arc::clone(of), cell.part)))
     }

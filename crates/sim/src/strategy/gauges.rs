@@ -18,9 +18,9 @@ pub(super) const fn key_of(request: &Request) -> Key {
 
 /// A bucket for each key, in the form that the limit's algorithm counts by.
 #[derive(Debug, Default)]
-pub(super) struct Meters(BTreeMap<Key, Bucket>);
+pub(super) struct Gauges(BTreeMap<Key, Bucket>);
 
-impl Meters {
+impl Gauges {
     /// Decides a request, and takes its tokens if it is allowed.
     pub fn decide(&mut self, rule: &Rule, now: Now, request: &Request) -> Verdict {
         self.of(key_of(request), rule, now).decide(rule, now, request.cost)

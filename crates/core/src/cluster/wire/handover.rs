@@ -1,17 +1,17 @@
 //! The refunds and resets that a process leaves to the next one, because it stops while its central store is down.
 //!
-//! Such a *debt* comes with the [`Receipt`](crate::store::Receipt) of the process that made it. The receipt has a
+//! Such a *handover* comes with the [`Receipt`](crate::store::Receipt) of the process that made it. The receipt has a
 //! higher server number than that process has used, and the store applies a receipt only once for each server number.
-//! So a debt counts once, even if both processes report it.
+//! So a handover counts once, even if both processes report it.
 
 use bincode::{Decode, Encode};
 
 /// What a process owes the store for one key. Snapshots contain it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Debt {
+pub struct Handover {
     /// The key's text.
     pub key: String,
-    /// The period that the debt belongs to. 0 for a rule without periods.
+    /// The period that the handover belongs to. 0 for a rule without periods.
     pub part: u64,
     /// The name and incarnation of the process that the receipt belongs to.
     pub owner: String,
@@ -23,7 +23,7 @@ pub struct Debt {
     pub sum: Option<i64>,
     /// See [`StoreQuery::owed`](crate::store::StoreQuery::owed).
     pub owed: i64,
-    /// The wall-clock time at which the debt was first saved. A reset of the key after this time cancels the debt's
+    /// The wall-clock time at which the handover was first saved. A reset of the key after this time cancels the handover's
     /// refunds.
     pub saved: u64,
     /// See [`StoreQuery::reset`](crate::store::StoreQuery::reset).
