@@ -55,7 +55,12 @@ impl Audit<'_> {
             }
         };
         let levels = entry.levels(now);
-        Ok(SliceView { share: entry.slice.share(), level: levels.own, capacity: entry.capacity(), total: levels.total })
+        Ok(SliceView {
+            share: entry.slice().share(),
+            level: levels.own,
+            capacity: entry.capacity(),
+            total: levels.total,
+        })
     }
 
     /// The current list of members, and this node's run.
@@ -113,11 +118,11 @@ impl Audit<'_> {
                 for cell in entry.counter().cells().filter(|cell| !cell.is_restored) {
                     let Some(run) = cluster.replication.runs().id(cell.run) else { continue };
                     let unknown =
-                        others.iter().map(|other| cell.counted.since(other.audit().known(entry.key, run, &cell)));
+                        others.iter().map(|other| cell.counted.since(other.audit().known(entry.key(), run, &cell)));
                     counted = counted.plus(unknown.min_by_key(|c| (c.granted, c.refunded)).unwrap_or(cell.counted));
                 }
                 if counted != Counted::default() {
-                    alone.insert(entry.key, counted);
+                    alone.insert(entry.key(), counted);
                 }
             }
         }

@@ -32,8 +32,8 @@ impl Node {
 
     /// Describes an entry. `usual` is the share of the entry's key that the last recount has given this node.
     fn explanation(&self, cluster: &Cluster, entry: &Entry, usual: Share, now: Now) -> Explanation {
-        let rule = &entry.rule;
-        let share = if entry.rule.is_sliced() { entry.slice.share() } else { WHOLE };
+        let rule = entry.rule();
+        let share = if entry.rule().is_sliced() { entry.slice().share() } else { WHOLE };
         Explanation {
             algorithm: rule.algorithm().as_str(),
             accuracy: rule.spec().accuracy.as_str(),
@@ -43,11 +43,11 @@ impl Node {
             unacked: part_of(rule.whole(), usual.saturating_sub(share)).as_f64(),
             allowance: entry.capacity().as_f64(),
             weight: f64::from(share) / f64::from(WHOLE),
-            demand: entry.slice.demand.rate(now.at),
+            demand: entry.slice().demand.rate(now.at),
             bound: self.bound(rule),
             window: entry.known().window(rule, now),
-            denied: entry.denials.last().map(Denial::reason),
-            denied_age: now.at.since(entry.denials.last().map_or(Instant::START, Denial::at)),
+            denied: entry.denials().last().map(Denial::reason),
+            denied_age: now.at.since(entry.denials().last().map_or(Instant::START, Denial::at)),
             replicas: self.replica_counts(cluster, entry, now),
         }
     }
@@ -77,7 +77,7 @@ impl Node {
             demand,
             age,
         };
-        let own = count(self.replica.clone(), own, entry.slice.demand.rate(now.at), Nanos::ZERO);
+        let own = count(self.replica.clone(), own, entry.slice().demand.rate(now.at), Nanos::ZERO);
         let others = others.into_iter().map(|(replica, (counted, at))| count(replica, counted, 0.0, now.at.since(at)));
         std::iter::once(own).chain(others).collect()
     }

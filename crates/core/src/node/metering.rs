@@ -67,12 +67,12 @@ impl Metering<'_> {
         let finality = self.finality(limit, now);
         self.0.table().visit_metered(limit, after, now, |entry| {
             let mut rows = entry.rows(now);
-            if let Some(key) = &entry.text {
+            if let Some(key) = entry.text() {
                 for row in &mut rows {
                     finality.mark(key, row);
                 }
             }
-            rows.is_empty() || visit(entry.key, entry.text.as_deref(), rows)
+            rows.is_empty() || visit(entry.key(), entry.text(), rows)
         });
     }
 
@@ -170,7 +170,7 @@ impl Metering<'_> {
         let rule = self.rule(limit, key, plan, now)?;
         let id = self.0.key_id(limit_of(&rule), key);
         let read =
-            |entry: &Entry| Row::new(&entry.rule, entry.running().period(), entry.missing(now).ceil(), Age::Current);
+            |entry: &Entry| Row::new(entry.rule(), entry.running().period(), entry.missing(now).ceil(), Age::Current);
         let row = self.0.table().lock(id).read(id, &rule, key, now, read);
         Ok(row.unwrap_or_else(|| Row::new(&rule, rule.period(rule.part_at(now.wall)), 0, Age::Current)))
     }

@@ -102,8 +102,8 @@ impl Cluster {
             self.peers.membership_mut().request_recount();
         }
         let division = self.peers.membership().division();
-        let is_leased = |entry: &Entry| entry.rule.is_concurrency() && self.leases.is_in_use(entry.key, division);
-        let in_use = |entry: &Entry| self.queues.is_awaited(entry.key) || is_leased(entry);
+        let is_leased = |entry: &Entry| entry.rule().is_concurrency() && self.leases.is_in_use(entry.key(), division);
+        let in_use = |entry: &Entry| self.queues.is_awaited(entry.key()) || is_leased(entry);
         lend::return_shares(&mut self.peers, limiter.table(), in_use, now);
     }
 

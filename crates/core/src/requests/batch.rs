@@ -163,7 +163,12 @@ impl Limiter {
         }
 
         let awaits_peers = draft.result.is_err_and(Reason::awaits_peers) && !self.skips_wait(entry, request, draft);
-        Ok(Drafted::Entry { draft, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some(), awaits_peers })
+        Ok(Drafted::Entry {
+            draft,
+            enforced: entry.rule().spec().enforce,
+            has_other_rule: copy.is_some(),
+            awaits_peers,
+        })
     }
 
     /// Finds the entry for a check whose batch may yet be denied.
@@ -227,8 +232,8 @@ impl Limiter {
                 };
                 let shown = copy.as_ref().unwrap_or(entry);
                 let decision = self.decided(shown, shown.levels(now), outcome, now, summary);
-                entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
-                (decision, entry.tally, enforced)
+                entry.note_decision(&decision, attempt.reason(), now.at);
+                (decision, entry.tally(), enforced)
             }
         };
 

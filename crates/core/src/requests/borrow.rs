@@ -56,7 +56,7 @@ impl<'a> Searcher<'a> {
                 self.go_on(entry, now);
                 return entry.search().is_idle();
             }
-            small.notice(&entry.rule, &portion, &catalog, self.peers.membership_mut());
+            small.notice(entry.rule(), &portion, &catalog, self.peers.membership_mut());
             entry.search_mut().begin(now.at);
             let is_running = self.ask_likely(entry, &portion, &partners, now) || self.ask_some(entry, &partners, now);
             !is_running
@@ -138,7 +138,7 @@ impl<'a> Searcher<'a> {
     /// The key's tokens are most likely at the few members that own the key, or at the nodes that have recently granted
     /// them. Returns false if the limit is not small, or if there is no such peer to ask.
     fn ask_likely(&mut self, entry: &mut Entry, portion: &Portion, partners: &[PeerIndex], now: Now) -> bool {
-        let mut names = portion.holders(entry.key, &entry.rule);
+        let mut names = portion.holders(entry.key(), entry.rule());
         if names.is_empty() {
             return false;
         }
@@ -213,11 +213,11 @@ impl<'a> Searcher<'a> {
         let (mut near, mut far): (Vec<_>, Vec<_>) = partners.iter().copied().partition(is_near);
         for group in [&mut near, &mut far] {
             // searches for different keys begin with different peers
-            let first = (entry.key.0 as usize).wrapping_add(search.turn()) % group.len().max(1);
+            let first = (entry.key().0 as usize).wrapping_add(search.turn()) % group.len().max(1);
             group.rotate_left(first);
         }
         let levels = entry.levels(now);
-        let each = entry.rule.whole().as_f64() / (partners.len() + 1) as f64;
+        let each = entry.rule().whole().as_f64() / (partners.len() + 1) as f64;
         let least = ((search.need() - levels.own).as_f64() / each) as usize;
         // the far peers are assumed to have their usual shares, with all tokens
         let in_reach = levels.total.as_f64() - each * far.len() as f64;
@@ -238,7 +238,7 @@ impl<'a> Searcher<'a> {
     /// A bucket that [`outruns_search`] gets no new estimate either. An older one stays until it expires.
     fn begin_throttle(&self, entry: &mut Entry, found: Found, trip: Nanos, now: Instant) {
         let members = self.peers.membership().members();
-        let rule = &entry.rule;
+        let rule = entry.rule();
         let search_time = now.since(entry.search().began());
         let is_fast = rule.rate().time_for(members as u64) <= trip || outruns_search(rule, members, search_time);
         if rule.algorithm().windowed() || is_fast {
@@ -247,24 +247,24 @@ impl<'a> Searcher<'a> {
         let own = self.replication.own();
         let is_spread =
             entry.counter().cells().any(|cell| cell.run != own && now.since(cell.changed_at()) < SPREAD_WITHIN);
-        let throttle = Throttle::new(&entry.rule, members, found, entry.granted, is_spread, now);
+        let throttle = Throttle::new(entry.rule(), members, found, entry.granted(), is_spread, now);
         *entry.search_mut().throttle_mut() = Some(throttle);
     }
 
     /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,
     /// the search goes on to all other peers.
     fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
-        let share = entry.slice.share();
+        let share = entry.slice().share();
         let own = entry.levels(now).own;
         // A repeated search states no demand. The peers then give up the tokens that they keep for their own requests.
-        let demand = if entry.search().has_repeated() { 0.0 } else { entry.slice.demand.rate(now.at) as f32 };
+        let demand = if entry.search().has_repeated() { 0.0 } else { entry.slice().demand.rate(now.at) as f32 };
         // If the slice is in debt, the peers are also asked to cover the debt, apart from what the slice's own refill
         // pays soon.
-        let held = if own < Amount::ZERO { (own + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { own };
+        let held = if own < Amount::ZERO { (own + policy::soon(entry.rule(), share)).min(Amount::ZERO) } else { own };
         let need = (entry.search().total_need() - held).max(Amount::ZERO);
         for peer in peers {
             metering::before_ask(&mut self.peers[*peer], entry);
-            self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
+            self.peers[*peer].queue_for_key(entry.key(), entry.rule(), KeyItem::Ask { demand, share, need });
         }
         // A waiting request is retried `overdue_after` after its arrival, which was a moment ago. Subtract a
         // millisecond, so that the responses are already overdue at that retry.
@@ -275,7 +275,7 @@ impl<'a> Searcher<'a> {
 
     fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
         let membership = self.peers.membership();
-        let longest = policy::longest_pause(&entry.rule, membership.members());
+        let longest = policy::longest_pause(entry.rule(), membership.members());
         entry.search_mut().end(now, trip, longest, !membership.is_settled());
     }
 }
@@ -295,7 +295,7 @@ fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
 /// slices hold, because pieces in transit are not refilled. So there a search relies on the level only if none has failed
 /// lately. Nor does it for a busy bucket that [`outruns_search`]: its level stays nearly full under any load.
 fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     if rule.is_slow() || rule.algorithm().windowed() {
         return true;
     }
@@ -308,18 +308,18 @@ fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
 /// before the key's last reset.
 fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
-    let before = entry.slice.share();
+    let before = entry.slice().share();
     let share = piece.share.min(WHOLE - before);
     // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
     // the piece's tokens are used, and not how many are left.
     let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
-    let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
+    let stamp = if entry.rule().has_same_parts(of) { piece.stamp } else { 0 };
     if is_current {
         entry.merge_window(Span(stamp), now);
     }
-    entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
+    entry.add_to_slice(now, share, part_of(entry.rule().whole(), share) - used, stamp);
     debug_assert_eq!(
-        entry.slice.share(),
+        entry.slice().share(),
         before.saturating_add(piece.share).min(WHOLE),
         "a slice gains the piece's share"
     );

@@ -75,15 +75,15 @@ impl Limiter {
         shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get(), now);
         let entry = shard.at(index, now);
         if is_charge {
-            entry.slice.demand.add(now.at, cost);
+            entry.add_demand(now.at, cost);
         }
         self.cover_debt(entry, now);
 
         let levels = entry.levels(now);
         let outcome = Outcome { cost, reserved: 0, reason: denied.and_then(|d| d.reason), has_tokens: false };
         let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
-        let tally = entry.tally;
-        let enforced = entry.rule.spec().enforce;
+        let tally = entry.tally();
+        let enforced = entry.rule().spec().enforce;
         if is_charge {
             count(&mut shard, tally, &decision, Attempt::First, enforced);
         }

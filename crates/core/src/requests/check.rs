@@ -176,7 +176,7 @@ impl Limiter {
             // if the key's tokens come back later than the ban ends, a retry has to wait for them too
             if !denied.allowed
                 && let Some(entry) = shard.entry(id)
-                && rule.can_replace(&entry.rule)
+                && rule.can_replace(entry.rule())
             {
                 let tokens_in = refilled_in(entry, (cost + reserved).min(rule.capacity()), now);
                 denied.retry_after = denied.retry_after.max(tokens_in);
@@ -238,7 +238,7 @@ impl Limiter {
         let decision =
             self.decided(&entry, levels, Outcome { cost, reserved, reason, has_tokens: false }, now, summary);
         if let Some(entry) = shard.find_untouched(id) {
-            entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
+            entry.note_decision(&decision, attempt.reason(), now.at);
         }
         Some(decision)
     }
@@ -270,9 +270,9 @@ impl Limiter {
         let backlog = if reason.is_some() { shard.queued().claimed(request.id) } else { 0 };
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
-        let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule.asked_plan().is_some());
+        let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule().asked_plan().is_some());
         if attempt == Attempt::First && is_demand {
-            entry.slice.demand.add(now.at, cost);
+            entry.add_demand(now.at, cost);
         }
 
         let is_grant = reason.is_none() && cost > 0;
@@ -281,9 +281,9 @@ impl Limiter {
         if needs_search && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved), now.at);
             let backlog =
-                policy::backlog_to_ask_for(&entry.rule, Amount::tokens(backlog), summary.members, summary.trip());
+                policy::backlog_to_ask_for(entry.rule(), Amount::tokens(backlog), summary.members, summary.trip());
             entry.search_mut().set_backlog(backlog);
-        } else if is_grant && summary.members > 1 && entry.rule.is_sliced() {
+        } else if is_grant && summary.members > 1 && entry.rule().is_sliced() {
             if attempt != Attempt::First {
                 end_need(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved));
             }
@@ -300,9 +300,9 @@ impl Limiter {
             }
         };
 
-        entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
-        let tally = entry.tally;
-        let enforced = entry.rule.spec().enforce;
+        entry.note_decision(&decision, attempt.reason(), now.at);
+        let tally = entry.tally();
+        let enforced = entry.rule().spec().enforce;
         count(shard, tally, &decision, attempt, enforced);
         if reason.is_none() && !levels.own.covers(Amount::ZERO) {
             shard.tallies().note_debt(tally, -levels.own);
@@ -322,7 +322,7 @@ pub(super) fn draft(
     earlier: u64,
 ) -> Result<Draft, CheckError> {
     let Request { check, now, summary, .. } = *request;
-    let reserved = reserved(&entry.rule, check.priority)?;
+    let reserved = reserved(entry.rule(), check.priority)?;
     let levels = entry.levels(now);
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
     let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
@@ -338,17 +338,17 @@ pub(super) fn draft(
     } else {
         result
     };
-    let counts_denial = result.is_err() && entry.rule.counts_all();
+    let counts_denial = result.is_err() && entry.rule().counts_all();
     Ok(Draft { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
 }
 
 /// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left `own` tokens in the slice.
 #[inline(always)]
 fn should_prefetch(entry: &Entry, own: Amount, delay: Nanos, summary: ClusterSummary, now: Now) -> bool {
-    let demand = || entry.slice.demand.rate(now.at);
+    let demand = || entry.slice().demand.rate(now.at);
     // don't prefetch the tokens of a small limit, because the next request may arrive at another node
     let is_low = policy::is_low(own, entry.capacity(), summary.trip_ms, demand)
-        && !is_small(entry.rule.capacity(), summary.members.into());
+        && !is_small(entry.rule().capacity(), summary.members.into());
     // more share from the peers would shorten the delays of a leaky bucket
     let wants_more = is_low || delay > Nanos::ZERO;
     if !wants_more || summary.is_closed {

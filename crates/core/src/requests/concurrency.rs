@@ -53,7 +53,7 @@ pub(super) fn peek(
     now: Now,
 ) -> Result<Decision, CheckError> {
     rule.reject_without_lease(cost)?;
-    let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
+    let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule().whole() - entry.levels(now).total);
     let is_over = rule.rate().is_blocked() || held > rule.whole();
     let is_unknown = !summary.can_decide() && !rule.rate().is_unlimited();
     let reason = if is_over { Some(Reason::OverLimit) } else { is_unknown.then_some(Reason::Unavailable) };

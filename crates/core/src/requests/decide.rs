@@ -29,7 +29,7 @@ pub(super) fn decide(
     now: Now,
     summary: ClusterSummary,
 ) -> Result<Amount, Reason> {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let need = Amount::tokens(cost);
     if cost == 0 {
         return decide_peek(rule, levels, summary);
@@ -70,7 +70,7 @@ pub(super) fn decide(
 /// of the queue, and another whenever shares have moved. The level may lack the refill while a report has travelled.
 #[inline(never)]
 fn is_queue_full(entry: &Entry, levels: Levels, now: Now, summary: ClusterSummary) -> bool {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let lag = rule.fill().refilled(rule.whole(), REPORT_ALL_EVERY.plus(summary.trip()));
     !(levels.total + entry.doubt(now, summary).min(lag)).covers(needed_level(rule, 0))
 }
@@ -105,7 +105,7 @@ fn decide_beyond_slice(
     now: Now,
     summary: ClusterSummary,
 ) -> Result<Amount, Reason> {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let search = entry.search();
     let is_alone = summary.members <= 1 && !summary.is_recounting;
     if !rule.is_sliced() || is_alone {
@@ -221,10 +221,10 @@ fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
 /// bucket that is enforced.
 #[inline(always)]
 pub(super) fn delay(entry: &Entry, levels: Levels, summary: ClusterSummary) -> Nanos {
-    if entry.rule.algorithm() != Algorithm::LeakyBucket || !entry.rule.spec().enforce {
+    if entry.rule().algorithm() != Algorithm::LeakyBucket || !entry.rule().spec().enforce {
         return Nanos::ZERO;
     }
-    let rule = &entry.rule;
+    let rule = entry.rule();
     // while the nodes continue, they grant beyond their slices, so only the level knows the queue
     let capacity = if summary.continues(rule) { rule.whole() } else { entry.capacity() };
     let left = if summary.continues(rule) { levels.total } else { levels.own };
@@ -239,10 +239,10 @@ pub(super) fn delay(entry: &Entry, levels: Levels, summary: ClusterSummary) -> N
 #[inline]
 pub fn needed(entry: &Entry, need: Amount, reserved: u64) -> Amount {
     let reserve = Amount::tokens(reserved);
-    let held = if reserved > 0 && entry.rule.is_sliced() { entry.slice.part_of(reserve) } else { reserve };
-    let Some(most) = entry.rule.spec().max_delay else { return need + held };
+    let held = if reserved > 0 && entry.rule().is_sliced() { entry.slice().part_of(reserve) } else { reserve };
+    let Some(most) = entry.rule().spec().max_delay else { return need + held };
     let capacity = entry.capacity();
-    (need + held).max(capacity - entry.rule.fill().refilled(capacity, most.min(entry.rule.window())))
+    (need + held).max(capacity - entry.rule().fill().refilled(capacity, most.min(entry.rule().window())))
 }
 
 /// The level at which one central limiter grants `tokens`, which include any reserve. This is like [`needed`], for the

@@ -24,7 +24,7 @@ impl Limiter {
         let cost = check.cost + draft.earlier;
         let before = draft.ahead.saturating_add(draft.claimed);
         let all = before.saturating_add(cost + draft.reserved);
-        let is_shared = self.clustered && entry.rule.is_sliced();
+        let is_shared = self.clustered && entry.rule().is_sliced();
         let has_tokens = self.has_tokens(entry, request, draft);
         if self.skips_wait(entry, request, draft) {
             reason = Reason::OverLimit;
@@ -34,9 +34,9 @@ impl Limiter {
         let mut decision = Decision { cost: check.cost, ..self.decided(entry, draft.levels, outcome, now, summary) };
         // A window forgets its debt. So a flood that waited would pass through the timeouts again in each window.
         let is_flooded_window =
-            entry.rule.algorithm().windowed() && entry.search().central().is_some_and(|key| key.is_flooded(now.at));
+            entry.rule().algorithm().windowed() && entry.search().central().is_some_and(|key| key.is_flooded(now.at));
         if is_flooded_window {
-            decision.confirm_wait = decision.confirm_wait.min(entry.rule.spec().base_wait());
+            decision.confirm_wait = decision.confirm_wait.min(entry.rule().spec().base_wait());
         }
         if reason != Reason::OverLimit {
             return decision;
@@ -60,7 +60,7 @@ impl Limiter {
     fn has_tokens(&self, entry: &Entry, request: &Request<'_>, draft: Draft) -> bool {
         let before = draft.ahead.saturating_add(draft.claimed);
         let all = before.saturating_add(request.check.cost + draft.earlier + draft.reserved);
-        self.clustered && entry.rule.is_sliced() && draft.levels.total.covers(needed_level(&entry.rule, all))
+        self.clustered && entry.rule().is_sliced() && draft.levels.total.covers(needed_level(entry.rule(), all))
     }
 
     /// Whether a request that lacks tokens is denied as over the limit, and does not wait for the peers.
@@ -88,7 +88,7 @@ impl Limiter {
         // claims don't count, because a batch that has made one may yet be denied for another key
         let awaited = shard.queued().before(id, 0);
         let class = if let Some(entry) = shard.find(id, now)
-            && entry.rule.is_sliced()
+            && entry.rule().is_sliced()
         {
             classify(entry, check, denied, awaited, self.summary.at(now.at), now)
         } else if denied.has_tokens {
@@ -138,12 +138,12 @@ impl Limiter {
 ///
 /// The peers may have used their overshoot without this node knowing yet. And pieces that are in transit are not refilled.
 fn distance_margin(entry: &Entry, summary: ClusterSummary, now: Now) -> Nanos {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     if !summary.has_far_member() || rule.algorithm().windowed() {
         return Nanos::ZERO;
     }
     let grantors = entry.counter().cells().filter(|cell| now.at.since(cell.changed_at()) < SPREAD_WITHIN).count();
-    let is_spread = entry.slice.share() < WHOLE || grantors > 1;
+    let is_spread = entry.slice().share() < WHOLE || grantors > 1;
     if !is_spread {
         return Nanos::ZERO;
     }
@@ -165,7 +165,7 @@ fn classify(
     summary: ClusterSummary,
     now: Now,
 ) -> DenialClass {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let level = entry.levels(now).total;
     let needed = needed_level(rule, check.cost + rule.reserved(check.priority).unwrap_or(0));
     // a request is counted when its wait ends, and a central limiter would have refilled its tokens meanwhile
@@ -183,7 +183,7 @@ fn classify(
     // the level of a window does not drift
     let highest =
         if denied.has_tokens && rule.algorithm().windowed() { DenialClass::Doubtful } else { DenialClass::Justified };
-    let mut central = CentralLevel::after(entry.search().central(), rule, level, entry.granted, now.at);
+    let mut central = CentralLevel::after(entry.search().central(), rule, level, entry.granted(), now.at);
     let class = central.spend(check.cost, needed, slack, by_level);
     entry.search_mut().set_central(central);
     class.min(highest)

@@ -72,18 +72,18 @@ impl Lender<'_> {
 ///
 /// A piece can't carry a debt. So if the share left, it would refill elsewhere, and nothing would pay the debt.
 fn must_keep_share(entry: &Entry, peers: &Peers, now: Now) -> bool {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let is_sliced_bucket = rule.is_sliced() && !rule.algorithm().windowed();
-    is_sliced_bucket && !entry.slice.level(rule, now).covers(-policy::overdraft(rule, peers.debtors()))
+    is_sliced_bucket && !entry.slice().level(rule, now).covers(-policy::overdraft(rule, peers.debtors()))
 }
 
 /// Queues an `item` that may have a piece of `entry`.
 pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyItem, now: Now) {
     if let KeyItem::Piece(piece) = &item {
-        peers.note_piece(Event::Lent, peer, RuledKey { key: entry.key, rule: &entry.rule }, piece);
+        peers.note_piece(Event::Lent, peer, RuledKey { key: entry.key(), rule: entry.rule() }, piece);
     }
     metering::before_piece(&mut peers[peer], entry, now);
-    peers[peer].queue_for_key(entry.key, &entry.rule, item);
+    peers[peer].queue_for_key(entry.key(), entry.rule(), item);
 }
 
 /// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
@@ -98,10 +98,10 @@ pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -
     let Some(next) = peers.next_of(&partners) else { return };
     for mut shard in table.each_shard() {
         shard.return_surplus(now, |entry, portion| {
-            let usual = portion.share(entry.key, &entry.rule);
-            let holders = portion.holders(entry.key, &entry.rule);
+            let usual = portion.share(entry.key(), entry.rule());
+            let holders = portion.holders(entry.key(), entry.rule());
             let next = if holders.is_empty() { Some(next) } else { peers.next_of(&peers.among(&partners, &holders)) };
-            if entry.slice.share() <= usual || in_use(entry) {
+            if entry.slice().share() <= usual || in_use(entry) {
                 return true;
             }
             pass_on(peers, entry, usual, next, now)
@@ -115,11 +115,11 @@ pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -
 /// Nodes don't remember from whom they have borrowed. So the piece goes to the `next` member in a ring, and each member
 /// passes it on until it reaches one with less than its usual share.
 fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<PeerIndex>, now: Now) -> bool {
-    let rule = Arc::clone(&entry.rule);
-    let share = entry.slice.share();
-    let own = entry.slice.level(&rule, now);
+    let rule = Arc::clone(entry.rule());
+    let share = entry.slice().share();
+    let own = entry.slice().level(&rule, now);
     let total = entry.levels(now).total;
-    let kept = policy::to_keep(&rule, share, own, &entry.slice.demand, peers.membership().members(), now.at);
+    let kept = policy::to_keep(&rule, share, own, &entry.slice().demand, peers.membership().members(), now.at);
     let can_spare = kept < share && entry.search().is_idle() && !must_keep_share(entry, peers, now);
     let receiver = if can_spare { next } else { None };
     let Some(peer) = receiver else {
@@ -128,7 +128,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
         return policy::return_after(&rule, peers.membership().members()) > Nanos::SECOND;
     };
 
-    let (share, tokens) = if rule.algorithm().windowed() && !own.covers(entry.slice.capacity(&rule)) {
+    let (share, tokens) = if rule.algorithm().windowed() && !own.covers(entry.slice().capacity(&rule)) {
         // In a window, the share that belongs to used tokens stays here until the window ends. Of the unused tokens,
         // this node keeps its usual part, or what its demand needs if that is more. It passes on the rest, which peers
         // could not reach if this node fell silent.
@@ -148,33 +148,33 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
 
 /// The response to a peer that asks for tokens. Requests that wait here have `claimed` that many.
 fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now: Now) -> KeyItem {
-    if !entry.rule.is_sliced() {
+    if !entry.rule().is_sliced() {
         return KeyItem::Nothing { left: Amount::ZERO };
     }
 
-    let key = entry.key;
+    let key = entry.key();
     let own = entry.levels(now).own;
     let trip = link.trip().unwrap_or_default();
     let is_short = entry.search().is_short(own, now.at);
 
     // If two nodes search for the same last tokens, one must give its own to the other, or neither gets enough. The
     // node with the lower rank does, unless its own refill brings the tokens soon.
-    let need = if entry.rule.is_slow() { entry.search().need().max(Amount::TOKEN) } else { Amount::TOKEN };
+    let need = if entry.rule().is_slow() { entry.search().need().max(Amount::TOKEN) } else { Amount::TOKEN };
     let is_far = entry.wait_for(need, now) > policy::FAR_TOKEN.max(trip.times(8));
     let gives_last = is_far && policy::rank(key, me) < policy::rank(key, link.node());
 
     // While a request waits for this node's own search, a gap in the requests does not mean that the demand here has
     // ended.
-    let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
-    let demand = entry.slice.demand.recent(now.at);
+    let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice().demand.ended(now.at) };
+    let demand = entry.slice().demand.recent(now.at);
     let is_paused = entry.search().throttle().is_some_and(|throttle| throttle.is_paused(now.at));
 
     // A batch may have this key's tokens, and wait for those of another key. It keeps them, or two batches at different
     // nodes would exchange their keys for ever.
     let kept = if is_short { Amount::ZERO } else { claimed.min(own.max(Amount::ZERO)) };
-    let share = entry.slice.share().saturating_sub(share_for(entry.rule.whole(), kept));
+    let share = entry.slice().share().saturating_sub(share_for(entry.rule().whole(), kept));
     let giver = Giver { demand, ended, share, level: own - kept, trip, is_short, gives_last, is_paused };
-    match policy::to_give(&entry.rule, &giver, &ask) {
+    match policy::to_give(entry.rule(), &giver, &ask) {
         (0, _) => KeyItem::Nothing { left: own.max(-DEBT_MAX) },
         (share, amount) => {
             let piece = cut(entry, share, amount, now);
@@ -185,9 +185,9 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now
 
 /// Cuts a piece off this node's slice.
 pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
-    let before = entry.slice.share();
-    let stamp = entry.slice.cut(&entry.rule, now, share, amount);
-    debug_assert_eq!(entry.slice.share() + share, before, "a piece has the share that its slice has lost");
+    let before = entry.slice().share();
+    let stamp = entry.cut_from_slice(now, share, amount);
+    debug_assert_eq!(entry.slice().share() + share, before, "a piece has the share that its slice has lost");
 
     Piece { share, amount, stamp, reset: entry.reset().mark_to_send(now.at), left: None }
 }

@@ -152,14 +152,14 @@ impl Limiter {
     ///
     /// No search is requested under a concurrency limit, while a search is running, or during the pause after one.
     pub(crate) fn cover_debt(&self, entry: &mut Entry, now: Now) {
-        let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
+        let is_in_debt = entry.rule().is_sliced() && !entry.slice().level(entry.rule(), now).covers(Amount::ZERO);
         // The level of a slow limit may only seem to be in debt, because peers' grants were applied late. So its debt
         // is only believed if the slice is in debt too.
-        if is_in_debt || !entry.rule.is_slow() {
+        if is_in_debt || !entry.rule().is_slow() {
             self.note_debt(entry, now);
         }
         // a slice of a concurrency limit needs no search, because its debt ends when its leases end
-        let needs_search = is_in_debt && !entry.rule.is_concurrency() && self.clustered;
+        let needs_search = is_in_debt && !entry.rule().is_concurrency() && self.clustered;
         if needs_search && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);
         }
@@ -170,8 +170,8 @@ impl Limiter {
     /// If a search is running, the request joins it. Nothing is requested during the pause after a search that has left
     /// a request without tokens. If that search ended during a recount, its pause ends with the recount.
     fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
-        let key = entry.key;
-        let rule = Arc::clone(&entry.rule);
+        let key = entry.key();
+        let rule = Arc::clone(entry.rule());
         let search = entry.search_mut();
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();

@@ -203,7 +203,7 @@ impl Limiter {
             let is_open = peers.is_none_or(|peers| peers.membership().division().is_some());
             let entry = shard.at(index, now);
             if is_open {
-                refund.unplaced -= entry.slice.give_back(&entry.rule, now, refund.unplaced);
+                refund.unplaced -= entry.give_back_to_slice(now, refund.unplaced);
             }
             refunded.remaining = entry.levels(now).remaining();
         }
@@ -248,7 +248,7 @@ impl Limiter {
 
         let index = shard.locate(id, limit, key, now)?;
         let entry = shard.at(index, now);
-        let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();
+        let refunded = (entry.rule().whole() - entry.levels(now).total).ceil();
         let mark = entry.next_mark(now);
         shard.reset(index, mark, stage, now);
         Ok(Refunded { refunded, capacity, remaining: capacity })
@@ -261,7 +261,7 @@ impl Limiter {
 fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, now: Now) -> u64 {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
-    let key = entry.key;
+    let key = entry.key();
     let counted = entry.count_refund(None, most.min(refund.uncounted), timing, now);
     refund.uncounted -= counted;
     refund.unplaced += Amount::tokens(counted);
@@ -280,13 +280,13 @@ fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, is_last_ro
     let entry = shard.at(index, now);
     // If the slice has more room than the unplaced tokens need, this node has made grants that the refund's earlier
     // nodes did not know of. That many more tokens can be refunded here.
-    let room = entry.slice.capacity(&entry.rule) - entry.slice.level(&entry.rule, now);
+    let room = entry.slice().capacity(entry.rule()) - entry.slice().level(entry.rule(), now);
     // On the second visit, refund as many tokens as the key has used. If no slice had room for them in the first round,
     // the room is in a piece in transit, or at a node that has missed some grants and takes the key to be full.
     let most = if is_last_round { u64::MAX } else { (room - refund.unplaced).ceil() };
     count(shard, index, refund, most, now);
     let entry = shard.at(index, now);
-    let given = entry.slice.give_back(&entry.rule, now, refund.unplaced);
+    let given = entry.give_back_to_slice(now, refund.unplaced);
     refund.unplaced -= given;
     given > Amount::ZERO
 }

@@ -72,7 +72,7 @@ pub(crate) fn banned(rule: &Rule, cost: u64, until: u64, now: Now) -> Decision {
 /// For a bucket, `tokens` may exceed the capacity, because waiting requests take the refill as it comes. For a window,
 /// the result is at most the time until the window is full.
 pub(super) fn refilled_in(entry: &Entry, tokens: u64, now: Now) -> Nanos {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let tokens = Amount::tokens(tokens);
     if rule.algorithm().windowed() {
         entry.known().wait_for(rule, rule.whole(), now, tokens.min(rule.whole()))
@@ -93,7 +93,7 @@ impl Limiter {
         now: Now,
         summary: ClusterSummary,
     ) -> Decision {
-        let rule = &entry.rule;
+        let rule = entry.rule();
         let Outcome { cost, reason, .. } = outcome;
         if rule.rate().is_fixed() {
             return fixed(rule, cost);
@@ -177,7 +177,7 @@ impl Limiter {
     /// because a piece is not refilled while it is in transit.
     #[inline(never)]
     fn wait_for(&self, entry: &Entry, cost: u64, reserved: u64, now: Now, summary: ClusterSummary) -> Nanos {
-        let rule = &entry.rule;
+        let rule = entry.rule();
         let need = Amount::tokens(cost);
         let all = needed_level(rule, cost + reserved);
         let own = entry.wait_for(needed(entry, need, reserved), now);
@@ -209,13 +209,13 @@ impl Limiter {
 /// The time until the key's level no longer denies a request for `need` tokens.
 fn allowed_by_level_in(entry: &Entry, need: Amount, now: Now, summary: ClusterSummary) -> Nanos {
     let has_tokens_in = entry.used_up_for(need, now, summary);
-    let has_room_in = entry.rule.spec().max_delay.map(|_| entry.wait_for_level(needed_level(&entry.rule, 0), now));
+    let has_room_in = entry.rule().spec().max_delay.map(|_| entry.wait_for_level(needed_level(entry.rule(), 0), now));
     has_tokens_in.max(has_room_in.unwrap_or_default())
 }
 
 /// The time in which a key regains `tokens`. For a window, that is the time until this node's slice is full.
 fn refill_time(entry: &Entry, tokens: Amount, now: Now) -> Nanos {
-    let rule = &entry.rule;
+    let rule = entry.rule();
     if rule.algorithm().windowed() {
         entry.wait_for(entry.capacity(), now)
     } else {

@@ -29,16 +29,16 @@ fn throttle(entry: &Entry, summary: ClusterSummary) -> Option<&Throttle> {
 /// have too little itself, and would search in turn.
 fn has_too_little_share(entry: &Entry, members: u16) -> bool {
     let members = u64::from(members);
-    let is_below_half = u64::from(entry.slice.share()) * 2 * members < u64::from(WHOLE);
-    is_below_half && entry.rule.capacity() >= 3 * members
+    let is_below_half = u64::from(entry.slice().share()) * 2 * members < u64::from(WHOLE);
+    is_below_half && entry.rule().capacity() >= 3 * members
 }
 
 /// The time until the estimate allows a search for `need` tokens. With `has_margin`, the slices must also hold some
 /// tokens beyond that.
 fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool, members: u16, now: Now) -> Nanos {
     let has_margin = has_margin && !has_too_little_share(entry, members);
-    let wanted = if has_margin { need + margin(&entry.rule, members, need) } else { need };
-    throttle.time_for(&entry.rule, wanted, entry.granted, entry.levels(now).total, now.at)
+    let wanted = if has_margin { need + margin(entry.rule(), members, need) } else { need };
+    throttle.time_for(entry.rule(), wanted, entry.granted(), entry.levels(now).total, now.at)
 }
 
 /// Whether a new request that lacks `need` tokens is denied without a search.
@@ -64,10 +64,10 @@ pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Now) 
 #[inline(never)]
 pub(super) fn note_denial(entry: &mut Entry, denied: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
-    let rule = &entry.rule;
+    let rule = entry.rule();
     let pause = throttle.note_denial(rule, summary.members, need, now.at);
-    let mut wait = throttle.retry_in(rule, need, entry.granted, entry.levels(now).total, now.at);
-    if wait > Nanos::ZERO && entry.slice.share() < WHOLE {
+    let mut wait = throttle.retry_in(rule, need, entry.granted(), entry.levels(now).total, now.at);
+    if wait > Nanos::ZERO && entry.slice().share() < WHOLE {
         // the tokens have to come from peers, and a piece is not refilled during that round trip
         wait = wait.plus(summary.trip());
     }

@@ -94,7 +94,7 @@ impl Shard {
     pub(super) fn move_future_rows(&mut self, index: EntryIndex, now: Now) {
         let entry = &mut self.entries[index];
         let is_clock_trusted = self.left_periods.is_trusted(now.at) && now.at.since_start() >= DISTRUSTED_FOR;
-        if !is_clock_trusted || !entry.rule.is_metered() {
+        if !is_clock_trusted || !entry.rule().is_metered() {
             return;
         }
         let used = entry.missing(now);
@@ -147,12 +147,12 @@ impl Shard {
         self.left_periods.distrust(after.at);
         for index in self.indices() {
             let entry = self.at(index, before);
-            let key = entry.key;
-            let rule = Arc::clone(&entry.rule);
+            let key = entry.key();
+            let rule = Arc::clone(entry.rule());
             let level = entry.level().clone();
             // A period that was reopened is not treated as wrong, because it also has tokens that were rightly counted
             // in it before the clock was set back.
-            let wrong = if entry.flags.has(Flag::Reopened) { None } else { entry.metered_period() };
+            let wrong = if entry.has(Flag::Reopened) { None } else { entry.metered_period() };
 
             let mut is_return = jump.is_return;
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {

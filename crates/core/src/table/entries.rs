@@ -44,12 +44,12 @@ impl Entries {
     /// The index of a key's entry.
     #[inline]
     pub(super) fn find(&self, key: KeyId) -> Option<EntryIndex> {
-        self.index.find(hash_of(key), |position| self.entries[position].key == key).map(EntryIndex)
+        self.index.find(hash_of(key), |position| self.entries[position].key() == key).map(EntryIndex)
     }
 
     /// Adds an entry for a key that has none, and returns the entry's index. The entry is due at once.
     pub(super) fn insert(&mut self, entry: Entry) -> EntryIndex {
-        debug_assert!(self.find(entry.key).is_none(), "the key has an entry already");
+        debug_assert!(self.find(entry.key()).is_none(), "the key has an entry already");
         let position = self.entries.len();
         if position == self.entries.capacity() {
             // Grow by an eighth instead of doubling. A vector that doubles is a quarter empty on average, and entries
@@ -58,7 +58,7 @@ impl Entries {
             self.due.reserve_exact((position / 8).max(4));
         }
         let entries = &self.entries;
-        self.index.insert(hash_of(entry.key), position, |position| hash_of(entries[position].key));
+        self.index.insert(hash_of(entry.key()), position, |position| hash_of(entries[position].key()));
         self.entries.push(entry);
         self.due.push(0);
         self.first_due = 0;
@@ -68,11 +68,11 @@ impl Entries {
     /// Removes an entry. The last entry moves to the freed index.
     pub(super) fn remove(&mut self, EntryIndex(position): EntryIndex) {
         let entries = &self.entries;
-        self.index.remove(hash_of(entries[position].key), position, |position| hash_of(entries[position].key));
+        self.index.remove(hash_of(entries[position].key()), position, |position| hash_of(entries[position].key()));
         self.entries.swap_remove(position);
         self.due.swap_remove(position);
         if let Some(moved) = self.entries.get(position) {
-            self.index.moved(hash_of(moved.key), self.entries.len(), position);
+            self.index.moved(hash_of(moved.key()), self.entries.len(), position);
         }
     }
 
@@ -129,7 +129,7 @@ impl Entries {
             self.entries.shrink_to(self.entries.len() * 2);
             self.due.shrink_to(self.entries.len() * 2);
             let entries = &self.entries;
-            self.index.shrink(|position| hash_of(entries[position].key));
+            self.index.shrink(|position| hash_of(entries[position].key()));
         }
     }
 }

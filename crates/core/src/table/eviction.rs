@@ -97,15 +97,15 @@ impl Eviction {
             let holds_nothing = is_usual(entry)
                 && entry.is_full(now)
                 && entry.is_answered()
-                && !entry.reset().is_needed(&entry.rule, now)
+                && !entry.reset().is_needed(entry.rule(), now)
                 && !entry.is_billed();
             if holds_nothing {
                 return at;
             }
 
-            let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
+            let keys = self.keys.get(&entry.rule().limit_id()).copied().unwrap_or(0);
             let keys = if entry.is_billed() { 0 } else { keys };
-            let fullness = entry.levels(now).total.as_f64() / entry.rule.whole().as_f64();
+            let fullness = entry.levels(now).total.as_f64() / entry.rule().whole().as_f64();
             let rank = (keys, !awaits_peers(entry, queued, now), is_usual(entry), fullness);
             if rank > best {
                 best = rank;
@@ -126,10 +126,11 @@ impl Eviction {
     /// established customers.
     fn choose_metered(&mut self, entries: &[Entry]) -> usize {
         let last = entries.len() - 1;
-        let newest = entries[last].rule.is_metered().then_some(last);
+        let newest = entries[last].rule().is_metered().then_some(last);
         let drawn = (0..SAMPLES_MAX).filter_map(|_| self.draw(entries, true)).chain(newest);
-        let rank =
-            |entry: &Entry| (entry.rule.source().settings.is_some() || entry.rule.extra() > 0, billed_tokens(entry));
+        let rank = |entry: &Entry| {
+            (entry.rule().source().settings.is_some() || entry.rule().extra() > 0, billed_tokens(entry))
+        };
         drawn.min_by_key(|at| rank(&entries[*at])).unwrap_or(0)
     }
 
@@ -139,7 +140,7 @@ impl Eviction {
             self.dice = next_random(self.dice);
             (self.dice >> 33) as usize % entries.len()
         };
-        (0..DRAWS_MAX).map(|_| any()).find(|at| entries[*at].rule.is_metered() == is_metered)
+        (0..DRAWS_MAX).map(|_| any()).find(|at| entries[*at].rule().is_metered() == is_metered)
     }
 
     /// Notes that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.
@@ -167,8 +168,8 @@ impl Eviction {
 /// Whether a request may be waiting for peers. An eviction would lose its search, and the pieces that it has got.
 fn awaits_peers(entry: &Entry, queued: &QueuedTokens, now: Now) -> bool {
     // a piece can arrive before the request's thread has begun to wait
-    let has_open_first_request = entry.granted == 0 && entry.slice.demand.recent(now.at) > 0.0;
-    has_open_first_request || !entry.search().is_idle() || queued.is_awaited(entry.key)
+    let has_open_first_request = entry.granted() == 0 && entry.slice().demand.recent(now.at) > 0.0;
+    has_open_first_request || !entry.search().is_idle() || queued.is_awaited(entry.key())
 }
 
 /// Knuth's linear congruential generator. Only its high bits are of use.
@@ -187,6 +188,6 @@ fn bits_of(key: KeyId, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
 
 /// The tokens of the running period and of all ended ones, if the entry [is billed](Entry::is_billed).
 pub(super) fn billed_tokens(entry: &Entry) -> Amount {
-    let running = entry.rule.is_metered().then(|| entry.running_stay().used());
+    let running = entry.rule().is_metered().then(|| entry.running_stay().used());
     running.into_iter().chain(entry.periods().ended().iter().map(Ended::used)).sum()
 }

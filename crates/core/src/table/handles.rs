@@ -24,19 +24,19 @@ impl Table {
     pub fn keys_by_handle(&self, handles: &BTreeSet<u64>) -> BTreeMap<u64, TopKey> {
         let mut found = BTreeMap::new();
         for shard in self.each_shard() {
-            for entry in shard.entries.all().iter().filter(|entry| handles.contains(&handle_of(entry.key))) {
-                let Some(text) = entry.text.as_deref() else { continue };
+            for entry in shard.entries.all().iter().filter(|entry| handles.contains(&handle_of(entry.key()))) {
+                let Some(text) = entry.text() else { continue };
                 let new = TopKey {
-                    limit: entry.rule.limit().to_owned(),
+                    limit: entry.rule().limit().to_owned(),
                     key: text.to_owned(),
                     granted: 0,
                     denied: 0,
                     demand: 0.0,
                 };
 
-                let sum = found.entry(handle_of(entry.key)).or_insert(new);
-                sum.granted += entry.granted;
-                sum.denied += entry.denials.count();
+                let sum = found.entry(handle_of(entry.key())).or_insert(new);
+                sum.granted += entry.granted();
+                sum.denied += entry.denials().count();
             }
         }
         found

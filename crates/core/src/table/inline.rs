@@ -10,7 +10,7 @@ impl Table {
     #[must_use]
     pub fn inline_rule_of(&self, limit: &str, key: &str) -> Option<Arc<Rule>> {
         let id = self.hash(limit, Origin::Inline, key).main_count();
-        self.lock(id).entry(id).map(|entry| Arc::clone(&entry.rule))
+        self.lock(id).entry(id).map(|entry| Arc::clone(entry.rule()))
     }
 
     /// The rule of any key under the same limit as `like`.
@@ -19,12 +19,12 @@ impl Table {
         let limit = like.limit_id();
         let shard = self.each_shard().find(|shard| shard.eviction.has_keys_of(limit))?;
 
-        let mut entries = shard.entries.all().iter().filter(|entry| entry.rule.limit_id() == limit);
-        entries.find(|entry| !may_count_denials(entry)).map(|entry| Arc::clone(&entry.rule))
+        let mut entries = shard.entries.all().iter().filter(|entry| entry.rule().limit_id() == limit);
+        entries.find(|entry| !may_count_denials(entry)).map(|entry| Arc::clone(entry.rule()))
     }
 }
 
 /// Whether the entry may be the hidden counter for an automatic ban, which has an inline rule too.
 fn may_count_denials(entry: &Entry) -> bool {
-    entry.text.is_none() && entry.rule.algorithm() == Algorithm::ExpiringCounter && !entry.rule.is_sliced()
+    entry.text().is_none() && entry.rule().algorithm() == Algorithm::ExpiringCounter && !entry.rule().is_sliced()
 }

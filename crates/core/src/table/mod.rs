@@ -271,7 +271,7 @@ impl Shard {
         let share = if self.eviction.has_moved(key) { 0 } else { self.usual_share(key, &rule) };
         let tally = self.catalog.tally(&rule);
         let mut entry = Entry::new(key, rule, share, &self.steps, now);
-        entry.tally = tally;
+        entry.set_tally(tally);
         entry
     }
 
@@ -280,7 +280,7 @@ impl Shard {
     fn note_changed(&mut self, index: EntryIndex) {
         self.entries.wake(index);
         self.note_unsaved(index);
-        if !self.entries[index].rule.is_metered() && self.entries[index].is_billed() {
+        if !self.entries[index].rule().is_metered() && self.entries[index].is_billed() {
             // The key is no longer metered, but still has usage from when it was. That usage may change too.
             self.metered().note_unsaved_usage(index);
         }
@@ -307,7 +307,7 @@ impl Shard {
     /// Notes that the entry at `index` may have changed.
     #[inline(always)]
     fn note_unsaved(&mut self, index: EntryIndex) {
-        if self.entries[index].rule.is_metered() {
+        if self.entries[index].rule().is_metered() {
             self.metered().note_unsaved_usage(index);
         } else {
             self.has_changed = true;
@@ -315,16 +315,16 @@ impl Shard {
     }
 
     fn remove(&mut self, index: EntryIndex) {
-        self.eviction.note_removed(&self.entries[index].rule);
+        self.eviction.note_removed(self.entries[index].rule());
         self.entries.remove(index);
     }
 
     fn evict(&mut self, now: Now) {
         let portion = Arc::clone(self.portion());
-        let is_usual = |entry: &Entry| entry.slice.share() == portion.share(entry.key, &entry.rule);
+        let is_usual = |entry: &Entry| entry.slice().share() == portion.share(entry.key(), entry.rule());
         let index = EntryIndex(self.eviction.choose(self.entries.all(), &self.queued, is_usual, now));
         let entry = self.at(index, now);
-        let key = entry.key;
+        let key = entry.key();
         let has_moved = !is_usual(entry);
         let has_billed_history = entry.is_billed() && entry.has_history();
         if !entry.is_full(now) || has_billed_history {
@@ -361,17 +361,17 @@ impl Shard {
         let has_begun_window = cost > 0 && entry.begin_window(now);
         if has_begun_window && self.clustered {
             // report the new window at once, so that the peers don't begin windows of their own
-            self.dirty.add(entry.key, Urgency::Urgent);
+            self.dirty.add(entry.key(), Urgency::Urgent);
         }
         let before = entry.grant(cost, paid, levels, timing, summary, now);
         if self.clustered {
-            self.dirty.note_grant(entry.key, &entry.rule, before, cost);
+            self.dirty.note_grant(entry.key(), entry.rule(), before, cost);
         }
     }
 
     /// Resets the count at `index` under that `mark`. `stage` is as for [`Entry::make_reset`].
     pub fn reset(&mut self, index: EntryIndex, mark: u64, stage: Option<Nanos>, now: Now) {
-        let key = self.at(index, now).key;
+        let key = self.at(index, now).key();
         if stage.is_some() {
             self.metered().cancel_for_reset(index, mark, now);
         }

@@ -29,7 +29,7 @@ impl Table {
         }
         if let Some(entry) = shard.find_untouched(id) {
             let allowed = Decision { allowed: true, reason: None, ..*decision };
-            entry.denials.note(&entry.rule, &allowed, decision.reason, now.at);
+            entry.note_decision(&allowed, decision.reason, now.at);
         }
     }
 

@@ -42,7 +42,7 @@ impl Shard {
     /// another rule.
     pub fn note_peek(&mut self, id: KeyId, rule: &Rule, now: Now) {
         let hash = id.key_hash(rule.count_tag());
-        let has_plan = |count| self.entry(count).is_some_and(|entry| entry.rule.asked_plan().is_some());
+        let has_plan = |count| self.entry(count).is_some_and(|entry| entry.rule().asked_plan().is_some());
         if rule.asked_plan().is_none() && !self.counts_of(hash, rule.limit()).any(has_plan) {
             self.peeks.plans.remove(&hash);
             return;
@@ -58,22 +58,22 @@ impl Shard {
     #[inline(never)]
     pub fn note_peek_at(&mut self, index: EntryIndex) {
         let entry = &self.entries[index];
-        self.peeks.plans.remove(&entry.key.key_hash(entry.rule.count_tag()));
+        self.peeks.plans.remove(&entry.key().key_hash(entry.rule().count_tag()));
     }
 
     /// Marks the entry at `index` as the one that the key's last check has used, and the key's other entries as
     /// superseded.
     pub fn note_latest(&mut self, index: EntryIndex) {
         let entry = &mut self.entries[index];
-        entry.flags.set(Flag::Superseded, false);
-        if entry.rule.origin() == Origin::Inline || !self.catalog.has_own_counts() {
+        entry.set(Flag::Superseded, false);
+        if entry.rule().origin() == Origin::Inline || !self.catalog.has_own_counts() {
             return;
         }
-        let id = entry.key;
-        let rule = Arc::clone(&entry.rule);
+        let id = entry.key();
+        let rule = Arc::clone(entry.rule());
         for other in self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter(|count| *count != id) {
             if let Some(other) = self.find_untouched(other) {
-                other.flags.set(Flag::Superseded, true);
+                other.set(Flag::Superseded, true);
             }
         }
     }
@@ -90,14 +90,14 @@ impl Table {
         let entries =
             shard.counts_of(hash, name).chain([hash.main_count().of_slots()]).filter_map(|count| shard.entry(count));
         let latest = entries.max_by_key(|entry| {
-            let is_rate = !entry.rule.is_concurrency();
-            (is_rate, !entry.flags.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule.count_tag())
+            let is_rate = !entry.rule().is_concurrency();
+            (is_rate, !entry.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule().count_tag())
         });
-        let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice.demand.is_quiet_since(at, now.at));
+        let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice().demand.is_quiet_since(at, now.at));
         let peeked = shard.peeks.plans.get(&hash).filter(|(_, at)| counts_peeks && is_later(*at));
         let plan = match peeked {
             Some((plan, _)) => plan.as_ref()?,
-            None => latest?.rule.asked_plan()?,
+            None => latest?.rule().asked_plan()?,
         };
         configured.find_plan(plan).map(|_| Arc::clone(plan))
     }

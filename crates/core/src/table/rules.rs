@@ -10,6 +10,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use arcstr::ArcStr;
+
 use super::{Entry, EntryIndex, Flag, Shard, Urgency};
 use crate::model::decision::{CheckError, LimitRef};
 use crate::model::key::{KeyHash, KeyId};
@@ -22,16 +24,16 @@ impl Shard {
     #[inline(always)]
     pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
         let entry = &self.entries[index];
-        entry.text.is_some()
-            && !entry.flags.has(Flag::Stale)
-            && !entry.flags.has(Flag::Superseded)
-            && entry.rule.banned_until().is_none()
+        entry.text().is_some()
+            && !entry.has(Flag::Stale)
+            && !entry.has(Flag::Superseded)
+            && entry.rule().banned_until().is_none()
             && match limit {
                 // Requests with the same inline rule can share one `Arc`, so comparing addresses is enough for the fast
                 // path.
-                LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
-                LimitRef::Named(_) => entry.rule.asked_plan().is_none(),
-                LimitRef::Plan(_, plan) => entry.rule.asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
+                LimitRef::Inline(rule) => Arc::ptr_eq(entry.rule(), rule),
+                LimitRef::Named(_) => entry.rule().asked_plan().is_none(),
+                LimitRef::Plan(_, plan) => entry.rule().asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
             }
     }
 
@@ -48,13 +50,13 @@ impl Shard {
     ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
         let Some(index) = self.index_of(id) else { return self.catalog.rule(limit, key, now) };
         let entry = &self.entries[index];
-        let has_top_up = entry.rule.extra() > 0 && entry.running().period().includes(now.wall);
-        let has_top_up_ended = entry.rule.extra() > 0 && entry.running().period().ends <= now.wall;
+        let has_top_up = entry.rule().extra() > 0 && entry.running().period().includes(now.wall);
+        let has_top_up_ended = entry.rule().extra() > 0 && entry.running().period().ends <= now.wall;
         if self.has_rule(index, limit) && !has_top_up_ended {
-            return Ok(Cow::Borrowed(&entry.rule));
+            return Ok(Cow::Borrowed(entry.rule()));
         }
         let rule = self.catalog.rule(limit, key, now)?;
-        Ok(if has_top_up { Cow::Owned(rule.with_extra(entry.rule.extra())) } else { rule })
+        Ok(if has_top_up { Cow::Owned(rule.with_extra(entry.rule().extra())) } else { rule })
     }
 
     /// Returns a copy of the key's entry as it would be under `rule`, so that a request can be decided without
@@ -66,7 +68,7 @@ impl Shard {
         let id = self.name_counts(id, rule, key, now);
         let Some(index) = self.index_of(id) else { return self.preview_resumed(id, rule, now) };
         let entry = self.at(index, now);
-        if entry.rule.plain() == rule.plain() && !entry.flags.has(Flag::Superseded) {
+        if entry.rule().plain() == rule.plain() && !entry.has(Flag::Superseded) {
             return None;
         }
         let mut copy = entry.clone();
@@ -119,10 +121,10 @@ impl Shard {
         let id = self.name_counts(id, &rule, key, now);
         let index = self.find_or_begin(id, &rule, now);
         let entry = self.at(index, now);
-        entry.text.get_or_insert_with(|| key.into());
-        let is_new_plan = entry.rule.asked_plan() != rule.asked_plan();
+        entry.learn_text(key);
+        let is_new_plan = entry.rule().asked_plan() != rule.asked_plan();
         let index = self.apply(index, rule, now.wall, now);
-        let must_tell_peers = is_new_plan && self.entries[index].rule.is_metered() && self.clustered;
+        let must_tell_peers = is_new_plan && self.entries[index].rule().is_metered() && self.clustered;
         if must_tell_peers {
             let entry = &mut self.entries[index];
             let named_at = now.wall.max(entry.named_at().saturating_add(1));
@@ -144,8 +146,8 @@ impl Shard {
         }
         let index = self.find_or_begin(id, rule, now);
         let entry = self.at(index, now);
-        entry.text.get_or_insert_with(|| key.into());
-        entry.flags.set(Flag::Stale, true);
+        entry.learn_text(key);
+        entry.set(Flag::Stale, true);
         self.note_changed(index);
         Ok(index)
     }
@@ -162,7 +164,7 @@ impl Shard {
     /// Queues a metered key for the next report, which then tells the peers its text, plan and moves.
     pub(super) fn announce_name(&mut self, index: EntryIndex) {
         self.entries[index].metered().announce_name();
-        self.dirty.add(self.entries[index].key, Urgency::Urgent);
+        self.dirty.add(self.entries[index].key(), Urgency::Urgent);
     }
 
     /// Stores the key's text in the entries of all its counts, and brings their rules up to date. An entry that was
@@ -182,9 +184,8 @@ impl Shard {
         for count in self.counts_of(hash, rule.limit()) {
             let Some(index) = self.index_of(count) else { continue };
             let entry = self.at(index, now);
-            if entry.text.is_none() {
-                entry.text = Some(key.into());
-                entry.flags.set(Flag::Stale, true);
+            if entry.learn_text(key) {
+                entry.set(Flag::Stale, true);
                 if entry.is_billed() && self.clustered {
                     self.announce_name(index);
                 }
@@ -205,7 +206,7 @@ impl Shard {
     /// The text of the key with that `hash`, if any of its counts has it. `of` is one of the key's rules.
     fn text_of(&self, hash: KeyHash, of: &Rule) -> Option<&str> {
         let mut counts = self.counts_of(hash, of.limit()).chain([hash.count(of.count_tag())]);
-        counts.find_map(|count| self.entry(count)?.text.as_deref())
+        counts.find_map(|count| self.entry(count)?.text())
     }
 
     /// Finds out which of this node's counts of a key corresponds to the one that a peer has under the rule `of`.
@@ -238,18 +239,20 @@ impl Shard {
             let own = self.rule_for_peer(of, text, now);
             // The peer may send usage of this count without the key's text. So a metered entry takes the text from
             // another count of the key, if one has it.
-            let text = if of.is_metered() { text.map(Into::into) } else { None };
+            let text = if of.is_metered() { text.map(ArcStr::from) } else { None };
             let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.plain())), now);
             let needs_lookup = own.is_none() || text.is_some();
-            self.entries[index].flags.set(Flag::Stale, needs_lookup && of.origin() == Origin::Configured);
-            self.entries[index].text = text;
+            self.entries[index].set(Flag::Stale, needs_lookup && of.origin() == Origin::Configured);
+            if let Some(text) = text {
+                self.entries[index].learn_text(text);
+            }
             self.metered().begin_count(index, now);
             index
         });
 
         self.note_changed(index);
         let entry = self.at(index, now);
-        if of.origin() == Origin::Configured && !entry.rule.is_metered() {
+        if of.origin() == Origin::Configured && !entry.rule().is_metered() {
             // A metered key does not follow the peer's rule here. Its plan comes in a separate message with a timestamp
             // (see `handle_name`), so that all nodes agree on it.
             self.follow_peer(index, of, now);
@@ -271,18 +274,18 @@ impl Shard {
     /// Gives an entry the plan that a request at a peer has named. `of` is the key's rule at the peer.
     fn follow_peer(&mut self, index: EntryIndex, of: &Arc<Rule>, now: Now) {
         let entry = &self.entries[index];
-        let is_update = if entry.text.is_some() {
-            entry.rule.asked_plan() != of.asked_plan()
+        let is_update = if entry.text().is_some() {
+            entry.rule().asked_plan() != of.asked_plan()
         } else {
-            let may_be_outdated = entry.flags.has(Flag::Stale) && !Arc::ptr_eq(&entry.rule, of);
-            entry.rule.source() != of.source() || may_be_outdated
+            let may_be_outdated = entry.has(Flag::Stale) && !Arc::ptr_eq(entry.rule(), of);
+            entry.rule().source() != of.source() || may_be_outdated
         };
         if !is_update {
             return;
         }
-        match self.rule_for_peer(of, entry.text.as_deref(), now) {
-            Some(own) if own.count_tag() == entry.rule.count_tag() => _ = self.apply(index, own, now.wall, now),
-            None if entry.text.is_none() => self.force_rule(index, of, now),
+        match self.rule_for_peer(of, entry.text(), now) {
+            Some(own) if own.count_tag() == entry.rule().count_tag() => _ = self.apply(index, own, now.wall, now),
+            None if entry.text().is_none() => self.force_rule(index, of, now),
             _ => {}
         }
     }
@@ -301,17 +304,17 @@ impl Shard {
         let has_other_counts = rule.origin() == Origin::Configured
             && self.counts_of(key.key_hash(rule.count_tag()), rule.limit()).nth(1).is_some();
         let entry = &mut self.entries[index];
-        entry.flags.set(Flag::Superseded, has_other_counts);
+        entry.set(Flag::Superseded, has_other_counts);
         entry
     }
 
     fn force_rule(&mut self, index: EntryIndex, rule: &Arc<Rule>, now: Now) {
         let entry = &mut self.entries[index];
-        if rule.can_replace(&entry.rule) && entry.rule.count_tag() == rule.count_tag() {
-            self.eviction.note_changed(&entry.rule, rule);
+        if rule.can_replace(entry.rule()) && entry.rule().count_tag() == rule.count_tag() {
+            self.eviction.note_changed(entry.rule(), rule);
             entry.convert(Arc::clone(rule), now);
         }
-        entry.flags.set(Flag::Stale, rule.origin() == Origin::Configured);
+        entry.set(Flag::Stale, rule.origin() == Origin::Configured);
     }
 
     /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used.
@@ -323,15 +326,15 @@ impl Shard {
         // Iterate backwards. An entry that is merged into another is removed, and the shard's last entry takes its
         // index.
         for index in self.indices().rev() {
-            let rule = &self.entries[index].rule;
+            let rule = self.entries[index].rule();
             if rule.origin() == Origin::Configured {
                 let changed_at = |catalog: &Catalog| catalog.limits.find(rule.limit()).and_then(Limit::changed_at);
                 let since = changed_at(&catalog).filter(|since| Some(*since) != changed_at(&before));
                 let index = self.renew(index, since.unwrap_or(now.wall), now);
                 visit(&mut self.entries[index]);
             } else if catalog.is_off(rule.limit(), Origin::Inline) != before.is_off(rule.limit(), Origin::Inline) {
-                // in a new `Arc`, the rule matches that of no request, so the next one looks at the switch
-                self.entries[index].rule = Arc::new(rule.with_enforce(true));
+                let rule = rule.with_enforce(true);
+                self.entries[index].replace_inline_rule(rule);
             }
         }
     }
@@ -350,13 +353,11 @@ impl Shard {
         for count in self.counts_of(hash, limit) {
             let Some(mut index) = self.index_of(count) else { continue };
             let entry = self.at(index, now);
-            if entry.rule.origin() == Origin::Inline {
-                // Put the rule into a new `Arc`. It then no longer matches a request's rule by address, so the next
-                // request takes the slow path, which looks for a ban.
-                entry.rule = Arc::new(entry.rule.with_ban(None));
+            if entry.rule().origin() == Origin::Inline {
+                entry.replace_inline_rule(entry.rule().with_ban(None));
                 continue;
             }
-            if entry.text.replace(key.into()).is_none() {
+            if entry.learn_text(key) {
                 if entry.is_billed() && self.clustered {
                     self.announce_name(index);
                 }
@@ -369,7 +370,7 @@ impl Shard {
 
     /// Like [`Self::renew`], if the entry's rule may be out of date.
     pub(super) fn renew_if_stale(&mut self, index: EntryIndex, now: Now) -> EntryIndex {
-        if self.at(index, now).flags.has(Flag::Stale) { self.renew(index, now.wall, now) } else { index }
+        if self.at(index, now).has(Flag::Stale) { self.renew(index, now.wall, now) } else { index }
     }
 
     /// Looks up the rule that this node's limits and settings now give a configured entry, and switches to it with
@@ -377,9 +378,9 @@ impl Shard {
     ///
     /// The entries of a removed limit keep their rule, but new requests for them are rejected.
     pub(super) fn renew(&mut self, index: EntryIndex, since: WallNanos, now: Now) -> EntryIndex {
-        self.at(index, now).flags.set(Flag::Stale, true);
+        self.at(index, now).set(Flag::Stale, true);
         let entry = &self.entries[index];
-        match self.catalog.renewed(&entry.rule, entry.text.as_deref(), now) {
+        match self.catalog.renewed(entry.rule(), entry.text(), now) {
             Some(rule) => self.apply(index, rule, since, now),
             None => index,
         }
@@ -393,14 +394,14 @@ impl Shard {
         let since = since.min(now.wall);
         let tally = self.catalog.tally(&rule);
         let entry = &mut self.entries[index];
-        entry.tally = tally;
-        if !rule.can_replace(&entry.rule) {
+        entry.set_tally(tally);
+        if !rule.can_replace(entry.rule()) {
             return index;
         }
 
-        entry.flags.set(Flag::Stale, false);
-        let before = Arc::clone(&entry.rule);
-        let has_changed = entry.rule.plain() != &rule;
+        entry.set(Flag::Stale, false);
+        let before = Arc::clone(entry.rule());
+        let has_changed = entry.rule().plain() != &rule;
         if !Arc::ptr_eq(before.plain(), &rule) {
             self.eviction.note_changed(&before, &rule);
             if since < now.wall && rule.is_metered() {
@@ -413,14 +414,14 @@ impl Shard {
             self.has_changed |= !before.is_metered();
         }
 
-        if before.count_tag() != self.entries[index].rule.count_tag() {
+        if before.count_tag() != self.entries[index].rule().count_tag() {
             index = self.merge_into_count(index, before.count_tag(), since, now);
         }
         self.metered().gather_rows(index, now);
         self.metered().leave_ended_row(index, now);
         self.metered().apply_top_up(index, now);
-        if self.entries[index].flags.has(Flag::NameDue) {
-            self.dirty.add(self.entries[index].key, Urgency::Urgent);
+        if self.entries[index].has(Flag::NameDue) {
+            self.dirty.add(self.entries[index].key(), Urgency::Urgent);
         }
         index
     }
@@ -428,17 +429,17 @@ impl Shard {
     /// Merges the entry at `index`, which had the count tag `before`, into the count of its new rule.
     fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: WallNanos, now: Now) -> EntryIndex {
         let other = self.entries[index].clone();
-        let id = other.key.key_hash(before).count(other.rule.count_tag());
-        let rule = other.rule.plain();
+        let id = other.key().key_hash(before).count(other.rule().count_tag());
+        let rule = other.rule().plain();
         // If the old entry had lent or borrowed a share, removing it leaves the shares out of balance. Only a recount
         // repairs that.
-        self.needs_recount |= other.slice.share() != self.usual_share(other.key, rule);
+        self.needs_recount |= other.slice().share() != self.usual_share(other.key(), rule);
         self.remove_for_good(index);
         let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
         self.at(index, now);
         let entry = &mut self.entries[index];
-        self.eviction.note_changed(&entry.rule, rule);
-        if !entry.rule.has_same_parts(rule) || entry.rule.is_metered() != rule.is_metered() {
+        self.eviction.note_changed(entry.rule(), rule);
+        if !entry.rule().has_same_parts(rule) || entry.rule().is_metered() != rule.is_metered() {
             entry.set_rule(Arc::clone(rule), since, now);
         }
         self.has_merged |= entry.merge_count(other, before, now);

@@ -27,18 +27,18 @@ impl Table {
             let entry = shard.at(index, now);
             // A metered key saves its own level, and not a central store's. The store's level includes the grants of
             // silent peers, which would be counted a second time when those peers report them.
-            let gauge = if entry.rule.is_metered() { entry.level() } else { entry.known() };
+            let gauge = if entry.rule().is_metered() { entry.level() } else { entry.known() };
             // Leave out the tokens that count against the running quota but are billed in another period's row. A
             // restore would put them into the running period.
             let level =
-                gauge.level(&entry.rule, entry.rule.whole(), now) + entry.periods().foreign(entry.running(), now);
-            let is_left_to_log = entry.rule.is_metered() && !with_metered;
+                gauge.level(entry.rule(), entry.rule().whole(), now) + entry.periods().foreign(entry.running(), now);
+            let is_left_to_log = entry.rule().is_metered() && !with_metered;
             // the level of a concurrency limit is not saved, because it follows from the leases
-            let is_wanted = !entry.rule.is_concurrency() && !is_left_to_log;
-            if !level.covers(entry.rule.whole()) && is_wanted {
+            let is_wanted = !entry.rule().is_concurrency() && !is_left_to_log;
+            if !level.covers(entry.rule().whole()) && is_wanted {
                 let lapse = if entry.stored().is_some() { None } else { entry.lapse() };
                 let lapse = lapse.map(|lapse| SavedLapse { tokens: lapse.tokens, after: lapse.at.since(now.at) });
-                save(entry.key, &entry.rule, usage::used(gauge, &entry.rule, now, level), lapse);
+                save(entry.key(), entry.rule(), usage::used(gauge, entry.rule(), now, level), lapse);
             }
         }
         true
@@ -77,7 +77,7 @@ impl Table {
         let Some(level) = level else { return false };
         if rule.is_metered()
             && let Some(entry) = shard.find_untouched(key)
-            && entry.rule.has_same_parts(rule)
+            && entry.rule().has_same_parts(rule)
         {
             if entry.part() > level.uses().0 {
                 return true;

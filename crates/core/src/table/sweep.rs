@@ -100,10 +100,10 @@ impl Shard {
             return None;
         };
 
-        let key = self.entries[entry_index].key;
+        let key = self.entries[entry_index].key();
         let renewed = self.renew_if_stale(entry_index, sweep.now);
         let entry = &mut self.entries[renewed];
-        if entry.key != key {
+        if entry.key() != key {
             // Renewing the rule has merged the entry into another count of the key. That entry is due at once, and gets
             // its own visit.
             return Some(entry_index.0);
@@ -124,8 +124,8 @@ impl Shard {
 
         let entry = &self.entries[entry_index];
         let now = sweep.now;
-        let usual = self.usual_share(key, &entry.rule);
-        let is_idle = entry.slice.share() == usual && entry.is_full(now) && entry.is_answered();
+        let usual = self.usual_share(key, entry.rule());
+        let is_idle = entry.slice().share() == usual && entry.is_full(now) && entry.is_answered();
         if is_idle && !self.must_keep(entry, sweep) {
             if self.entries[entry_index].edit_account(|account, _| account.take_ended_query()) == Some(true) {
                 self.entries.set_due(entry_index, now.at);
@@ -136,7 +136,7 @@ impl Shard {
         }
 
         let rest = self.rest(entry, usual, sweep).min(rest_of_periods(entry, now));
-        let has_borrowed = entry.slice.share() > usual;
+        let has_borrowed = entry.slice().share() > usual;
         if has_borrowed {
             // a borrowed share that could not be returned earlier may be returnable now
             self.note_surplus(key, now);
@@ -153,21 +153,21 @@ impl Shard {
         if self.clustered {
             return !entry.is_counted(runs, now) || self.is_closed();
         }
-        let is_visible = entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR;
-        entry.reset().is_needed(&entry.rule, now) || is_visible
+        let is_visible = entry.granted() > 0 && entry.slice().demand.quiet_for(now.at) < VISIBLE_FOR;
+        entry.reset().is_needed(entry.rule(), now) || is_visible
     }
 
     /// How long the sweep can wait before it visits a kept entry again.
     fn rest(&self, entry: &Entry, usual: Share, Sweep { members, now, .. }: Sweep<'_>) -> Nanos {
         let levels = entry.levels(now);
-        let quiet = entry.slice.demand.quiet_for(now.at);
+        let quiet = entry.slice().demand.quiet_for(now.at);
         let peers_can_pay = !levels.own.covers(Amount::ZERO) && levels.total - levels.own > Amount::SLACK;
         if !entry.is_answered() || peers_can_pay {
             return Nanos::ZERO;
         }
 
-        let returned_after = return_after(&entry.rule, members);
-        if entry.slice.share() > usual && quiet < returned_after {
+        let returned_after = return_after(entry.rule(), members);
+        if entry.slice().share() > usual && quiet < returned_after {
             return returned_after.since(quiet);
         }
 
@@ -176,14 +176,14 @@ impl Shard {
             return until_full;
         }
         if entry.has_history() {
-            return if entry.rule.has_periods() {
+            return if entry.rule().has_periods() {
                 Nanos(entry.running().period().ends).since(Nanos(now.wall))
             } else {
                 VISIT_INTERVAL_MAX
             };
         }
 
-        let keeps_reset_alone = !self.clustered && entry.reset().is_needed(&entry.rule, now);
+        let keeps_reset_alone = !self.clustered && entry.reset().is_needed(entry.rule(), now);
         if keeps_reset_alone || holds_receipt(entry, now) {
             return VISIBLE_FOR;
         }
@@ -193,15 +193,15 @@ impl Shard {
 
         // The key is full, but is kept until the peers have its cells, or until a refund or a reset can be
         // forgotten. Back off: the longer its cells have been unchanged, the less often it is visited.
-        let restricted = entry.level().span().map_or(Nanos::ZERO, |span| span.past_in(&entry.rule, now));
+        let restricted = entry.level().span().map_or(Nanos::ZERO, |span| span.past_in(entry.rule(), now));
         Nanos(entry.counter().changed_ago(now.at).0 / 8).max(restricted)
     }
 }
 
 /// The time until [`Entry::is_full`], if nothing is taken.
 fn full_in(entry: &Entry, now: Now) -> Nanos {
-    let whole = entry.rule.whole();
-    let level_in = |gauge: &Gauge| gauge.wait_for(&entry.rule, whole, now, whole - Amount::SLACK);
+    let whole = entry.rule().whole();
+    let level_in = |gauge: &Gauge| gauge.wait_for(entry.rule(), whole, now, whole - Amount::SLACK);
     let own_in = entry.wait_for(entry.capacity() - Amount::SLACK, now);
     let whole_in = level_in(entry.known()).max(level_in(entry.level()));
     own_in.max(whole_in).max(entry.level().span_left(now)).max(entry.parked_full_in(now))

@@ -31,10 +31,10 @@ impl Shard {
         keys.retain(|key| {
             let Some(index) = self.index_of(*key) else { return false };
             let entry = self.at(index, now);
-            let before = entry.slice.share();
+            let before = entry.slice().share();
             let is_done = give_back(entry, &portion);
             entry.set_has_surplus(!is_done);
-            if entry.slice.share() != before {
+            if entry.slice().share() != before {
                 self.entries.wake(index);
             }
             !is_done
@@ -45,9 +45,9 @@ impl Shard {
     /// Lists the key for [`Self::return_surplus`] if the node has borrowed a share of it.
     pub fn note_surplus(&mut self, key: KeyId, now: Now) {
         let Some(index) = self.index_of(key) else { return };
-        let usual = self.usual_share(key, &self.entries[index].rule);
+        let usual = self.usual_share(key, self.entries[index].rule());
         let entry = self.at(index, now);
-        if entry.slice.share() > usual && !entry.set_has_surplus(true) {
+        if entry.slice().share() > usual && !entry.set_has_surplus(true) {
             self.surplus.push(key);
         }
     }
@@ -55,32 +55,32 @@ impl Shard {
     /// Adds the shard's busiest keys to `top`.
     pub fn top(&self, by: TopBy, n: usize, now: Option<Instant>, top: &mut Vec<TopKey>) {
         let demand =
-            |entry: &Entry| now.map_or_else(|| entry.slice.demand.last_rate(), |now| entry.slice.demand.rate(now));
+            |entry: &Entry| now.map_or_else(|| entry.slice().demand.last_rate(), |now| entry.slice().demand.rate(now));
         let count = |entry: &Entry| match by {
-            TopBy::Granted => entry.granted,
-            TopBy::Denied => entry.denials.count(),
+            TopBy::Granted => entry.granted(),
+            TopBy::Denied => entry.denials().count(),
             TopBy::Demand => (demand(entry) * 1000.0) as u64,
         };
         // The keys of a removed limit are not listed. That limit may have had secret keys, and its settings are gone.
         let has_limit =
             |rule: &Rule| rule.origin() == Origin::Inline || self.catalog.limits.find(rule.limit()).is_some();
-        let is_listed = |entry: &&Entry| count(entry) > 0 && entry.text.is_some() && has_limit(&entry.rule);
+        let is_listed = |entry: &&Entry| count(entry) > 0 && entry.text().is_some() && has_limit(entry.rule());
         let mut busy: Vec<&Entry> = self.entries.all().iter().filter(is_listed).collect();
         if busy.len() > n && n > 0 {
             busy.select_nth_unstable_by_key(n - 1, |entry| std::cmp::Reverse(count(entry)));
             busy.truncate(n);
         }
         top.extend(busy.into_iter().map(|entry| TopKey {
-            limit: entry.rule.limit().to_owned(),
-            key: entry.text.as_deref().unwrap_or_default().to_owned(),
-            granted: entry.granted,
-            denied: entry.denials.count(),
+            limit: entry.rule().limit().to_owned(),
+            key: entry.text().unwrap_or_default().to_owned(),
+            granted: entry.granted(),
+            denied: entry.denials().count(),
             demand: demand(entry),
         }));
     }
 
     /// For each entry, the index of the statistics that its requests are added to.
     pub fn tallied(&self) -> impl Iterator<Item = u16> {
-        self.entries.all().iter().map(|e| e.tally)
+        self.entries.all().iter().map(|e| e.tally())
     }
 }

@@ -14,8 +14,8 @@ impl Table {
         let mut shard = self.lock(id);
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         let read = |entry: &Entry| {
-            let whole = entry.rule.whole();
-            let used = entry.rule.capacity().saturating_sub_signed(entry.levels(now).total.floor());
+            let whole = entry.rule().whole();
+            let used = entry.rule().capacity().saturating_sub_signed(entry.levels(now).total.floor());
             (used, entry.wait_for_level(whole, now).max(entry.level().span_left(now)))
         };
         let id = if rule.is_concurrency() { id.of_slots() } else { id };

@@ -113,15 +113,15 @@ impl Replication {
         };
         let mut counts = metering::ended_counts(entry, is_wanted, now);
         let running = entry.counter().cells().filter(&is_wanted);
-        counts.extend(running.map(|cell| (Arc::clone(&entry.rule), entry.update_of(&cell, now))));
+        counts.extend(running.map(|cell| (Arc::clone(entry.rule()), entry.update_of(&cell, now))));
         if !counts.is_empty() {
             metering::send_name(link, entry);
         }
         for (rule, count) in counts {
-            link.queue_cells(entry.key, &rule, KeyItem::CellUpdate(count), &self.runs);
+            link.queue_cells(entry.key(), &rule, KeyItem::CellUpdate(count), &self.runs);
         }
         // The entry of a concurrency limit is not copied, because the peer computes its level from the leases.
-        if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
+        if matches!(wanted, Wanted::Copy) && !entry.rule().is_concurrency() {
             entry.retain_cells(|cell| !self.runs.is_folded(cell.run));
             let merged = metering::copy_for_old_peer(link, entry, now);
             self.send_entry(link, merged.as_ref().unwrap_or(entry), now);
@@ -132,7 +132,7 @@ impl Replication {
     fn send_entry(&self, link: &mut Link, entry: &Entry, now: Now) {
         let mut copied = entry.copy(now);
         for cells in in_items(std::mem::take(&mut copied.cells)) {
-            link.queue_cells(entry.key, &entry.rule, KeyItem::Copy(Copied { cells, ..copied.clone() }), &self.runs);
+            link.queue_cells(entry.key(), entry.rule(), KeyItem::Copy(Copied { cells, ..copied.clone() }), &self.runs);
         }
         metering::after_copy(link, entry, &copied, &self.runs);
     }

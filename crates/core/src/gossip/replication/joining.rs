@@ -401,18 +401,19 @@ impl Replication {
                 if !entry.is_billed() {
                     continue;
                 }
-                let Some(text) = entry.text.as_deref() else { continue };
-                entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).count(entry.rule.count_tag());
+                let Some(text) = entry.text() else { continue };
+                let key = table.hash(entry.rule().limit(), entry.rule().origin(), text).count(entry.rule().count_tag());
+                entry = entry.with_key(key);
             }
             if entry.has_history() {
-                table.lock(entry.key).forget_outdated_moves(&mut entry, joining.saved, now);
+                table.lock(entry.key()).forget_outdated_moves(&mut entry, joining.saved, now);
             }
             if entry.is_billed() || metered.comparable.is_some() {
                 entry.retain_cells(|cell| metered.merges(cell.run));
             }
 
-            let addition = if entry.is_billed() { metered.addition_under(entry.rule.limit()) } else { addition };
-            if !entry.rule.is_concurrency() && addition != Addition::Nothing {
+            let addition = if entry.is_billed() { metered.addition_under(entry.rule().limit()) } else { addition };
+            if !entry.rule().is_concurrency() && addition != Addition::Nothing {
                 let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated, metered };
                 self.add_entry(peers, table, entry, of, now);
             }

@@ -59,16 +59,17 @@ impl Replication {
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
         if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
-            let overlap = sender.overlap(&entry.rule, &update, now.at);
+            let overlap = sender.overlap(entry.rule(), &update, now.at);
             entry.merge(&Received { overlap, ..received }, &rule, now);
         }
         metering::after_merge(entry, &place);
         visit(entry);
 
         let level = entry.levels(now).total;
-        let Entry { key, tally, .. } = *entry;
+        let key = entry.key();
+        let tally = entry.tally();
         let is_announcing = has_announcement(entry);
-        if !entry.rule.is_sliced() && level < before {
+        if !entry.rule().is_sliced() && level < before {
             shard.tallies().note_debt(tally, -level);
         }
         if is_announcing {

@@ -103,7 +103,7 @@ impl Replication {
             entry.follow_longest_unreported(now);
             metering::before_report(entry, &mut reporter, now, |rule, item| sender.send(RuledKey { key, rule }, item));
             entry.report(&mut reporter, now, |entry, count| {
-                sender.send(RuledKey { key, rule: &entry.rule }, &KeyItem::CellUpdate(count))
+                sender.send(RuledKey { key, rule: entry.rule() }, &KeyItem::CellUpdate(count))
             });
         }
 

@@ -75,8 +75,8 @@ struct Brought<'a> {
 impl Replication {
     /// Adds an entry of the previous table, and counts the metered tokens that may get lost.
     pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous<'_>, now: Now) {
-        let (key, rule) = table.localize(entry.key.key_hash(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
-        let has_usage = |own: &Entry| own.is_billed() && own.text.is_some();
+        let (key, rule) = table.localize(entry.key().key_hash(entry.rule().count_tag()), Arc::clone(entry.rule()), now);
+        let has_usage = |own: &Entry| own.is_billed() && own.text().is_some();
         if of.is_usage_outdated && table.lock(key).entry(key).is_some_and(has_usage) {
             return;
         }
@@ -116,7 +116,7 @@ impl Replication {
         if addition != Addition::Cells && !has_import {
             bases = entry.bases(now);
             for (part, tokens) in &mut bases {
-                *tokens = dropped.subtract_from(*tokens, &entry, Numbered { rule: &entry.rule, part: *part });
+                *tokens = dropped.subtract_from(*tokens, &entry, Numbered { rule: entry.rule(), part: *part });
             }
         }
 
@@ -172,7 +172,7 @@ impl Replication {
             entry.repeat_reset(reset.mark, Some(reset_stage(peers)), now);
         }
 
-        let has_missed_reset = entry.reset().mark() > reset.mark && entry.reset().is_needed(&entry.rule, now);
+        let has_missed_reset = entry.reset().mark() > reset.mark && entry.reset().is_needed(entry.rule(), now);
         for (part, tokens) in bases {
             if !has_missed_reset || entry.cancelled_until(rule, part, now) == 0 {
                 entry.count_again(Pending { part, counted: Counted::grant(tokens), is_restored: true }, rule, now);
@@ -299,7 +299,7 @@ impl Replication {
             let entry = shard.at(index, now);
             // Saving confirmed cells makes a snapshot as large as the table. For metered keys, that is done only if
             // this node may be on the smaller side.
-            let is_unsure = if entry.rule.is_metered() { may_be_outnumbered } else { may_be_split };
+            let is_unsure = if entry.rule().is_metered() { may_be_outnumbered } else { may_be_split };
             let may_be_unsent = |cell: &Cell| is_unsure || !self.runs.is_stable(cell);
             let all = all_counts(entry, |cell| may_be_unsent(cell) && is_own(cell), now);
             for some in all.chunk_by(|(a, _), (b, _)| Arc::ptr_eq(a, b)) {
@@ -310,7 +310,7 @@ impl Replication {
                 let counts = some.iter().filter_map(numbered).collect();
                 let LastReset { mark, carrier } = entry.reset().last();
                 let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
-                let key = entry.key.key_hash(entry.rule.count_tag()).to_bytes();
+                let key = entry.key().key_hash(entry.rule().count_tag()).to_bytes();
                 keys.push(SavedCells { key, rule: part.number_rule(&some[0].0), reset, counts });
             }
         }
@@ -351,7 +351,7 @@ fn add_moves_and_cancellations(
 /// Whether both entries are metered, and their running periods are equally long. One row then gets the usage of both,
 /// even if their billing days differ.
 fn run_in_same_row(one: &Entry, other: &Entry) -> bool {
-    one.rule.is_metered() && other.rule.is_metered() && one.rule.window() == other.rule.window()
+    one.rule().is_metered() && other.rule().is_metered() && one.rule().window() == other.rule().window()
 }
 
 /// Raises the usage of the cluster's entry `own` to the whole usage of the `previous` entry, into which usage was
@@ -376,7 +376,7 @@ fn all_counts(entry: &Entry, is_wanted: impl Fn(&Cell) -> bool, now: Now) -> Vec
     let mut running: Vec<Cell> = entry.counter().cells().filter(is_wanted).collect();
     running.sort_by_key(|cell| cell.counted.net());
     for cell in running {
-        counts.push((Arc::clone(&entry.rule), CellUpdate { missing, ..entry.update_of(&cell, now) }));
+        counts.push((Arc::clone(entry.rule()), CellUpdate { missing, ..entry.update_of(&cell, now) }));
         missing = (missing - cell.counted.net()).max(Amount::ZERO);
     }
     counts
@@ -391,11 +391,11 @@ fn own_counts(entry: &Entry, is_raised: impl Fn(&Ended) -> bool, dropped: &Dropp
     let periods = entry.periods();
     let running = entry.running();
     let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
-    let unreported = entry.pending().map(|own| (&entry.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
+    let unreported = entry.pending().map(|own| (entry.rule(), own)).chain(ended).filter(|(_, own)| !own.is_restored);
     let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
     all.sort_by_key(|(_, own)| own.counted.refunded > own.counted.granted);
     for row in periods.merged(running, None).iter().filter(|row| row.is_used() && is_raised(row)) {
-        if !entry.rule.is_metered() || row.period() != running.period() {
+        if !entry.rule().is_metered() || row.period() != running.period() {
             let counted =
                 Counted::grant(dropped.subtract_from(periods.base(row.period()).ceil(), entry, row.numbered()));
             all.push((Arc::clone(row.rule()), Pending { part: row.part(), counted, is_restored: true }));

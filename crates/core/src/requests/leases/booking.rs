@@ -169,7 +169,7 @@ impl Leases {
         let stay = Numbered { rule: &of, part };
         let is_cancelled = is_cancelled(&mut shard, index, lease, stay, now);
         let entry = shard.at(index, now);
-        let key = entry.key;
+        let key = entry.key();
         let has_ended = entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now);
 
         let mut written_to = hash_of(stay);
@@ -229,7 +229,7 @@ fn hash_of(stay: Numbered<'_>) -> Option<u64> {
 /// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`, in the entry at `index`.
 fn is_cancelled(shard: &mut Shard, index: EntryIndex, lease: &Lease, stay: Numbered<'_>, now: Now) -> bool {
     let cancelled_until = shard.at(index, now).cancelled_until(stay.rule, stay.part, now);
-    let key = shard.at(index, now).key;
+    let key = shard.at(index, now).key();
     let is_charge_cancelled = |entry: &Entry| is_charge_cancelled(shard, entry.periods(), lease);
     lease.record.is_cancelled(cancelled_until) || shard.entry(key).is_some_and(is_charge_cancelled)
 }
@@ -250,7 +250,7 @@ fn is_charge_cancelled(shard: &Shard, periods: &Periods, lease: &Lease) -> bool 
 /// Whether [`is_charge_cancelled`] holds. While a member is silent, this node may just not have heard of its stay.
 fn seems_cancelled(cx: &Context<'_>, lease: &Lease, now: Now) -> bool {
     let (mut shard, index, ..) = locate(cx.table(), lease, now);
-    let key = shard.at(index, now).key;
+    let key = shard.at(index, now).key();
     shard.entry(key).is_some_and(|entry| is_charge_cancelled(&shard, entry.periods(), lease))
 }
 
@@ -322,7 +322,7 @@ fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shar
         None => count_of(&mut shard, lease, overrun.is_some(), now),
     };
     // the key may have got another plan since the lease was granted
-    let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
+    let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(entry.rule()));
     let index = shard.index_for(key, &rule, now);
     // A booking names no stay if its rule is not metered, or if version 0.4.0 has made it.
     let is_stay_unknown = is_taken_back && charged.is_none();
@@ -375,7 +375,7 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     // If the lease's window has ended or was reset, only a cost above the estimate is charged to the current window. A
     // charge that undoes a double refund is not, because that refund did not go to this window.
     let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));
-    (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
+    (Arc::clone(entry.rule()), if is_in_window { unbooked } else { beyond })
 }
 
 /// Whether the key has used fewer tokens than `refund`, which suggests that the lease's grant has not been counted here
@@ -405,7 +405,7 @@ fn is_too_full(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (key, ..) = count_of(&mut shard, lease, false, now);
     let missing = shard.index_of(key).map_or(Amount::ZERO, |index| {
         let entry = shard.at(index, now);
-        entry.rule.whole() - entry.levels(now).total
+        entry.rule().whole() - entry.levels(now).total
     });
     let refilled = if is_window { Amount::ZERO } else { rule.fill().refilled(rule.whole(), age) };
     // The comparison rounds to the nearest token, so that a tiny refill does not pass for a whole token of the grant.
@@ -425,7 +425,7 @@ fn charge_lease(
 ) -> Option<u64> {
     let rule = granted_in.rule;
     let entry = shard.at(index, now);
-    if rule.is_metered() && !entry.rule.is_metered() {
+    if rule.is_metered() && !entry.rule().is_metered() {
         // The key's rule is no longer metered. The extra cost is still billed under the lease's rule.
         let part = rule.part_at(now.wall);
         entry.count_again(Pending { part, counted: Counted::grant(tokens), is_restored: false }, rule, now);
@@ -463,7 +463,7 @@ fn refund_lease(
     let refunded = entry.count_refund(Some(granted_in), due.refunded, timing, now);
     let mut unplaced = Amount::tokens(refunded);
     if !cx.limiter.is_clustered() {
-        entry.slice.give_back(&entry.rule, now, unplaced);
+        entry.give_back_to_slice(now, unplaced);
         return refunded;
     }
     // A node that this node does not hear may be refunding the same tokens. In that case the tokens are counted at
@@ -472,9 +472,9 @@ fn refund_lease(
     let hears_all = cx.peers.membership().is_settled() && cx.limiter.summary().get().silent == 0;
     let is_only_keeper = is_own_grant || hears_all;
     if is_only_keeper && cx.peers.membership().division().is_some() {
-        unplaced -= entry.slice.give_back(&entry.rule, now, unplaced);
+        unplaced -= entry.give_back_to_slice(now, unplaced);
     }
-    let pending = PendingRefund::counted(entry.key, &entry.rule, unplaced, cx.peers, now.at);
+    let pending = PendingRefund::counted(entry.key(), entry.rule(), unplaced, cx.peers, now.at);
     if !is_only_keeper {
         pending.give_up(cx.peers);
     } else if unplaced > Amount::SLACK {

@@ -88,7 +88,7 @@ impl Leases {
         let rule = if let Some(entry) = shard.find(key, now)
             && rule.has_counts()
         {
-            let rule = Arc::clone(&entry.rule);
+            let rule = Arc::clone(entry.rule());
             let span_left = entry.level().span_left(now);
             let left = if span_left > Nanos::ZERO { span_left } else { rule.window() };
             record.window_end =

@@ -135,7 +135,7 @@ impl Leases {
             let reset = Nanos::from_millis(entry.reset().mark()).0;
             lease.record.granted = now.wall.max(reset);
             lease.record.part = entry.part();
-            lease.rule = lease.rule.with_stay(entry.rule.stay());
+            lease.rule = lease.rule.with_stay(entry.rule().stay());
         }
 
         // The grant is reported before the lease is sent. Otherwise a peer could refund tokens that it has never

@@ -112,7 +112,7 @@ impl Leases {
         now: Now,
     ) -> &'a mut Entry {
         let entry = shard.entry_for(key, rule, now);
-        if !Arc::ptr_eq(&entry.rule, rule) {
+        if !Arc::ptr_eq(entry.rule(), rule) {
             entry.set_rule(Arc::clone(rule), now.wall, now);
         }
         self.follow_leases(cx, shard, key, rule, now)
@@ -140,14 +140,11 @@ impl Leases {
 
 /// Counts the final decision on a request for a lease in the key's entry. `key` is the key's text.
 fn note_decision(entry: &mut Entry, key: &str, decision: &Decision, now: Now) {
-    entry.text.get_or_insert_with(|| key.into());
-    entry.slice.demand.add(now.at, decision.cost);
-    entry.denials.note(&entry.rule, decision, None, now.at);
+    entry.learn_text(key);
+    entry.add_demand(now.at, decision.cost);
+    entry.note_decision(decision, None, now.at);
     if decision.reason.is_none() {
-        entry.granted = entry.granted.saturating_add(decision.cost);
-        // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
-        let own = entry.levels(now).own;
-        entry.slice.spend(&entry.rule, now, own, Amount::tokens(decision.cost));
+        entry.grant_slots(decision.cost, now);
     }
 }
 

@@ -102,8 +102,8 @@ impl Leases {
 
         let mut shard = cx.table().lock(key);
         let entry = self.follow_leases(cx, &mut shard, key, &rule, now);
-        entry.slice.give_back(&entry.rule, now, freed);
-        let tally = entry.tally;
+        entry.give_back_to_slice(now, freed);
+        let tally = entry.tally();
         let debt = -entry.levels(now).total;
         shard.tallies().note_debt(tally, debt);
         self.changed.push(key);

@@ -140,7 +140,7 @@ fn note_unconfirmed(cx: &Context<'_>, waiter: &Waiter, now: Instant) {
     for (key, decision) in waiter.keys.iter().zip(&waiter.denied) {
         let is_unconfirmed = !decision.allowed && decision.reason == Some(Reason::Unconfirmed);
         if is_unconfirmed && let Some(entry) = cx.table().lock(*key).find_untouched(*key) {
-            entry.denials.set_last(decision.reason, now);
+            entry.set_last_denial(decision.reason, now);
         }
     }
 }

@@ -62,18 +62,18 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
         let Some(peer) = cx.partner(&wanted.run, now.at) else { continue };
         let mut shard = cx.table().lock(key);
         let entry = entry_of(leases, cx, &mut shard, RuledKey { key, rule: &wanted.rule }, now);
-        if !entry.rule.is_sliced() {
+        if !entry.rule().is_sliced() {
             return;
         }
 
-        let (share, amount) = if entry.rule.algorithm().windowed() {
+        let (share, amount) = if entry.rule().algorithm().windowed() {
             piece_of_window(entry, wanted, now)
         } else {
             piece_of_bucket(entry, wanted, now)
         };
         if share > 0 {
             wanted.want.need -= amount.min(wanted.want.need);
-            if has_window(&entry.rule) {
+            if has_window(entry.rule()) {
                 wanted.want.cost = wanted.want.cost.saturating_sub(amount.ceil());
             }
             let piece = cut(entry, share, amount, now);
@@ -109,20 +109,20 @@ fn entry_of<'a>(
 /// priorities or for `max_delay`. The second value is scaled from this slice to the whole limit.
 fn free_and_kept(entry: &Entry, wanted: &Wanted, now: Now) -> (Amount, Amount) {
     let kept = needed(entry, Amount::ZERO, wanted.reserved);
-    (entry.levels(now).own - kept, kept.scaled(WHOLE, entry.slice.share().max(1)))
+    (entry.levels(now).own - kept, kept.scaled(WHOLE, entry.slice().share().max(1)))
 }
 
 /// Returns the share and the tokens of the piece to give under a window or a concurrency limit.
 ///
 /// Only share with unused tokens is given away. The share whose tokens this node has used stays here.
 fn piece_of_window(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
-    let whole = entry.rule.whole();
+    let whole = entry.rule().whole();
     let own = entry.levels(now).own;
     let (free, kept) = free_and_kept(entry, wanted, now);
-    if own + Amount::SLACK < entry.capacity() && !entry.rule.is_concurrency() {
+    if own + Amount::SLACK < entry.capacity() && !entry.rule().is_concurrency() {
         wanted.next_gift = now.at.plus(entry.wait_for(own.max(Amount::ZERO) + Amount::SLACK, now));
     }
-    let unused = entry.slice.share().saturating_sub(share_for(whole, entry.capacity() - own));
+    let unused = entry.slice().share().saturating_sub(share_for(whole, entry.capacity() - own));
     let tokens = if kept > Amount::ZERO { wanted.want.need.min(free) } else { wanted.want.need };
     let share = share_for(whole - kept, tokens).min(unused);
     let amount = part_of(whole, share);
@@ -131,8 +131,8 @@ fn piece_of_window(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
 
 /// The share and the tokens to give under a bucket.
 fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
-    let whole = entry.rule.whole();
-    let own_share = entry.slice.share();
+    let whole = entry.rule().whole();
+    let own_share = entry.slice().share();
     let own = entry.levels(now).own;
     let (free, kept) = free_and_kept(entry, wanted, now);
     let Want { cost, need, .. } = wanted.want;
@@ -153,7 +153,7 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
     let is_part_due = is_pause_over && free + free >= part;
     let is_due = free >= need || is_part_due;
     if is_due || is_pause_over {
-        let pause = entry.rule.fill().time_for(entry.capacity(), if is_due { part } else { part - free });
+        let pause = entry.rule().fill().time_for(entry.capacity(), if is_due { part } else { part - free });
         wanted.next_gift = now.at.plus(pause.max(GIFT_PAUSE_MIN));
     }
     if !is_due || free <= Amount::ZERO {
@@ -264,7 +264,7 @@ fn turn(
     if has_window(rule) {
         // A new window has tokens for many turns. Peers must leave those for the requests behind this turn too, or they
         // would serve younger requests before they hear of the next turn.
-        cost = queue.cost_of_priority(reserved).min(entry.rule.capacity()).max(cost);
+        cost = queue.cost_of_priority(reserved).min(entry.rule().capacity()).max(cost);
     }
 
     let want = Want { since, cost: cost.min(COST_MAX), need };

@@ -267,8 +267,8 @@ impl Waiter {
         }
         let index = shard.index_of(key)?;
         let entry = shard.at(index, now);
-        let rule = Arc::clone(&entry.rule);
-        let reserved = entry.rule.reserved(check.priority)?;
+        let rule = Arc::clone(entry.rule());
+        let reserved = entry.rule().reserved(check.priority)?;
         let all = Amount::tokens(check.cost + reserved);
         let refilled_in = entry.wait_for(needed(entry, Amount::tokens(check.cost), reserved), now);
         // The shares of silent members can't be borrowed, so only the other members' part of the limit is in reach.

@@ -229,7 +229,7 @@ impl Limiter {
         for index in cursor.advance(shard.len(), KEYS_MAX) {
             let entry = shard.at(index, now);
             if let Some(handover) = AtStore(entry).handover(owner, episode, now) {
-                handovers.push((Arc::clone(&entry.rule), handover));
+                handovers.push((Arc::clone(entry.rule()), handover));
             }
         }
         Some(handovers)
@@ -261,9 +261,9 @@ impl Limiter {
         let mut keys = Vec::new();
         for index in cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
             let entry = shard.at(index, now);
-            let must_sync = !entry.rule.is_concurrency() && AtStore(entry).must_sync(episode, heard, lost, now);
-            if must_sync && let Some(text) = &entry.text {
-                keys.push((Arc::clone(&entry.rule), text.clone()));
+            let must_sync = !entry.rule().is_concurrency() && AtStore(entry).must_sync(episode, heard, lost, now);
+            if must_sync && let Some(text) = entry.shared_text() {
+                keys.push((Arc::clone(entry.rule()), text));
             }
         }
         Some(keys)

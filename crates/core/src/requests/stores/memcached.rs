@@ -109,9 +109,9 @@ fn read(shared: &SharedCount, rule: &Arc<Rule>, now: Now) -> (Gauge, StoreLapse)
 
 /// Gives `shared` the usage of `entry`.
 fn write(entry: &Entry, shared: &mut SharedCount, now: Now) {
-    let full_in = entry.wait_for_level(entry.rule.whole(), now);
+    let full_in = entry.wait_for_level(entry.rule().whole(), now);
     let lapses_in = entry.lapse().map_or(Nanos::ZERO, |lapse| lapse.at.since(now.at));
-    shared.usage.set(entry.known().clone(), &entry.rule, full_in, lapses_in, now);
+    shared.usage.set(entry.known().clone(), entry.rule(), full_in, lapses_in, now);
 }
 
 fn single_node() -> ClusterSummary {
@@ -157,7 +157,7 @@ impl Limiter {
         let unused = Entry::new(request.id, Arc::clone(&request.rule), WHOLE, &Steps::new(WHOLE), now);
         let entry = shard.find(request.id, now).map_or(&unused, |entry| entry);
 
-        known.follow_definition(&entry.rule, now);
+        known.follow_definition(entry.rule(), now);
         write(entry, &mut known, now);
         known
     }
@@ -249,8 +249,8 @@ impl Limiter {
         if mark > entry.reset().mark() {
             entry.repeat_reset(mark, None, now);
         }
-        let rule = &entry.rule;
-        let whole = entry.rule.whole();
+        let rule = entry.rule();
+        let whole = entry.rule().whole();
         let (mut gauge, lapse) = read(shared, rule, now);
         let level = gauge.level(rule, whole, now);
         let pending = Amount::tokens(unbooked.unsigned_abs());
@@ -277,10 +277,10 @@ impl Limiter {
             let entry = shard.at(index, now);
             let is_demand = attempt == Attempt::First && decision.reason != Some(Reason::TooLarge);
             if is_request && is_demand {
-                entry.slice.demand.add(now.at, *cost);
+                entry.add_demand(now.at, *cost);
             }
             if is_request {
-                entry.denials.note(&entry.rule, decision, attempt.reason(), now.at);
+                entry.note_decision(decision, attempt.reason(), now.at);
             }
         }
         if *cost == 0 {

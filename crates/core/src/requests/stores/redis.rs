@@ -100,7 +100,7 @@ impl Limiter {
         if needs_entry && op == StoreOp::Refund && shard.index_of(id).is_none() {
             // Mark the new entry as not being the count of the key's last check. A refund that gives nothing back must
             // not change which plan the key is taken to have.
-            shard.entry_for(id, &query.rule, now).flags.set(Flag::Superseded, true);
+            shard.entry_for(id, &query.rule, now).set(Flag::Superseded, true);
         }
         if needs_entry || shard.index_of(id).is_some() {
             let (index, rule) = locate(&mut shard, id, key, &query.rule, false, now)?;
@@ -194,9 +194,9 @@ impl Limiter {
         if let Some(index) = self.apply(&mut shard, response, now)? {
             let entry = shard.at_touched(index);
             if attempt == Attempt::First && !is_too_large {
-                entry.slice.demand.add(now.at, query.cost);
+                entry.add_demand(now.at, query.cost);
             }
-            entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
+            entry.note_decision(&decision, attempt.reason(), now.at);
         }
 
         // A peek (a check of cost 0) creates no entry, so the shard remembers it.
@@ -245,7 +245,7 @@ impl Limiter {
 
         if query.op == StoreOp::Charge {
             if let Some(index) = index {
-                shard.at_touched(index).slice.demand.add(now.at, query.cost);
+                shard.at_touched(index).add_demand(now.at, query.cost);
             }
             let tally = shard.catalog().tally(&query.rule);
             count(&mut shard, tally, &result.decision, Attempt::First, query.rule.spec().enforce);
@@ -358,7 +358,7 @@ impl Limiter {
         // cluster, the node's own level can't stand in for it, because that lacks the grants of silent peers.
         let adopted = if self.clustered { entry.stored() } else { Some(entry.known()) };
         let adopted = if is_alone { adopted.cloned() } else { None };
-        let granted_before = entry.granted.cast_signed();
+        let granted_before = entry.granted().cast_signed();
         let mut at_store = AtStore(entry);
         let account = at_store.open_account(&query.episode, self.silent_since(), now);
         let is_newest = account.note_counted(query, reply, granted.cast_signed(), granted_before, now.at);
@@ -433,8 +433,8 @@ pub(crate) fn locate(
         && must_keep_rule
         && let Some((copy, index)) = shard.preview(id, rule, key, now).zip(shard.index_of(id))
     {
-        return Ok((index, copy.rule));
+        return Ok((index, Arc::clone(copy.rule())));
     }
     let index = shard.locate(id, limit, key, now)?;
-    Ok((index, Arc::clone(&shard.at(index, now).rule)))
+    Ok((index, Arc::clone(&shard.at(index, now).rule())))
 }

@@ -135,7 +135,7 @@ impl Entry {
         self.pending().next().is_none()
             && !self.reset().is_needed(&self.rule, now)
             && self.level.span().is_none_or(|span| span.is_past(&self.rule, now))
-            && self.credit(now) == Amount::ZERO
+            && self.cold().is_none_or(|cold| cold.credit.tokens(now.at) == Amount::ZERO)
             && self.counter().cells().all(is_done)
     }
 }

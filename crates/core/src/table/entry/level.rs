@@ -17,7 +17,7 @@ use crate::model::time::{Nanos, Now};
 
 /// A peer's update is assumed to arrive within this time. So a bucket's level is too low by at most the refill of this
 /// time.
-const DELAY_MAX: Nanos = Nanos::from_secs(60);
+pub(super) const DELAY_MAX: Nanos = Nanos::from_secs(60);
 
 /// Whether a grant or refund belongs before or after the recount that is under way.
 ///
@@ -225,24 +225,17 @@ impl Entry {
 
     /// Offsets a grant of `amount` against the bucket's credit, and returns the rest. A negative `amount` is a refund,
     /// which may add to the credit and is returned unchanged.
-    ///
-    /// A refund that doesn't fit into the bucket must have overtaken its grant. The excess is kept as *credit*, which
-    /// pays for the grant when the grant arrives. A window needs no credit, because the usage of a part can be
-    /// negative.
     pub(super) fn after_credit(&mut self, amount: Amount, now: Now) -> Amount {
         if amount >= Amount::ZERO {
-            let used = self.credit(now).min(amount);
-            if used > Amount::ZERO {
-                self.cold_mut().credit.0 -= used;
-            }
-            return amount - used;
+            return self.cold_if_any().map_or(amount, |cold| cold.credit.pay(amount, now.at));
         }
+
         let whole = self.rule.whole();
         let excess = self.level.level(&self.rule, whole, now) - amount - whole;
         // A small excess does not show that a grant is missing. Refunds are rounded up to whole tokens, and the bucket
         // may have refilled since the grant.
         if excess.as_f64() > 0.99 && excess > error_max(&self.rule) {
-            self.cold_mut().credit = (self.credit(now) + excess, now.at);
+            self.cold_mut().credit.add(excess, now.at);
         }
         amount
     }
@@ -257,10 +250,5 @@ impl Entry {
                 self.slice.give_back(&self.rule, now, paid);
             }
         }
-    }
-
-    pub(super) fn credit(&self, now: Now) -> Amount {
-        let credit = self.cold().map(|cold| cold.credit).filter(|(_, at)| now.at.since(*at) < DELAY_MAX);
-        credit.unwrap_or_default().0
     }
 }

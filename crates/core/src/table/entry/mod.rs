@@ -5,8 +5,10 @@
 //! [`crate::table`] says where the other terms are defined.
 
 mod counts;
+mod credit;
 mod definition;
 mod division;
+mod fields;
 mod flags;
 mod lapse;
 mod level;
@@ -26,6 +28,7 @@ use std::sync::{Arc, LazyLock};
 
 use arcstr::ArcStr;
 
+use self::credit::Credit;
 use self::definition::Parked;
 use self::division::Division;
 pub use self::flags::Flag;
@@ -51,26 +54,21 @@ use crate::store::Account;
 #[derive(Clone, Debug)]
 #[repr(align(64))]
 pub struct Entry {
-    pub key: KeyId,
-    pub rule: Arc<Rule>,
-    /// The key's text. `None` until a request, the key's settings or, for a metered key, a peer names the key.
-    pub text: Option<ArcStr>,
-    /// What this node may grant without asking peers. Under the accuracy `gossip`, the node grants from the level
-    /// instead.
-    pub slice: Slice,
+    key: KeyId,
+    rule: Arc<Rule>,
+    text: Option<ArcStr>,
+    slice: Slice,
     /// What is left of the whole limit after all grants and refunds that this node knows of.
     level: Gauge,
-    /// Tokens granted here since the entry was made.
-    pub granted: u64,
-    pub denials: Denials,
+    granted: u64,
+    denials: Denials,
     /// The tokens that this node has granted since it last reported the key to its peers. They all belong to the
     /// current part of the window.
     unreported: u32,
-    /// The index of the statistics to which the key's requests are added.
-    pub tally: TallyId,
+    tally: TallyId,
     /// How many steps of recounts the entry has applied, modulo 256. See [`Steps::taken`].
     steps_taken: u8,
-    pub flags: Flags,
+    flags: Flags,
     shared: Option<Box<Shared>>,
 }
 
@@ -103,8 +101,7 @@ struct ColdState {
     /// [`crate::cluster::wire::Name::named_at`].
     named_at: WallNanos,
     division: Division,
-    /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
-    credit: (Amount, Instant),
+    credit: Credit,
     /// For a bucket that has been in real debt or was parked, the instant at which it is full again. Until then, the level
     /// is trusted without a tolerance, see `Entry::doubt`.
     owes_until: Instant,
@@ -138,7 +135,7 @@ impl ColdState {
             account,
             refunded,
         } = self;
-        let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
+        let has_counts = !pending.is_empty() || !division.is_empty() || !credit.is_empty() || *refunded > 0;
         account.is_none()
             && lapse.is_none()
             && old_debt.is_none()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::credit::Credit;
 use super::division::Division;
 use super::{Entry, Flag};
 use crate::cluster::wire::LastReset;
@@ -89,7 +90,7 @@ impl Entry {
             cold.lapse = None;
             cold.old_debt = None;
             cold.parked.clear();
-            cold.credit.0 = Amount::ZERO;
+            cold.credit = Credit::default();
             if let Some(account) = &mut cold.account {
                 account.drop_level();
             }

@@ -5,6 +5,14 @@ use crate::model::amount::Amount;
 use crate::model::time::Now;
 
 impl Entry {
+    /// Counts the grant of a lease for `cost` slots.
+    pub fn grant_slots(&mut self, cost: u64, now: Now) {
+        self.granted = self.granted.saturating_add(cost);
+        // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
+        let own = self.levels(now).own;
+        self.slice.spend(&self.rule, now, own, Amount::tokens(cost));
+    }
+
     /// Sets the level of a concurrency limit to the whole limit minus the `held` tokens of all leases.
     ///
     /// If `paid` is given, also sets the slice to its capacity minus `paid`, which is this node's part of the held

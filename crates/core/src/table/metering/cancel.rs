@@ -13,10 +13,10 @@ impl MeteredKeys<'_> {
     /// Cancels the stays that a new reset of the count at `index` applies to.
     pub fn cancel_for_reset(&mut self, index: EntryIndex, mark: u64, now: Now) {
         let entry = &self.shard.entries[index];
-        if entry.rule.is_metered() && !entry.periods().knows_reset(mark) {
+        if entry.rule().is_metered() && !entry.periods().knows_reset(mark) {
             let cancellations = entry.periods().to_cancel(entry.running(), mark, now);
-            let id = entry.key;
-            let rule = Arc::clone(&entry.rule);
+            let id = entry.key();
+            let rule = Arc::clone(entry.rule());
             self.cancel(id, &rule, &cancellations, now);
         }
     }
@@ -32,7 +32,7 @@ impl MeteredKeys<'_> {
         for index in Vec::from_iter(self.shard.entries_of_key(id, of)) {
             if self.shard.at(index, now).metered().cancel(cancellations, now) {
                 self.shard.entries[index].metered().announce_name();
-                self.shard.note_urgent(self.shard.entries[index].key);
+                self.shard.note_urgent(self.shard.entries[index].key());
             }
         }
     }

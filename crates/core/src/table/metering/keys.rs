@@ -37,7 +37,7 @@ impl Shard {
         let index = self.renew_if_stale(self.index_of(id)?, now);
         self.metered().gather_rows(index, now);
         let entry = &self.entries[index];
-        (entry.key == id).then_some(entry)
+        (entry.key() == id).then_some(entry)
     }
 }
 
@@ -55,19 +55,19 @@ impl MeteredKeys<'_> {
         let entry = &mut self.shard.entries[index];
         // The plan that was chosen later wins. In a tie, as when two nodes get a key's first requests, the plan whose
         // name sorts last wins. This node's plan only takes part in a tie if the key has used tokens.
-        let own_plan = entry.rule.asked_plan();
+        let own_plan = entry.rule().asked_plan();
         let plan_in_tie = if entry.missing(now) > Amount::ZERO { own_plan } else { None };
         let theirs = (name.named_at, of.asked_plan());
         let is_later = theirs >= (entry.named_at(), plan_in_tie) && theirs != (entry.named_at(), own_plan);
 
-        if entry.text.is_none() {
-            entry.text = Some(name.text.as_str().into());
-            entry.flags.set(Flag::Stale, true);
+        if entry.learn_text(&name.text) {
+            entry.set(Flag::Stale, true);
         }
         if is_later && let Some(rule) = self.shard.rule_for_peer(of, Some(&name.text), now) {
             self.shard.entries[index].metered().set_named_at(name.named_at);
             index = self.shard.apply(index, rule, name.named_at, now);
-        } else if name.named_at < self.shard.entries[index].named_at() && self.shard.entries[index].rule.is_metered() {
+        } else if name.named_at < self.shard.entries[index].named_at() && self.shard.entries[index].rule().is_metered()
+        {
             // The peer has missed the later choice, for example because its limit was not metered then.
             self.shard.announce_name(index);
         }
@@ -85,7 +85,7 @@ impl MeteredKeys<'_> {
     ///
     /// A key without an entry gets one only if `may_add` is true, which means that this node may bring usage for it.
     pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, may_add: bool, now: Now) {
-        if self.shard.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
+        if self.shard.entry(key).map_or(may_add, |entry| entry.text().is_none()) {
             self.handle_name(key, of, name, now);
             if let Some(index) = self.shard.index_of(key) {
                 self.shard.announce_name(index);
@@ -99,7 +99,7 @@ impl MeteredKeys<'_> {
         if self.shard.is_named(key, of, name)
             && let Some(entry) = self.shard.find_untouched(key)
         {
-            entry.text = Some(name.text.as_str().into());
+            entry.learn_text(&name.text);
             entry.metered().set_named_at(name.named_at);
             entry.metered().edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
         }
@@ -111,18 +111,19 @@ impl MeteredKeys<'_> {
         if !entry.is_billed() {
             return;
         }
-        let Some(key) = entry.text.as_deref() else { return };
-        let record = self.shard.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
+        let Some(key) = entry.text() else { return };
+        let record =
+            self.shard.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule().limit(), key }, now);
         let Some((top_up, made)) =
             record.and_then(|value| Some((TopUp::decode(&value.content)?, value.changed_at(now.wall_millis()))))
         else {
             return;
         };
         let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
-        if top_up.count_tag == entry.rule.count_tag() && entry.metered().top_up(top_up.tokens, period, now) {
+        if top_up.count_tag == entry.rule().count_tag() && entry.metered().top_up(top_up.tokens, period, now) {
             // a peer that gets the record only after the period learns of the row from this report
             entry.metered().announce_name();
-            self.shard.note_urgent(self.shard.entries[index].key);
+            self.shard.note_urgent(self.shard.entries[index].key());
         }
     }
 
@@ -144,7 +145,7 @@ impl MeteredKeys<'_> {
         let entry = &self.shard.entries[index];
         let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
         if tokens > 0 {
-            let limit = entry.rule.limit().to_owned();
+            let limit = entry.rule().limit().to_owned();
             let until = entry.periods().all_kept_until(entry.running());
             add(&mut self.shard.metering.forgotten, &Forgotten { limit, tokens, until });
         }
@@ -199,10 +200,10 @@ impl Table {
                 if billed_tokens(entry).ceil() == 0 {
                     continue;
                 }
-                let plan = entry.rule.asked_plan().cloned();
-                match all.get_mut(entry.rule.limit()) {
+                let plan = entry.rule().asked_plan().cloned();
+                match all.get_mut(entry.rule().limit()) {
                     Some(keys) => *keys.entry(plan).or_default() += 1,
-                    None => _ = all.insert(entry.rule.limit().to_owned(), [(plan, 1)].into()),
+                    None => _ = all.insert(entry.rule().limit().to_owned(), [(plan, 1)].into()),
                 }
             }
         }
@@ -227,14 +228,14 @@ impl Table {
                 && let Some(locked) = self.lock_shard(shard)
             {
                 let entries = cursor.advance(locked.len(), WALKED_PER_LOCK).map(|index| &locked.entries[index]);
-                let wanted =
-                    entries.filter(|entry| Some(entry.key) > after && entry.is_billed() && entry.rule.limit() == limit);
+                let wanted = entries
+                    .filter(|entry| Some(entry.key()) > after && entry.is_billed() && entry.rule().limit() == limit);
                 for entry in wanted {
-                    ids.push(entry.key);
+                    ids.push(entry.key());
                     // the end of a period can make an entry stale
-                    let may_be_stale = entry.flags.has(Flag::Stale) || !entry.level().is_current(&entry.rule, now);
+                    let may_be_stale = entry.has(Flag::Stale) || !entry.level().is_current(entry.rule(), now);
                     if may_be_stale {
-                        stale.push(entry.key);
+                        stale.push(entry.key());
                     }
                 }
             }

@@ -36,7 +36,7 @@ impl Table {
     pub(crate) fn next_metered(&self, cursor: &mut Cursor) -> Option<Vec<KeyId>> {
         let shard = self.lock_shard(cursor.shard())?;
         let entries = cursor.advance(shard.len(), KEYS_MAX).map(|index| &shard.entries[index]);
-        Some(entries.filter(|entry| entry.is_billed()).map(|entry| entry.key).collect())
+        Some(entries.filter(|entry| entry.is_billed()).map(|entry| entry.key()).collect())
     }
 
     /// Restores the metered keys in one part of the log of usage. `rules` are the rules that the part refers to by
@@ -123,11 +123,11 @@ impl MeteredKeys<'_> {
     /// saved.
     pub fn save_usage(&mut self, key: KeyId, is_change: bool, builder: &mut UsageBuilder, runs: &Runs, now: Now) {
         let Some(entry) = self.shard.index_of(key).map(|index| self.shard.at(index, now)) else { return };
-        if is_change && !entry.flags.set(Flag::Unsaved, false) {
+        if is_change && !entry.set(Flag::Unsaved, false) {
             return;
         }
 
-        let key = key.key_hash(entry.rule.count_tag()).to_bytes();
+        let key = key.key_hash(entry.rule().count_tag()).to_bytes();
         let LastReset { mark, carrier } = entry.reset().last();
         let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
         let (mut rows, periods) = saved_stays(entry, builder, runs);
@@ -202,12 +202,12 @@ impl MeteredKeys<'_> {
 /// The stays of an entry in the form in which they are saved: the running one, and then the ended ones, the newest
 /// first.
 fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<SavedPeriod>, Vec<PeriodCounter>) {
-    let (used, counter) = if entry.rule.is_metered() {
+    let (used, counter) = if entry.rule().is_metered() {
         (entry.running_stay().used(), entry.counter())
     } else {
         (Amount::ZERO, Counter::empty())
     };
-    let running = builder.period(&entry.rule, entry.part(), used, counter, runs);
+    let running = builder.period(entry.rule(), entry.part(), used, counter, runs);
     let ended = entry.periods().ended().iter().rev();
     let ended = ended.map(|ended| builder.period(ended.rule(), ended.part(), ended.used(), ended.counter(), runs));
     [running].into_iter().chain(ended).unzip()

@@ -58,7 +58,7 @@ impl Shard {
     /// kept if the members don't know the period that it leaves, because they have then made no move for that period.
     pub fn forget_outdated_moves(&self, previous: &mut Entry, saved: WallNanos, now: Now) {
         let mut known = Vec::new();
-        for own in self.entries_of_key(previous.key, &previous.rule).map(|index| &self.entries[index]) {
+        for own in self.entries_of_key(previous.key(), previous.rule()).map(|index| &self.entries[index]) {
             known.extend(own.metered_period());
             known.extend(own.periods().ended().iter().map(Ended::period));
             known.extend(own.periods().moves().iter().flat_map(|one| [one.from, one.target().period()]));
@@ -98,8 +98,7 @@ impl MeteredKeys<'_> {
         let entry = &mut self.shard.entries[index];
 
         // The key has only had its plan since the last change of its settings, or since a request has named it.
-        let of_settings =
-            entry.text.as_deref().and_then(|key| self.shard.catalog.settings_changed_at(rule.limit(), key, now));
+        let of_settings = entry.text().and_then(|key| self.shard.catalog.settings_changed_at(rule.limit(), key, now));
         let since = changed.max(of_settings.unwrap_or(0)).max(entry.named_at());
 
         // A joining node gets all old records, in any order. The rows in its copy of the table have them already.
@@ -131,7 +130,7 @@ impl MeteredKeys<'_> {
         let has_cell =
             |entry: &&Entry| entry.counter().find(cell).is_some() || entry.periods().with_cell(cell).is_some();
         let known = self.shard.entries_of_key(id, of.rule).map(|index| &self.shard.entries[index]).find(has_cell);
-        known.map(|entry| entry.key).unwrap_or_else(|| self.holder_of(id, of, now))
+        known.map(|entry| entry.key()).unwrap_or_else(|| self.holder_of(id, of, now))
     }
 
     /// Adds the unreported tokens that a joining node has counted under the rule `of` to the cluster's count `id`,
@@ -177,10 +176,10 @@ impl MeteredKeys<'_> {
         let index = self.shard.index_for(id, rule, now);
         self.leave_ended_row(index, now);
         let entry = self.shard.at(index, now);
-        if of.outlasts(&entry.rule) {
+        if of.outlasts(entry.rule()) {
             entry.count_again(own, &of.with_stay(entry.periods().next_time(0)), now);
         } else {
-            entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(&entry.rule), now);
+            entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(entry.rule()), now);
         }
         self.shard.note_urgent(id);
     }
@@ -202,7 +201,7 @@ impl MeteredKeys<'_> {
         if has_new_moves {
             entry.metered().follow_carried(before, now);
             if entry.periods().is_moved_away(entry.running()) {
-                entry.flags.set(Flag::Stale, true);
+                entry.set(Flag::Stale, true);
             }
             self.shard.note_changed(index);
         }
@@ -214,8 +213,8 @@ impl MeteredKeys<'_> {
     /// It gets the moves and cancellations of the key's other counts, and takes over their tokens in its running period.
     pub(crate) fn begin_count(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.shard.entries[index];
-        if self.shard.may_have_stays_elsewhere(&entry.rule) {
-            for other in Vec::from_iter(self.shard.entries_of_key(entry.key, &entry.rule)) {
+        if self.shard.may_have_stays_elsewhere(entry.rule()) {
+            for other in Vec::from_iter(self.shard.entries_of_key(entry.key(), entry.rule())) {
                 let moves = self.shard.entries[other].periods().moves().to_vec();
                 self.add_moves(index, &moves, now);
                 let cancellations = self.shard.entries[other].periods().cancellations().to_vec();
@@ -237,7 +236,7 @@ impl MeteredKeys<'_> {
         }
         let row = entry.periods().row_of(entry.running()).period();
         let is_elsewhere =
-            self.shard.entries_of_key(entry.key, &entry.rule).any(|count| self.shard.entries[count].runs_in(row));
+            self.shard.entries_of_key(entry.key(), entry.rule()).any(|count| self.shard.entries[count].runs_in(row));
         let entry = &mut self.shard.entries[index];
         if row.ends <= now.wall || is_elsewhere {
             entry.metered().enter_period(now.wall, now);
@@ -245,7 +244,7 @@ impl MeteredKeys<'_> {
             self.shard.note_changed(index);
             self.gather_rows(index, now);
         } else {
-            entry.flags.set(Flag::Stale, true);
+            entry.set(Flag::Stale, true);
         }
     }
 
@@ -256,7 +255,7 @@ impl MeteredKeys<'_> {
         if !self.shard.catalog.has_own_counts() || !entry.is_billed() {
             return;
         }
-        let counts: Vec<EntryIndex> = self.shard.entries_of_key(entry.key, &entry.rule).collect();
+        let counts: Vec<EntryIndex> = self.shard.entries_of_key(entry.key(), entry.rule()).collect();
         if counts.len() < 2 || counts.iter().all(|count| self.shard.entries[*count].periods().is_ordinary(now)) {
             return;
         }
@@ -284,14 +283,16 @@ impl MeteredKeys<'_> {
 
     /// Moves the stays in the row of `period` from one count to another.
     fn hand_over(&mut self, period: Period, source: EntryIndex, target: EntryIndex, now: Now) {
-        let text = self.shard.entries[source].text.clone();
+        let text = self.shard.entries[source].shared_text();
         let before = self.shard.entries[source].missing(now);
         let stays =
             self.shard.entries[source].metered().edit_periods(now, |periods, _| periods.take(|row, _| row == period));
         self.shard.entries[source].metered().follow_carried(before, now);
         let entry = &mut self.shard.entries[target];
         let before = entry.missing(now);
-        entry.text = entry.text.take().or(text);
+        if let Some(text) = text {
+            entry.learn_text(text);
+        }
         entry.metered().edit_periods(now, |periods, running| {
             for stay in &stays {
                 periods.add(running, stay);
@@ -300,7 +301,7 @@ impl MeteredKeys<'_> {
         entry.metered().follow_carried(before, now);
         self.shard.note_changed(source);
         // the stays may have grants or refunds that are still to be reported
-        self.shard.note_urgent(self.shard.entries[target].key);
+        self.shard.note_urgent(self.shard.entries[target].key());
     }
 
     /// Creates the entry for the count `id` before a peer's update for the period `part` is applied. This is only done

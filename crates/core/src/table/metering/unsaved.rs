@@ -30,14 +30,14 @@ impl MeteredKeys<'_> {
         // further removals need not be listed.
         let has_room = || self.shard.metering.unsaved.gone.len() < 2 * self.shard.entries_max;
         if self.shard.metering.unsaved.is_tracked && entry.is_billed() && has_room() {
-            self.shard.metering.unsaved.gone.push(entry.key);
+            self.shard.metering.unsaved.gone.push(entry.key());
         }
     }
 
     /// Notes that the metered usage of the entry at `index` may have changed.
     #[inline(always)]
     pub(crate) fn note_unsaved_usage(&mut self, index: EntryIndex) {
-        if self.shard.metering.unsaved.is_tracked && !self.shard.entries[index].flags.set(Flag::Unsaved, true) {
+        if self.shard.metering.unsaved.is_tracked && !self.shard.entries[index].set(Flag::Unsaved, true) {
             self.list_unsaved(index);
         }
     }
@@ -48,9 +48,9 @@ impl MeteredKeys<'_> {
         // it from the entries, so that a flood of keys can't make it grow without bound.
         if self.shard.metering.unsaved.keys.len() >= 2 * self.shard.entries_max {
             self.shard.metering.unsaved.keys =
-                self.shard.entries.all().iter().filter(|e| e.flags.has(Flag::Unsaved)).map(|e| e.key).collect();
+                self.shard.entries.all().iter().filter(|e| e.has(Flag::Unsaved)).map(|e| e.key()).collect();
         } else {
-            self.shard.metering.unsaved.keys.push(self.shard.entries[index].key);
+            self.shard.metering.unsaved.keys.push(self.shard.entries[index].key());
         }
     }
 }

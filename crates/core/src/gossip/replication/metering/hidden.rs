@@ -119,7 +119,7 @@ fn rows_of(entry: &Entry) -> Vec<(Arc<Rule>, u64)> {
     let running = entry.running();
     let rows = entry.periods().merged(running, None);
     let ended = rows.iter().filter(|row| !entry.runs_in(row.period())).map(|row| row.numbered());
-    let all = ended.chain(entry.rule.is_metered().then_some(running));
+    let all = ended.chain(entry.rule().is_metered().then_some(running));
     all.map(|Numbered { rule, part }| (Arc::clone(rule), part)).collect()
 }
 

@@ -117,7 +117,7 @@ impl DroppedCells {
             |cell: &Cell| previous.counter().find(cell).is_some() || previous.periods().with_cell(cell).is_some();
         let is_dropped = |cell: &Cell| !cell.is_restored && was_known(cell) && !is_kept(cell);
         let ended = own.periods().ended().iter().map(|ended| (ended.numbered(), ended.counter()));
-        let running = own.rule.is_metered().then(|| (own.running(), own.counter()));
+        let running = own.rule().is_metered().then(|| (own.running(), own.counter()));
         let in_row = |(stay, counter): (Numbered<'_>, &Counter)| {
             let dropped = counter.cells().filter(is_dropped).filter(|cell| cell.part == stay.part);
             (previous.periods().row_of(stay).period(), dropped.map(|cell| cell.counted.net()).sum())

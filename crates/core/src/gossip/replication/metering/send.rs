@@ -22,7 +22,7 @@ pub fn before_report(
 ) {
     let is_metadata_due = take_metadata_due(entry, reporter.run);
     if is_metadata_due && let Some(item) = entry.cancellations_item() {
-        send(&entry.rule, &item);
+        send(entry.rule(), &item);
     }
     if is_metadata_due && let Some(name) = entry.name() {
         // The moves must be sent before the name. The name may announce a new plan, and a peer without the
@@ -30,7 +30,7 @@ pub fn before_report(
         entry.metered().edit_periods_only(|periods, _| {
             periods.report_moves(|one| send(one.target().rule, &one.item()));
         });
-        send(&entry.rule, &KeyItem::Name(Box::new(name)));
+        send(entry.rule(), &KeyItem::Name(Box::new(name)));
     }
 
     if entry.has_history() {
@@ -48,18 +48,18 @@ pub fn before_report(
 /// These are sent with a run's first report of the key in each period, with late counts of an ended period, and after
 /// a change.
 fn take_metadata_due(entry: &mut Entry, own: RunIndex) -> bool {
-    let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
+    let is_first = entry.rule().is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
     let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
-    let is_name_due = entry.flags.set(Flag::NameDue, false);
+    let is_name_due = entry.set(Flag::NameDue, false);
     is_first || is_late || is_name_due
 }
 
 /// If a request has just switched the key to another plan, sends that change. The peer then cuts its piece under the new plan.
 pub fn before_ask(link: &mut Link, entry: &Entry) {
-    if entry.flags.has(Flag::NameDue)
+    if entry.has(Flag::NameDue)
         && let Some(name) = entry.name()
     {
-        link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+        link.queue_for_key(entry.key(), entry.rule(), KeyItem::Name(Box::new(name)));
     }
 }
 
@@ -67,7 +67,7 @@ pub fn before_ask(link: &mut Link, entry: &Entry) {
 pub fn before_piece(link: &mut Link, entry: &Entry, now: Now) {
     let carries_mark = entry.reset().mark_to_send(now.at) > 0;
     if carries_mark && let Some(cancellations) = entry.cancellations_item() {
-        link.queue_for_key(entry.key, &entry.rule, cancellations);
+        link.queue_for_key(entry.key(), entry.rule(), cancellations);
     }
 }
 
@@ -78,14 +78,14 @@ pub fn copy_for_old_peer(link: &Link, entry: &Entry, now: Now) -> Option<Entry> 
 
 /// Completes the copy of an entry, whose level and cells have been sent as `copied`.
 pub fn after_copy(link: &mut Link, entry: &Entry, copied: &Copied, runs: &Runs) {
-    send_excess(link, entry.key, entry.running(), copied.level.uses.first().copied().unwrap_or_default());
+    send_excess(link, entry.key(), entry.running(), copied.level.uses.first().copied().unwrap_or_default());
     send_name(link, entry);
     for ended in entry.periods().ended() {
         let CopiedPeriod { part, used, cells } = ended.copy();
         for cells in in_items(cells) {
-            link.queue_cells(entry.key, ended.rule(), KeyItem::Ended(CopiedPeriod { part, used, cells }), runs);
+            link.queue_cells(entry.key(), ended.rule(), KeyItem::Ended(CopiedPeriod { part, used, cells }), runs);
         }
-        send_excess(link, entry.key, ended.numbered(), used);
+        send_excess(link, entry.key(), ended.numbered(), used);
     }
 }
 
@@ -98,15 +98,15 @@ fn send_excess(link: &mut Link, key: KeyId, Numbered { rule, part }: Numbered<'_
 /// Queues the text of a metered key, its cancellations and its moves.
 pub fn send_name(link: &mut Link, entry: &Entry) {
     if let Some(item) = entry.cancellations_item() {
-        link.queue_for_key(entry.key, &entry.rule, item);
+        link.queue_for_key(entry.key(), entry.rule(), item);
     }
     let Some(mut name) = entry.name() else { return };
     if link.merges_stays() {
         name.moves = entry.periods().moved_periods(entry.running());
     }
-    link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+    link.queue_for_key(entry.key(), entry.rule(), KeyItem::Name(Box::new(name)));
     for one in entry.periods().moves() {
-        link.queue_for_key(entry.key, one.target().rule, one.item());
+        link.queue_for_key(entry.key(), one.target().rule, one.item());
     }
 }
 
