@@ -106,58 +106,71 @@ fn decide_beyond_slice(
     summary: ClusterSummary,
 ) -> Result<Amount, Reason> {
     let rule = entry.rule();
-    let search = entry.search();
     let is_alone = summary.members <= 1 && !summary.is_recounting;
     if !rule.is_sliced() || is_alone {
         return Err(Reason::OverLimit);
     }
 
-    // Each slice is rounded down, so all slices together may fall just short of the last token of a quota. No refill
-    // makes up for that soon, so the shortfall is tolerated.
-    let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(summary.members));
-    let refills_late = rule.is_slow() || rule.algorithm().windowed();
-    if refills_late && (levels.own + rounding).covers(amount) {
+    if lacks_only_rounding(rule, levels, amount, summary) {
         return Ok(levels.own.min(need));
     }
-
-    if summary.continues(rule) && levels.total + entry.doubt(now, summary) >= need.max(needed_level(rule, 0)) {
-        // With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers. The slice pays
-        // only what it has.
+    if continues_without_peers(entry, levels, need, now, summary) {
+        // the slice pays only what it has
         return Ok(levels.own.clamp(Amount::ZERO, need));
     }
-
-    let is_search_outdated = search.is_incomplete() && !summary.is_recounting;
-    let has_search_failed = search.is_over(now.at) && !is_search_outdated;
-    let has_search_ended = summary.is_closed || has_search_failed;
-    let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().base_wait());
-    let has_missed_peer = has_search_ended && summary.silent > 0;
-    // a peer that may have tokens does not respond
-    let is_unanswered = waited || has_missed_peer;
-
-    // A node without a share is a guest: it has joined while a member is silent, and borrows all its tokens. To save
-    // the round trip for a key's first request, it overdraws at once. It does so only for a key without reported
-    // grants, because otherwise the peers may have used up the allowed overshoot already.
-    let may_overdraw = if summary.has_share {
-        is_unanswered
-    } else {
-        let can_borrow = levels.total.covers(amount) && summary.has_lender && !has_search_ended;
-        entry.counter().is_empty() && can_borrow
-    };
-    if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
+    if may_overdraw(entry, levels, amount, now, summary) {
         return Ok(need);
     }
-
-    if !summary.is_ready() {
-        return Err(Reason::Unavailable);
-    }
-    if !has_search_ended {
-        return Err(Reason::Unconfirmed);
-    }
-    Err(reason_after_search(entry, levels, need, summary))
+    Err(reason_for_denial(entry, levels, need, now, summary))
 }
 
-/// Why a request for `need` tokens is denied, if no search can bring them for now.
-fn reason_after_search(entry: &Entry, levels: Levels, need: Amount, summary: ClusterSummary) -> Reason {
+/// Each slice is rounded down, so all slices together may fall just short of the last token of a quota. No refill makes up
+/// for that soon, so the shortfall is tolerated.
+fn lacks_only_rounding(rule: &Rule, levels: Levels, amount: Amount, summary: ClusterSummary) -> bool {
+    let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(summary.members));
+    let refills_late = rule.is_slow() || rule.algorithm().windowed();
+    refills_late && (levels.own + rounding).covers(amount)
+}
+
+/// With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers.
+fn continues_without_peers(entry: &Entry, levels: Levels, need: Amount, now: Now, summary: ClusterSummary) -> bool {
+    let rule = entry.rule();
+    summary.continues(rule) && levels.total + entry.doubt(now, summary) >= need.max(needed_level(rule, 0))
+}
+
+/// Whether the slice may go into debt in order to hold `amount`.
+fn may_overdraw(entry: &Entry, levels: Levels, amount: Amount, now: Now, summary: ClusterSummary) -> bool {
+    let has_ended = has_search_ended(entry, now, summary);
+    let has_cause = if summary.has_share {
+        // a peer that may have tokens does not respond
+        let has_waited = entry.search().waited(now.at).is_some_and(|time| time >= entry.rule().spec().base_wait());
+        has_waited || has_ended && summary.silent > 0
+    } else {
+        // A node without a share is a guest: it has joined while a member is silent, and borrows all its tokens. To save
+        // the round trip for a key's first request, it overdraws at once. It does so only for a key without reported
+        // grants, because otherwise the peers may have used up the allowed overshoot already.
+        let can_borrow = levels.total.covers(amount) && summary.has_lender && !has_ended;
+        entry.counter().is_empty() && can_borrow
+    };
+
+    has_cause && levels.own - amount >= -overdraft(entry.rule(), levels, summary)
+}
+
+/// Whether no search can bring tokens for now.
+fn has_search_ended(entry: &Entry, now: Now, summary: ClusterSummary) -> bool {
+    let search = entry.search();
+    let is_outdated = search.is_incomplete() && !summary.is_recounting;
+    summary.is_closed || search.is_over(now.at) && !is_outdated
+}
+
+/// Why a request for `need` tokens is denied that this node's slice can't cover.
+fn reason_for_denial(entry: &Entry, levels: Levels, need: Amount, now: Now, summary: ClusterSummary) -> Reason {
+    if !summary.is_ready() {
+        return Reason::Unavailable;
+    }
+    if !has_search_ended(entry, now, summary) {
+        return Reason::Unconfirmed;
+    }
     if summary.silent > 0 && !summary.is_connecting {
         return Reason::Partition;
     }

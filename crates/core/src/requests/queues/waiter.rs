@@ -17,12 +17,18 @@ use crate::table::Table;
 /// A request for a lease that waits for a peer's piece is tried this often.
 const TRY_LEASE_EVERY: Nanos = Nanos::from_millis(10);
 
+/// A [`LimitRef`] that owns its parts.
+#[derive(Clone, Debug)]
+enum OwnedLimit {
+    Named(Box<str>),
+    Plan(Box<str>, Box<str>),
+    Inline(Arc<Rule>),
+}
+
 /// A [`Check`] that owns its strings.
 #[derive(Clone, Debug)]
 struct Owned {
-    /// The request's own rule, or else the name of a configured limit.
-    limit: Result<Arc<Rule>, Box<str>>,
-    plan: Option<Box<str>>,
+    limit: OwnedLimit,
     key: Box<str>,
     cost: u64,
     priority: Box<str>,
@@ -32,10 +38,10 @@ impl Owned {
     fn new(check: &Check<'_>) -> Self {
         Self {
             limit: match check.limit {
-                LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
-                LimitRef::Named(name) | LimitRef::Plan(name, _) => Err(name.into()),
+                LimitRef::Named(name) => OwnedLimit::Named(name.into()),
+                LimitRef::Plan(name, plan) => OwnedLimit::Plan(name.into(), plan.into()),
+                LimitRef::Inline(rule) => OwnedLimit::Inline(Arc::clone(rule)),
             },
-            plan: if let LimitRef::Plan(_, plan) = check.limit { Some(plan.into()) } else { None },
             key: check.key.into(),
             cost: check.cost,
             priority: check.priority.into(),
@@ -44,8 +50,9 @@ impl Owned {
 
     fn as_check(&self) -> Check<'_> {
         let limit = match &self.limit {
-            Ok(rule) => LimitRef::Inline(rule),
-            Err(name) => LimitRef::Named(name).or_plan(self.plan.as_deref()),
+            OwnedLimit::Named(name) => LimitRef::Named(name),
+            OwnedLimit::Plan(name, plan) => LimitRef::Plan(name, plan),
+            OwnedLimit::Inline(rule) => LimitRef::Inline(rule),
         };
         Check { limit, key: &self.key, cost: self.cost, priority: &self.priority }
     }

@@ -6,7 +6,7 @@ use crdts::CmRDT as _;
 
 use super::level::{Use, error_max};
 use super::{Entry, Timing};
-use crate::crdt::{Cell, CellUpdate};
+use crate::crdt::{Cell, CellUpdate, Counted};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
@@ -59,48 +59,72 @@ impl Entry {
             return;
         }
 
-        let Some(part) = self.part_for(update.cell.part, peers_rule, update.cell.counted, now) else { return };
-        let present = self.part();
-        let is_bucket = !self.rule.algorithm().windowed();
-        let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
-        if has_expired || part > present.saturating_add(PARTS_AHEAD_MAX) {
-            return;
-        }
-
+        let Some(part) = self.live_part_for(&update.cell, peers_rule, now) else { return };
         // the counts are now newer than any level from a central store
         self.forget_stored();
+
         let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
-        let amount = match (known, increase) {
+        let amount = self.added_by(&cell, known, increase, update.missing, now);
+        self.store_cell(cell, known.is_none(), complete);
+        self.note_count_in_search(amount, now.at);
+
+        if part > self.part() {
+            return;
+        }
+        if self.rule.algorithm().windowed() {
+            self.apply(Use { part, amount, floor: None }, timing, now);
+        } else {
+            self.merge_into_bucket(amount, received, peers_rule, now);
+        }
+        if cell.is_restored {
+            self.metered().pay_for_base(amount, now);
+        }
+    }
+
+    /// The part of this entry's window to which a peer's `cell` belongs. `None` if that part has expired, or lies too far
+    /// ahead.
+    #[inline]
+    fn live_part_for(&mut self, cell: &Cell, peers_rule: &Rule, now: Now) -> Option<u64> {
+        let part = self.part_for(cell.part, peers_rule, cell.counted, now)?;
+        let present = self.part();
+        let has_expired = part <= present && self.rule.algorithm().windowed() && self.level.used_in(part).is_none();
+        (!has_expired && part <= present.saturating_add(PARTS_AHEAD_MAX)).then_some(part)
+    }
+
+    /// The tokens that a `cell` adds to the usage. `known` is this node's version of the cell, `increase` is what the cell has
+    /// gained in its last report, and `missing` is what the sender's bucket lacks.
+    #[inline]
+    fn added_by(
+        &mut self,
+        cell: &Cell,
+        known: Option<Counted>,
+        increase: Option<Counted>,
+        missing: Amount,
+        now: Now,
+    ) -> Amount {
+        match (known, increase) {
             (Some(_), _) if cell.is_restored => Amount::ZERO,
-            (None, _) if cell.is_restored => self.beyond_base(&cell, now),
+            (None, _) if cell.is_restored => self.beyond_base(cell, now),
             (Some(known), _) => cell.counted.since(known).net(),
             (None, Some(increase)) => increase.net(),
+            (None, None) if self.rule.algorithm().windowed() => cell.counted.net(),
             // This node may have applied the cell's earlier grants, and dropped the key once they were refilled. So as
             // not to apply them twice, take no more than the sender says is missing, plus a tolerance.
-            (None, None) if is_bucket => cell.counted.net().min(update.missing + error_max(&self.rule)),
-            (None, None) => cell.counted.net(),
-        };
+            (None, None) => cell.counted.net().min(missing + error_max(&self.rule)),
+        }
+    }
 
+    /// Puts a `cell` into the PN-counter. This node has all reports of its run up to the number `complete`.
+    #[inline]
+    fn store_cell(&mut self, cell: Cell, is_new: bool, complete: u64) {
         let counter = &mut self.shared.get_or_insert_default().counter;
-        if is_bucket && known.is_none() {
+        if is_new && !self.rule.algorithm().windowed() {
             // A new cell shows that its run has dropped the key in between. The run's earlier cells won't change again,
             // so those whose reports are complete here can go.
             counter.retain(|old| old.run != cell.run || old.report > complete);
         }
         counter.apply(cell);
-        self.note_count_in_search(amount, now.at);
-
-        if part <= present {
-            if is_bucket {
-                self.merge_into_bucket(amount, received, peers_rule, now);
-            } else {
-                self.apply(Use { part, amount, floor: None }, timing, now);
-            }
-            if cell.is_restored {
-                self.metered().pay_for_base(amount, now);
-            }
-        }
     }
 
     /// Subtracts the `amount` that an update adds from a bucket's level.
