@@ -88,8 +88,8 @@ pub struct NodeView {
 /// When and by whom a limit was set through the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeView {
-    /// The time by the clock of the node that received the request.
-    pub at: SystemTime,
+    /// The time by the clock of the node that received the request, in milliseconds since the Unix epoch.
+    pub at: u64,
     /// The name that the caller gave, else the id of that node.
     pub by: String,
 }

@@ -210,10 +210,7 @@ impl LiveLimits {
 
     /// For each limit that callers have set, when and by whom it was set.
     pub(super) fn changes(&self) -> BTreeMap<String, ChangeView> {
-        let view = |change: &LimitChange| {
-            let at = UNIX_EPOCH + Duration::from_millis(change.at);
-            (change.name.clone(), ChangeView { at, by: change.by.clone() })
-        };
+        let view = |change: &LimitChange| (change.name.clone(), ChangeView { at: change.at, by: change.by.clone() });
         self.state.lock().set_limits().map(|(change, _)| view(change)).collect()
     }
 

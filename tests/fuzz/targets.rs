@@ -2,6 +2,8 @@
 //! mutates the corpora and the libFuzzer targets in `libfuzzer/` share these functions. Each returns a short
 //! description of the outcome. An input with a new outcome is worth mutating further.
 
+#[path = "../../src/api/resp/tests/fixed_control.rs"]
+mod fixed_control;
 #[path = "gateway.rs"]
 mod gateway;
 
@@ -14,6 +16,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
 use serde_json::{Map, Value};
+use spillgate as daemon;
 use spillgate::api::{
     Api, ChangeView, Configuration, DeciderView, Health, Http, Inspection, Lifecycle, Member, NodeView, Protocol as _,
     Reader, Readiness, Remote, RequestObserver, Resp, Timeouts,
@@ -345,7 +348,10 @@ fn api() -> Arc<Api> {
     let driver = Driver::new(node_config(false), limits());
     Arc::new(Api {
         driver,
-        control: Arc::new(Alone),
+        control: Arc::new(fixed_control::FixedControl {
+            readiness: Readiness::Ready,
+            gateways: gateway::RULES.clone(),
+        }),
         access: Arc::default(),
         journal: Arc::default(),
         polls: Default::default(),
@@ -393,108 +399,4 @@ fn only_replies(replies: &[u8]) {
     let (mut parser, mut left) = (redis::Parser::new(), all.as_slice());
     let last = std::iter::from_fn(|| parser.parse_value(&mut left).ok()).last();
     assert_eq!(last, Some(redis::Value::SimpleString("THE END".to_owned())), "{}", replies.escape_ascii());
-}
-
-/// A node without a cluster. Its limits are fixed, it has no disk, and it records nothing.
-struct Alone;
-
-impl Lifecycle for Alone {
-    fn readiness(&self) -> Readiness {
-        Readiness::Ready
-    }
-
-    fn is_leaving(&self) -> bool {
-        false
-    }
-
-    fn drain(&self) {}
-
-    fn end_drain(&self) {}
-}
-
-impl Inspection for Alone {
-    fn metrics(&self) -> String {
-        String::new()
-    }
-
-    fn identity(&self) -> NodeView {
-        NodeView {
-            cluster: None,
-            node: "a".to_owned(),
-            incarnation: 7,
-            address: None,
-            version: "0",
-            uptime: Nanos::SECOND,
-        }
-    }
-
-    fn decider(&self) -> DeciderView {
-        DeciderView::LOCAL
-    }
-
-    fn members(&self) -> Vec<Member> {
-        Vec::new()
-    }
-
-    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
-        None
-    }
-
-    fn members_away(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn health(&self) -> Health {
-        Health::default()
-    }
-
-    fn history(&self) -> Arc<History> {
-        Arc::default()
-    }
-}
-
-impl Configuration for Alone {
-    fn reload(&self) -> Result<String, String> {
-        Ok("no limit changed".to_owned())
-    }
-
-    fn gateways(&self) -> Arc<Gateways> {
-        gateway::RULES.clone()
-    }
-
-    fn changes(&self) -> BTreeMap<String, ChangeView> {
-        BTreeMap::new()
-    }
-
-    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
-        Err("this node's limits are fixed".to_owned())
-    }
-
-    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
-        Ok(false)
-    }
-
-    fn follow_switches(&self) {}
-
-    fn save_records(&self) -> bool {
-        false
-    }
-}
-
-impl RequestObserver for Alone {
-    fn note_unknown_address(&self, _rule: &str) -> bool {
-        false
-    }
-
-    fn note_own_token(&self, _rule: &str) {}
-
-    fn note_missing_report(&self, _rule: &str, _limit: &str) {}
-
-    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
-
-    fn note_unknown_limit(&self, _name: &str) {}
-
-    fn note_ignored_idempotency_key(&self, _route: &str) {}
-
-    fn note_unknown_rule(&self, _name: &str) {}
 }

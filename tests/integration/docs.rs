@@ -42,7 +42,8 @@ async fn the_configurations_and_scenarios_in_the_manual_are_valid() {
 
 #[test]
 fn every_metric_is_explained() {
-    let source = fs::read_to_string(root().join("src/telemetry/metrics.rs")).unwrap();
+    let files = fs::read_dir(root().join("src/telemetry/metrics")).unwrap();
+    let source: String = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let page = fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
     let names = source.split('"').filter(|text| text.starts_with("spillgate_"));
     let missing: Vec<&str> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Origin, Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::api::{Api, ChangeView};
 use crate::driver::Crowd;
@@ -105,7 +103,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
         overrides: overrides.collect(),
         plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
         source: if change.is_some() { "api" } else { "file" }.to_owned(),
-        changed_at: change.and_then(|change| OffsetDateTime::from(change.at).format(&Rfc3339).ok()),
+        changed_at: change.map(|change| format_instant(change.at)),
         changed_by: change.map(|change| change.by.clone()),
     }
 }

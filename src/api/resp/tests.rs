@@ -21,10 +21,13 @@ use tokio::time::{Instant, timeout};
 mod any_bytes;
 mod central_store;
 mod connections;
+mod fixed_control;
 mod increx;
 mod transaction;
 
+use self::fixed_control::FixedControl;
 use super::*;
+use crate as daemon;
 use crate::api::{
     Access, AccessSettings, ChangeView, Configuration, DeciderView, Health, Inspection, Lifecycle, Member, NodeView,
     Readiness, RequestObserver,
@@ -39,104 +42,6 @@ pub(in crate::api) const TIMEOUTS: Timeouts = Timeouts {
     stalled: Duration::from_secs(75),
     grace: Duration::from_millis(300),
 };
-
-/// A daemon whose readiness never changes. Its limits are fixed, it has no disk, and it records nothing.
-struct FixedControl(Readiness);
-
-impl Lifecycle for FixedControl {
-    fn readiness(&self) -> Readiness {
-        self.0
-    }
-
-    fn is_leaving(&self) -> bool {
-        false
-    }
-
-    fn drain(&self) {}
-
-    fn end_drain(&self) {}
-}
-
-impl Inspection for FixedControl {
-    fn metrics(&self) -> String {
-        String::new()
-    }
-
-    fn identity(&self) -> NodeView {
-        let uptime = Nanos::from_secs(7);
-        NodeView { cluster: None, node: "a".into(), incarnation: 1, address: None, version: "9.9.9", uptime }
-    }
-
-    fn decider(&self) -> DeciderView {
-        DeciderView::LOCAL
-    }
-
-    fn members(&self) -> Vec<Member> {
-        Vec::new()
-    }
-
-    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
-        None
-    }
-
-    fn members_away(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn health(&self) -> Health {
-        Health::default()
-    }
-
-    fn history(&self) -> Arc<History> {
-        Arc::default()
-    }
-}
-
-impl Configuration for FixedControl {
-    fn reload(&self) -> Result<String, String> {
-        Ok(String::new())
-    }
-
-    fn gateways(&self) -> Arc<Gateways> {
-        Arc::default()
-    }
-
-    fn changes(&self) -> BTreeMap<String, ChangeView> {
-        BTreeMap::new()
-    }
-
-    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
-        Err("this node's limits are fixed".to_owned())
-    }
-
-    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
-        Ok(false)
-    }
-
-    fn follow_switches(&self) {}
-
-    fn save_records(&self) -> bool {
-        false
-    }
-}
-
-impl RequestObserver for FixedControl {
-    fn note_unknown_address(&self, _rule: &str) -> bool {
-        false
-    }
-
-    fn note_own_token(&self, _rule: &str) {}
-
-    fn note_missing_report(&self, _rule: &str, _limit: &str) {}
-
-    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
-
-    fn note_unknown_limit(&self, _name: &str) {}
-
-    fn note_ignored_idempotency_key(&self, _route: &str) {}
-
-    fn note_unknown_rule(&self, _name: &str) {}
-}
 
 fn resp(readiness: Readiness, token: Option<&str>) -> Arc<Resp> {
     resp_with(readiness, token, crate::api::HELD_MAX)
@@ -181,7 +86,7 @@ pub(in crate::api) fn api_of(driver: Driver, readiness: Readiness, token: Option
     let hold_permits = Arc::new(Semaphore::new(held_max));
     Arc::new(Api {
         driver,
-        control: Arc::new(FixedControl(readiness)),
+        control: Arc::new(FixedControl { readiness, gateways: Arc::default() }),
         access,
         hold_permits,
         journal: Arc::default(),

@@ -3,19 +3,22 @@
 //! The *log* lists the changed leases that have to be sent to peers. Each lease also has a time for its next *review*,
 //! at which [`super::Leases::review`] expires, books or forgets it.
 
+mod lease;
+mod taken;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use crate::crdt::lease_state::{
-    ENDED_MAX, End, IDEMPOTENCY_KEYS_DEFAULT, LEASES_MAX, LeaseError, LeaseId, LeaseState, LeaseView, REMEMBERED, State,
-};
-use crate::crdt::{Counted, RunId};
-use crate::escrow::share::{Share, part_of};
+pub use self::lease::Lease;
+use self::taken::Taken;
+use crate::crdt::RunId;
+use crate::crdt::lease_state::{ENDED_MAX, IDEMPOTENCY_KEYS_DEFAULT, LEASES_MAX, LeaseError, LeaseId};
+use crate::escrow::share::Share;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::Rule;
-use crate::model::time::{Instant, Nanos, Now};
+use crate::model::time::{Instant, Nanos};
 use crate::requests::pool::has_room;
 
 /// The most ended leases that a node keeps beyond [`ENDED_MAX`], because a peer may have missed their end.
@@ -24,162 +27,6 @@ use crate::requests::pool::has_room;
 const MISSED_MAX: usize = 2 * LEASES_MAX;
 /// Other nodes may go on sending leases to a peer for this long after this node has found it silent.
 const NOTICED_WITHIN: Nanos = Nanos::SECOND;
-
-/// A lease at one node.
-#[derive(Clone, Debug)]
-pub struct Lease {
-    pub record: LeaseState,
-    /// The id of the entry of the lease's key.
-    pub key: KeyId,
-    pub rule: Arc<Rule>,
-    /// When the node forgets the lease, which is [`REMEMBERED`] after the expiry. The expiry itself is not stored,
-    /// because an [`Instant`] can't express a time before the node's start.
-    pub until: Instant,
-    /// The peer whose message has last changed the lease. `None` if this node has changed the lease since.
-    pub source: Option<RunId>,
-    /// The wall-clock time at which this node has last seen the lease change while several runs had booked it.
-    pub corrected_at: u64,
-    /// Whether the lease is in the log only because the run that has changed it has ended or is silent.
-    pub is_relayed: bool,
-    /// Whether this node has granted the lease.
-    is_own: bool,
-    /// Whether the lease counts as held.
-    ///
-    /// `is_paid` says whether its tokens are subtracted from slices. They may still be after the lease has expired,
-    /// while a silent node could be renewing it.
-    is_held: bool,
-    is_paid: bool,
-    /// The lease's number in the log, or 0 if it is not in the log.
-    logged: u64,
-    /// When the lease is next reviewed. `None` until the first review.
-    due: Option<Instant>,
-    /// The time of the first review.
-    known_since: Instant,
-}
-
-impl Lease {
-    /// A lease that the node forgets at `until`.
-    pub const fn new(record: LeaseState, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
-        Self {
-            record,
-            key,
-            rule,
-            until,
-            source: None,
-            corrected_at: 0,
-            is_relayed: false,
-            is_own,
-            is_held: false,
-            is_paid: false,
-            logged: 0,
-            due: None,
-            known_since: Instant::START,
-        }
-    }
-
-    pub const fn is_own(&self) -> bool {
-        self.is_own
-    }
-
-    pub const fn is_held(&self) -> bool {
-        self.is_held
-    }
-
-    pub const fn is_paid(&self) -> bool {
-        self.is_paid
-    }
-
-    /// Whether the lease takes tokens of a concurrency limit while it is held.
-    pub fn takes_slots(&self) -> bool {
-        self.record.is_counted && self.record.cost > 0 && self.rule.is_concurrency()
-    }
-
-    pub const fn expires_in(&self, now: Instant) -> Nanos {
-        self.until.since(now).since(REMEMBERED)
-    }
-
-    /// Renews the lease, so that it is remembered `until` then.
-    pub(super) fn renew(&mut self, until: Instant, now: Now) {
-        self.record.renewed = self.record.renewed.saturating_add(1).max(now.wall);
-        self.until = until;
-    }
-
-    /// The lease's state at `now`. A lease that has expired here is held again if a renewal arrives late.
-    pub fn state(&self, now: Instant) -> State {
-        match self.record.end {
-            Some(End { cost: None, .. }) => State::Released,
-            Some(End { cost: Some(_), .. }) => State::Settled,
-            None if self.expires_in(now) > Nanos::ZERO => State::Held,
-            None => State::Expired,
-        }
-    }
-
-    /// What a lease under a rate should cost by now.
-    pub fn due_cost(&self, now: Instant) -> u64 {
-        match self.record.end {
-            Some(end) => end.cost.unwrap_or(0),
-            None if self.record.refunds_on_expiry && self.state(now) == State::Expired => 0,
-            None => self.record.cost,
-        }
-    }
-
-    /// The tokens that the lease's keeper has yet to charge or to refund.
-    pub fn unbooked(&self, now: Instant) -> Counted {
-        if !self.record.is_counted || self.rule.is_concurrency() {
-            return Counted::default();
-        }
-        self.record.unbooked(self.due_cost(now))
-    }
-
-    /// Whether nothing is left to charge or to refund.
-    pub(super) fn is_booked(&self, now: Instant) -> bool {
-        self.unbooked(now) == Counted::default()
-    }
-
-    pub fn view(&self, now: Now) -> LeaseView {
-        let record = &self.record;
-        let state = self.state(now.at);
-        LeaseView {
-            id: record.id,
-            rule: Arc::clone(&self.rule),
-            key: Arc::clone(&record.key),
-            cost: record.end.and_then(|end| end.cost).unwrap_or(record.cost),
-            holder: record.holder.clone(),
-            node: Arc::clone(&record.run.node),
-            state,
-            age: Nanos(now.wall.saturating_sub(record.granted)),
-            ttl: Nanos(record.ttl),
-            expires_in: if state == State::Held { self.expires_in(now.at) } else { Nanos::ZERO },
-            is_booked: self.is_booked(now.at),
-            delay: Nanos(self.delayed_until().unwrap_or(0).saturating_sub(now.wall)),
-        }
-    }
-
-    /// The wall-clock time until which a leaky bucket has delayed the holder's work.
-    pub fn delayed_until(&self) -> Option<u64> {
-        let has_delay =
-            !self.rule.algorithm().windowed() && !self.record.is_once() && self.record.window_end != u64::MAX;
-        has_delay.then_some(self.record.window_end)
-    }
-}
-
-/// The tokens that leases take of one key under a concurrency limit.
-#[derive(Debug)]
-struct Taken {
-    rule: Arc<Rule>,
-    held: u64,
-    paid: Vec<Paid>,
-}
-
-/// The tokens that slices pay for some leases of a key.
-#[derive(Debug)]
-struct Paid {
-    /// The division in which the leases were granted.
-    division: u64,
-    /// Whether this node has granted them.
-    is_own: bool,
-    tokens: u64,
-}
 
 /// How many charges and refunds with an idempotency key a node remembers.
 #[derive(Clone, Copy, Debug)]
@@ -425,10 +272,10 @@ impl Registry {
 
         let is_changed = lease.is_held != is_held || lease.is_paid != is_paid;
         if lease.takes_slots() && is_changed {
-            let new = || Taken { rule: Arc::clone(&lease.rule), held: 0, paid: Vec::new() };
+            let new = || Taken::new(Arc::clone(&lease.rule));
             let taken = self.taken.entry(lease.key).or_insert_with(new);
             taken.change(lease, is_held, is_paid);
-            if taken.paid.is_empty() {
+            if taken.is_empty() {
                 self.taken.remove(&lease.key);
             }
         }
@@ -477,45 +324,18 @@ impl Registry {
 
     /// The keys whose tokens are taken by leases, each with the rule of one of its leases.
     pub fn keys(&self) -> impl Iterator<Item = (KeyId, &Arc<Rule>)> {
-        self.taken.iter().map(|(key, taken)| (*key, &taken.rule))
+        self.taken.iter().map(|(key, taken)| (*key, taken.rule()))
     }
 
     /// The tokens of a key that are held in the whole cluster.
     pub fn held(&self, key: KeyId) -> Amount {
-        Amount::tokens(self.taken.get(&key).map_or(0, |taken| taken.held))
+        Amount::tokens(self.taken.get(&key).map_or(0, Taken::held))
     }
 
     /// The tokens that this node's slice pays for the leases of a key. `share` is the share that `division` has given
     /// this node. The slice pays in full for the leases that this node has granted in `division`. It pays `share` of
     /// the leases from other divisions.
     pub fn paid(&self, key: KeyId, division: Option<u64>, share: Share) -> Amount {
-        let Some(taken) = self.taken.get(&key) else { return Amount::ZERO };
-        taken.paid.iter().map(|paid| own_part(paid, division, share)).sum()
-    }
-}
-
-/// The tokens of `paid` that this node's slice pays for, if the slice has that `share` in that `division`.
-fn own_part(paid: &Paid, division: Option<u64>, share: Share) -> Amount {
-    let tokens = Amount::tokens(paid.tokens);
-    if Some(paid.division) != division {
-        part_of(tokens, share)
-    } else if paid.is_own {
-        tokens
-    } else {
-        Amount::ZERO
-    }
-}
-
-impl Taken {
-    fn change(&mut self, lease: &Lease, is_held: bool, is_paid: bool) {
-        let LeaseState { cost, division, .. } = lease.record;
-        let is_own = lease.is_own;
-        let changed = |sum: u64, was: bool, is: bool| sum + cost * u64::from(is) - cost * u64::from(was);
-        self.held = changed(self.held, lease.is_held, is_held);
-        match self.paid.iter_mut().find(|paid| paid.division == division && paid.is_own == is_own) {
-            Some(paid) => paid.tokens = changed(paid.tokens, lease.is_paid, is_paid),
-            None => self.paid.push(Paid { division, is_own, tokens: changed(0, lease.is_paid, is_paid) }),
-        }
-        self.paid.retain(|paid| paid.tokens > 0);
+        self.taken.get(&key).map_or(Amount::ZERO, |taken| taken.paid(division, share))
     }
 }
