@@ -1,6 +1,6 @@
 //! Ends the waits of requests when the node stops.
 //!
-//! Such a request is *cut short*. It is denied with the reason `unavailable`, and has taken nothing, so its caller can
+//! Such a request is cut short. It is denied with the reason `unavailable`, and has taken nothing, so its caller can
 //! send it to another node. It must not become an error, because clients would then start all queued work at once.
 
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,7 +1,7 @@
 //! Makes the stores for frameworks obey a ban, a reset and a switch.
 //!
 //! These stores call `/v1/count`, and some decide by themselves from `used`. Some also keep a key's state in further
-//! counters, which are called *companions* here. Their names are fixed in `clients/node` and `clients/python`.
+//! counters as its companions. Their names are fixed in `clients/node` and `clients/python`.
 
 use std::sync::Arc;
 

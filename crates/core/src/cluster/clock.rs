@@ -15,7 +15,7 @@ const JUMP: Nanos = Nanos::SECOND;
 const SAME: Nanos = Nanos::from_secs(10);
 /// How many clocks from before its jumps a node remembers.
 const LEFT_MAX: usize = 8;
-/// This long after a jump, the jump has *settled*: no call still uses a time from before the jump.
+/// This long after a jump, no call still uses a time from before it.
 const SETTLED_AFTER: Nanos = Nanos::from_millis(100);
 /// For this long after its last peer has gone, a node keeps the cluster's time even if its own clock disagrees.
 const KEPT_ALONE: Nanos = Nanos::from_secs(86_400);

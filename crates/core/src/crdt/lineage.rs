@@ -1,11 +1,11 @@
 //! Which cluster a table belongs to, and which snapshots it includes.
 //!
 //! After all nodes have stopped, one of them begins a new cluster from the table on its disk. The cluster that wrote
-//! that table becomes an *ancestor* of the new one. Each node that joins then compares the lineage of its own saved
+//! that table becomes an ancestor of the new one. Each node that joins then compares the lineage of its own saved
 //! table with the cluster's, to find out what it can add without counting tokens twice.
 //!
 //! The usage of metered keys can be saved in two ways. With the *cells* of their PN-counters, two tables can be merged
-//! exactly. With only the *totals*, as version 0.3.0 saves them, the higher total wins. `gossip/replication/metering/saved_cells.rs`
+//! exactly. With only the totals, as version 0.3.0 saves them, the higher total wins. `gossip/replication/metering/saved_cells.rs`
 //! has the details.
 
 use bincode::{Decode, Encode};

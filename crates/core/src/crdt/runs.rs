@@ -3,7 +3,7 @@
 //! A run is one membership of a node, and a report is a numbered batch of its updates. A run is *open* while some
 //! member may lack one of its reports. It is *settled* once it has ended and all members have all its reports. Later it
 //! is *folded*: its cells are dropped from the keys' PN-counters, while their tokens stay in the levels. Finally it is
-//! *forgotten*.
+//! forgotten.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

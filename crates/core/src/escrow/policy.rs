@@ -4,7 +4,7 @@
 //! bad choice wastes tokens or traffic.
 //!
 //! The parent module defines *share*, *slice*, *piece* and *search*. *Demand* is the tokens that are requested per
-//! second at one node. A node has *borrowed* the share that it holds beyond what the last recount gave it. A limit is
+//! second at one node. A node has borrowed the share that it holds beyond what the last recount gave it. A limit is
 //! *slow* if it takes a minute or more to refill.
 
 use super::demand::Demand;

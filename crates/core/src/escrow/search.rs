@@ -1,10 +1,10 @@
 //! The state of a node's search for tokens at its peers. `requests/borrow.rs` sends the messages.
 //!
 //! A search begins when this node's slice of a key runs short. It asks a batch of peers for pieces of their slices,
-//! waits for the responses, and then asks a larger batch. It *fails* if all peers were asked and tokens are still
+//! waits for the responses, and then asks a larger batch. It fails if all peers were asked and tokens are still
 //! missing. A pause follows, during which no new search begins.
 //!
-//! Tokens are *in transit* while a piece is on its way between two nodes. No response includes them, so a search can
+//! Tokens are in transit while a piece is on its way between two nodes. No response includes them, so a search can
 //! miss them.
 
 use std::sync::Arc;

@@ -14,7 +14,7 @@
 //!   month's row keeps its tokens until the month ends.
 //! - The key's level, which says how many tokens are left, *carries* the ended stays that count against the running
 //!   quota.
-//! - A *top-up* is extra tokens for one key in one period. An *import* raises a key's usage to what another system has
+//! - A *top-up* is extra tokens for one key in one period. An import raises a key's usage to what another system has
 //!   counted.
 //!
 //! `crdt` defines *run*, *cell*, *update* and *base usage*.

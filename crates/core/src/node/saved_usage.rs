@@ -1,6 +1,6 @@
 //! The calls that save metered usage and restore it.
 //!
-//! The usage is saved in *parts*, each with a limited number of keys or leases. [`crate::cluster::wire::usage`] has their
+//! The usage is saved in parts, each with a limited number of keys or leases. [`crate::cluster::wire::usage`] has their
 //! format.
 
 use std::sync::Arc;

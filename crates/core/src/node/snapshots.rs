@@ -1,7 +1,7 @@
 //! Saves the table to snapshots and restores it.
 //!
 //! A snapshot has the level of each key, the leases, the members, and the [`TableOrigin`] of the table. It is written in
-//! *parts*, so that no lock is held for long. A single node continues from its snapshot, and so does a node that begins
+//! parts, so that no lock is held for long. A single node continues from its snapshot, and so does a node that begins
 //! a cluster. A node that joins a cluster adds only what the cluster lacks, see [`crate::gossip::replication`].
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Searches for tokens at peers. `lend.rs` has the side of the peer that is asked.
 //!
 //! A *search* asks more and more peers for *pieces* of their slices, until this node's slice has enough tokens. The
-//! *partners* of a node are the members that can exchange pieces with it now. A piece is *in transit* while it is on
+//! *partners* of a node are the members that can exchange pieces with it now. A piece is in transit while it is on
 //! its way between two nodes.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Gives pieces of this node's slices to peers that ask, and returns the shares that this node has borrowed.
 //!
-//! A *piece* is some share of a key's limit, together with tokens that fit into it. A node's *usual* share is the one
-//! that the last recount has given it. Any share beyond that is *borrowed*.
+//! A *piece* is some share of a key's limit, together with tokens that fit into it. A node's usual share is the one
+//! that the last recount has given it. Any share beyond that is borrowed.
 
 use std::sync::Arc;
 

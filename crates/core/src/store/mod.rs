@@ -1,12 +1,12 @@
 //! What a node and a central store (Redis) exchange about a key while the store decides.
 //!
-//! The store decides either always, or only while the node is cut off from its cluster (*fallback mode*), see [`When`].
+//! The store decides either always, or only while the node is cut off from its cluster (fallback mode), see [`When`].
 //!
 //! The store counts for all nodes that use it. Every request that reads or changes a count is a [`StoreQuery`]. The
 //! store carries it out first, and the node then makes the same change to its own counts. The node takes the tokens
 //! that the store grants from its own slice. That may overdraw the slice, because the peers' slices keep their tokens.
 //!
-//! While the store is unreachable, the node decides by itself. It then *owes* the store those changes, and the next
+//! While the store is unreachable, the node decides by itself. It then owes the store those changes, and the next
 //! query for the key carries them ([`StoreQuery::owed`], [`StoreQuery::reset`]). Each query also has the usage that the
 //! node knows of, in case the store has missed or lost some ([`StoreQuery::known`], [`Compare`]). An [`Agreement`]
 //! removes any difference that remains.

@@ -1,7 +1,7 @@
 //! Decides when a node begins a cluster, and which side has to join the other when two clusters or two sides of a
 //! partition meet.
 //!
-//! To *rejoin*, a node ends its run and begins a new one. The new run copies the other side's table, and adds the
+//! To rejoin, a node ends its run and begins a new one. The new run copies the other side's table, and adds the
 //! counts that the node brings along.
 
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! node has joined, left or crashed, or a partition has healed.
 //!
 //! A member is a *run*: one membership of a node, which ends when the node leaves, restarts or is forgotten. A node
-//! *has a table* once it has copied the cluster's keys or has begun a cluster. The slices that one recount has made are
+//! has a table once it has copied the cluster's keys or has begun a cluster. The slices that one recount has made are
 //! a *division*. See also the terms in `internals.rs`.
 //!
 //! This module knows nothing about keys or connections. It takes the [`Status`] of peers and the time, and returns what

@@ -1,7 +1,7 @@
 //! The recount, which makes all slices anew from the counts. With `n` members, it has three steps:
 //!
 //! 1. **Prepare.** A node that has the table announces the list. It keeps granting, and sends each member the counts
-//!    that the member lacks. It is then *synced*. A silent member only delays this step.
+//!    that the member lacks. It is then synced. A silent member only delays this step.
 //! 2. **Close.** Once all members have done so, the node keeps `1/n` of each slice, and sends its unreported counts.
 //! 3. **Divide.** Once all members have closed, each slice becomes `1/n` of the key's level, less what the node has
 //!    granted since it closed. The recount is *settled* once all have divided.
@@ -16,7 +16,7 @@
 //! If a member fails between steps 2 and 3, the others would stay closed until that member is forgotten. So each node
 //! has a timeout for closing, `Status::closing_timeout`. A node that exceeds it does not close, but begins another
 //! round of the recount. Once the longest timeout has passed, no member can still close. The closed slices are then
-//! *widened*: each gets its share back, up to the share that the recount would give it.
+//! widened: each gets its share back, up to the share that the recount would give it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The binary format of snapshots.
 //!
-//! A snapshot is a sequence of *parts*. Each part holds one of these:
+//! A snapshot is a sequence of parts. Each part holds one of these:
 //!
 //! - some keys with their usage
 //! - some leases

@@ -1,6 +1,6 @@
 //! The binary format in which a node saves metered usage.
 //!
-//! The saved usage is a sequence of *parts*. A part holds the whole state of some keys and leases, and replaces what
+//! The saved usage is a sequence of parts. A part holds the whole state of some keys and leases, and replaces what
 //! earlier parts say about them. For *cell*, *row*, *stay* and *move*, see the terms in `internals.rs`.
 
 use std::collections::BTreeMap;

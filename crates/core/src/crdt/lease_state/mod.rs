@@ -1,6 +1,6 @@
 //! Leases: grants that the cluster remembers until they are released or settled, or expire.
 //!
-//! Every node has the *state* of every lease, a [`LeaseState`]. Any node may change it, and two states of a lease merge in
+//! Every node has the state of every lease, a [`LeaseState`]. Any node may change it, and two states of a lease merge in
 //! any order. This type is unrelated to [`crate::model::records`].
 //!
 //! **Under a concurrency limit, the leases take the place of the counts.** A key's usage is the sum of its held leases.

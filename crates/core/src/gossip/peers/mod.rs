@@ -1,7 +1,7 @@
 //! The other nodes: who they are, who is silent, and the links to them.
 //!
 //! [`Peers`] has the [`Membership`], and a [`Link`] to each process that has made contact. A *link* is an ordered
-//! stream of messages to one process, which outlasts broken connections. A message consists of *items*, see
+//! stream of messages to one process, which outlasts broken connections. A message consists of items, see
 //! [`crate::cluster::wire`]. Not every link leads to a member, and not every member has a link.
 //!
 //! Other parts of the core queue items on the links, and each call into the node ends by sending them. This module

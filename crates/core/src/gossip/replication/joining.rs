@@ -1,6 +1,6 @@
 //! How a node gets its table.
 //!
-//! A joining node may already have a table, from a snapshot or from an earlier run. It sets this *previous table*
+//! A joining node may already have a table, from a snapshot or from an earlier run. It sets this previous table
 //! aside, and gets a copy of the cluster's table from one member. Then it adds the counts that only the previous table
 //! has. If no member has a table, one member begins a cluster with its own table.
 

@@ -1,6 +1,6 @@
 //! Decides when a node sends records to its peers, and from which peers it fetches them.
 //!
-//! A node sends each of its own changes to all peers, once. It finds the records that it has missed by *pulling*
+//! A node sends each of its own changes to all peers, once. It finds the records that it has missed by pulling
 //! (anti-entropy), see `pull.rs`. A peer then sends only the buckets that differ, and no faster than the node merges
 //! them. A node pulls from each peer that comes up, and from all peers in turn.
 

@@ -5,7 +5,7 @@
 //! excess.
 //!
 //! A booking is exactly what was written to the counts, so that an undo restores them. A booking of a cost above the
-//! estimate also names its stay, and an undo goes there. Tokens that the key can't take back are *waived*.
+//! estimate also names its stay, and an undo goes there. Tokens that the key can't take back are waived.
 
 use std::sync::Arc;
 

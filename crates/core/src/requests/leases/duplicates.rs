@@ -1,7 +1,7 @@
 //! Keeps one of the leases that several nodes have granted for the same idempotency key.
 //!
 //! Each of them is an ordinary lease, with its own period and its own slice. Their ids differ only in the last bits. A
-//! node that sees several *withdraws* all but one, which gives their tokens back. Each of the ids then names that one.
+//! node that sees several withdraws all but one, which gives their tokens back. Each of the ids then names that one.
 
 use super::idempotency::{hash, name_of};
 use super::{Context, Lease, Leases};

@@ -1,7 +1,7 @@
 //! Sends leases to the peers.
 //!
 //! Most leases that a node knows have ended, or stand for idempotency keys. No check depends on these. So when many are
-//! due at once, because a peer is new or a run has ended, they are *deferred*: no recount waits for them, and they take
+//! due at once, because a peer is new or a run has ended, they are deferred: no recount waits for them, and they take
 //! only the room that other items leave.
 
 use super::Leases;

@@ -4,7 +4,7 @@
 //! oldest requests for a key are its *turn*. Each node tells its peers of its turn, and gives its free tokens to the
 //! oldest turn that it knows. The caller identifies a waiting request by a number, its *ticket*.
 //!
-//! Two kinds of requests wait *aside*, that is, in no queue, so that they hold nobody up. The first kind only waits for
+//! Two kinds of requests wait in no queue, so that they hold nobody up. The first kind only waits for
 //! a peer's piece. The second needs more tokens than refill can bring in time. Both are tried again when their key
 //! gains tokens.
 //!
@@ -52,7 +52,7 @@ pub struct Queues {
     waiters: BTreeMap<u64, (Waiter, Instant)>,
     attempts: BTreeSet<(Instant, u64)>,
     /// The tickets of the requests that are in no queue, by key.
-    aside: BTreeSet<(KeyId, u64)>,
+    unqueued: BTreeSet<(KeyId, u64)>,
     queues: BTreeMap<KeyId, Queue>,
     /// For each queue, when it next has to announce its turn or to give tokens to a peer.
     timers: BTreeSet<(Instant, KeyId)>,
@@ -152,8 +152,9 @@ impl Queues {
 
     /// Whether the key has a queue, or a request at this node is fetching tokens for it.
     pub fn is_awaited(&self, key: KeyId) -> bool {
-        let mut aside = self.aside.range((key, 0)..=(key, u64::MAX)).filter_map(|(_, ticket)| self.waiters.get(ticket));
-        self.has_queue(key) || aside.any(|(waiter, _)| waiter.has_claims())
+        let mut unqueued =
+            self.unqueued.range((key, 0)..=(key, u64::MAX)).filter_map(|(_, ticket)| self.waiters.get(ticket));
+        self.has_queue(key) || unqueued.any(|(waiter, _)| waiter.has_claims())
     }
 
     /// The final decisions since the last call, by ticket.
@@ -172,7 +173,7 @@ impl Queues {
     }
 
     fn wake_aside(&mut self, key: KeyId) {
-        self.woken.extend(self.aside.range((key, 0)..=(key, u64::MAX)).map(|(_, ticket)| *ticket));
+        self.woken.extend(self.unqueued.range((key, 0)..=(key, u64::MAX)).map(|(_, ticket)| *ticket));
     }
 
     /// Makes [`Self::serve`] try the requests of all keys, and announce all turns again.
@@ -183,8 +184,8 @@ impl Queues {
             queue.repeat_by(Instant::START);
         }
         self.changed.extend(self.queues.keys());
-        let aside = self.waiters.iter().filter(|(_, (waiter, _))| waiter.places.is_empty());
-        self.woken.extend(aside.map(|(ticket, _)| *ticket));
+        let unqueued = self.waiters.iter().filter(|(_, (waiter, _))| waiter.places.is_empty());
+        self.woken.extend(unqueued.map(|(ticket, _)| *ticket));
     }
 
     /// Makes [`Self::serve`] do what is due.
@@ -317,7 +318,7 @@ impl Queues {
     fn insert(&mut self, table: &Table, ticket: u64, mut waiter: Waiter, next: Instant) {
         waiter.claim(table);
         if waiter.places.is_empty() {
-            self.aside.extend(waiter.keys.iter().map(|key| (*key, ticket)));
+            self.unqueued.extend(waiter.keys.iter().map(|key| (*key, ticket)));
         }
         self.attempts.insert((next, ticket));
         self.waiters.insert(ticket, (waiter, next));
@@ -328,7 +329,7 @@ impl Queues {
         let (mut waiter, next) = self.waiters.remove(&ticket)?;
         waiter.release_claims(table);
         for key in &waiter.keys {
-            self.aside.remove(&(*key, ticket));
+            self.unqueued.remove(&(*key, ticket));
         }
         self.attempts.remove(&(next, ticket));
         Some(waiter)

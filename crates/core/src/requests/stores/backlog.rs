@@ -1,6 +1,6 @@
 //! What a node has done without its central store (Redis), and has yet to sync to it.
 //!
-//! A key's *account* has what the node *owes* the store: grants, refunds, resets and imports. A `Handover` is what a
+//! A key's *account* has what the node owes the store: grants, refunds, resets and imports. A `Handover` is what a
 //! process still owes when it writes a snapshot, and the next process inherits it. See [`crate::store`].
 
 use std::sync::Arc;

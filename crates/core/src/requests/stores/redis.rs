@@ -1,7 +1,7 @@
 //! Requests that a central store (Redis) carries out: prepares the queries, and applies the responses.
 //!
 //! While the store decides, it carries out each request first, and the node then makes the same change to its own
-//! counts. A key's *account* has what the node *owes* the store: the grants, refunds and resets that the store has not
+//! counts. A key's *account* has what the node owes the store: the grants, refunds and resets that the store has not
 //! heard of. The next query carries them. See [`crate::store`].
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! What the nodes tell each other through the store, in their heartbeats.
 //!
-//! The store keeps a *register* with each node's last heartbeat. So nodes that can't reach each other still learn who
+//! The store keeps a register with each node's last heartbeat. So nodes that can't reach each other still learn who
 //! is running, and who grants tokens without the store.
 
 use std::collections::{BTreeMap, BTreeSet};

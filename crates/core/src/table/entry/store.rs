@@ -1,6 +1,6 @@
 //! Tells a key's [`Account`] what the node has counted, and takes over the level that a central store (Redis) returns.
 //!
-//! The *account* has what this node *owes* the store: the grants, refunds and resets that the store has not heard of.
+//! The *account* has what this node owes the store: the grants, refunds and resets that the store has not heard of.
 //! An account belongs to one *episode*. A new episode begins when what was owed no longer matters, because the store
 //! will get the cluster's totals instead. A bucket is *fast* if it refills in less than a minute. See [`crate::store`].
 //!

@@ -1,5 +1,5 @@
-//! Saves and restores the *log of usage*. It has the whole state of each metered key, with its ended periods and its
-//! PN-counter cells, and is written in *parts*.
+//! Saves and restores the log of usage. It has the whole state of each metered key, with its ended periods and its
+//! PN-counter cells, and is written in parts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
