@@ -10,7 +10,7 @@
 //! | `report.rs` | sends this run's new counts to all peers |
 //! | `merge.rs` | takes in the counts of other runs |
 //! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
-//! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
+//! | `joining` | gets this node a table: a copy from a member, or its own if it begins a cluster |
 //! | `metering` | all that only the keys of metered limits need |
 //! | `unsent.rs` | adds the counts that this node could not send before it joined |
 //!

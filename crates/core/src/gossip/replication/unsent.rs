@@ -1,6 +1,6 @@
 //! Adds the counts that a node could not send to its cluster, and brings along when it joins.
 //!
-//! The counts come from the table of an earlier run of the process (see `joining.rs`), or from a snapshot. The levels
+//! The counts come from the table of an earlier run of the process (see `joining`), or from a snapshot. The levels
 //! in a snapshot don't say which grants the cluster lacks. So a snapshot also has this node's cells that some other
 //! node may lack. A cell is cumulative, so adding one that the cluster already has does no harm.
 

@@ -79,7 +79,7 @@ impl Totals {
     /// Must be called before the `previous` entry is added to the cluster's entry for `key`, which is in `shard`. The
     /// result is empty if the join is exact.
     pub fn find(previous: &mut Entry, shard: &mut Shard, key: KeyId, metered: &MeteredAddition, now: Now) -> Self {
-        let Some(loss) = metered.possible_loss_under(previous.rule.limit()) else { return Self::default() };
+        let Some(loss) = metered.possible_loss_under(previous.rule().limit()) else { return Self::default() };
         if !previous.is_billed() {
             return Self::default();
         }

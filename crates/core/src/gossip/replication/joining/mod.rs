@@ -4,11 +4,13 @@
 //! aside, and gets a copy of the cluster's table from one member. Then it adds the counts that only the previous table
 //! has. If no member has a table, one member begins a cluster with its own table.
 
+mod previous;
+
 use std::sync::Arc;
 
 use super::Replication;
 use super::metering::saved_cells::{MeteredAddition, PreviousOrigin, SavedCells};
-use super::unsent::{Previous, UnsentPart};
+use super::unsent::UnsentPart;
 use crate::cluster::membership::{List, TableId};
 use crate::cluster::wire::{CopyHead, Item, KeyItem};
 use crate::crdt::{Addition, Cell, Lineage, Progress, RunId};
@@ -19,9 +21,6 @@ use crate::model::key::fnv;
 use crate::model::limit::RuledKey;
 use crate::model::time::{Now, WallNanos};
 use crate::table::{Entry, Table};
-
-/// How many entries of the previous table are added in one call.
-const ADDED_PER_CALL: usize = 8192;
 
 /// The progress of a node that has no table yet.
 #[derive(Debug, Default)]
@@ -356,105 +355,6 @@ impl Replication {
         };
         self.joining = Some(joining);
         is_outdated || !has_same_hashes
-    }
-
-    /// What a `previous` table adds to the cluster's. It was current when the wall clock showed `saved`.
-    fn addition_of(&self, previous: &PreviousTable, saved: WallNanos) -> Addition {
-        let addition = self.lineage.addition(&previous.lineage, saved);
-
-        // that is so if the cluster has met the same backup before
-        let may_overlap = addition == Addition::Both && previous.lineage.has_cells_for_totals_of(&self.lineage);
-        if may_overlap && previous.shards.iter().flatten().any(Entry::is_billed) { Addition::Usage } else { addition }
-    }
-
-    /// Adds some entries of the previous table. Returns whether all have been added.
-    fn add_previous(
-        &mut self,
-        joining: &mut Joining,
-        peers: &Peers,
-        table: &Table,
-        addition: Addition,
-        now: Now,
-    ) -> bool {
-        let Some(previous) = &mut joining.previous else { return true };
-        let Some(metered) = &joining.metered else { return true };
-        if addition == Addition::Nothing && metered.addition == Addition::Nothing {
-            return true;
-        }
-
-        // If the cluster has a later state of the metered usage, that state wins. The exception is a node with unsent
-        // counts. It may have been cut off, and then no other node has its usage.
-        let is_usage_outdated = metered.addition != Addition::Cells
-            && self.unsent.is_empty()
-            && self.lineage.has_later_usage(&previous.lineage, joining.saved);
-
-        for _ in 0..ADDED_PER_CALL {
-            let Some(shard) = previous.shards.last_mut() else { break };
-            let Some(mut entry) = shard.pop() else {
-                previous.shards.pop();
-                continue;
-            };
-
-            if previous.hash_key != table.hash_key() {
-                // The two tables hash keys differently, so the key's id has to be computed again from its text. Only
-                // metered keys are sure to have their text, and the others are dropped.
-                if !entry.is_billed() {
-                    continue;
-                }
-                let Some(text) = entry.text() else { continue };
-                let key = table.hash(entry.rule().limit(), entry.rule().origin(), text).count(entry.rule().count_tag());
-                entry = entry.with_key(key);
-            }
-            if entry.has_history() {
-                table.lock(entry.key()).forget_outdated_moves(&mut entry, joining.saved, now);
-            }
-            if entry.is_billed() || metered.comparable.is_some() {
-                entry.retain_cells(|cell| metered.merges(cell.run));
-            }
-
-            let addition = if entry.is_billed() { metered.addition_under(entry.rule().limit()) } else { addition };
-            if !entry.rule().is_concurrency() && addition != Addition::Nothing {
-                let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated, metered };
-                self.add_entry(peers, table, entry, of, now);
-            }
-        }
-
-        if !previous.shards.is_empty() {
-            return false;
-        }
-        self.note_added(joining, addition, peers.me());
-        true
-    }
-
-    /// Updates the digest and the lineage with what the previous table has added. Then drops the previous table.
-    fn note_added(&mut self, joining: &mut Joining, addition: Addition, me: &str) {
-        let Some(previous) = joining.previous.take() else { return };
-        if addition == Addition::Nothing {
-            return;
-        }
-
-        // A disk has only the cells of metered keys, and so has no report in full. Its digest must not advance this
-        // node's.
-        let digest = if joining.saved_cells.is_some() { &[] } else { &*previous.digest };
-        for of in digest {
-            let may_have_unsent = !self.unsent.is_empty() && *of.run.node == *me;
-            if addition != Addition::Usage && !may_have_unsent {
-                let run = self.runs.index(&of.run);
-                self.runs.advance(crdts::Dot::new(run, of.complete));
-            }
-        }
-
-        let comparable = joining.metered.as_ref().and_then(|metered| metered.comparable.as_ref());
-        let has_saved_cells = comparable.is_some_and(|runs| !runs.is_empty());
-        let has_only_cells = joining.is_rejoining && previous.lineage.ancestors.is_empty();
-        let has_brought_cells = !digest.is_empty() || has_saved_cells || has_only_cells;
-        if addition == Addition::Both && has_brought_cells {
-            // The previous table's counts were added as cells, so its cluster is not noted as an ancestor. The other
-            // nodes of that cluster then add cells too. If they added totals, the same grants would count twice.
-            self.lineage.include(previous.lineage.ancestors.iter().copied());
-        } else if addition != Addition::Cells && joining.saved > 0 {
-            self.lineage.include_table(&previous.lineage, joining.saved);
-        }
     }
 
     /// Reports the last counts of this run, which ends. The table was current when the wall clock showed `saved`.
