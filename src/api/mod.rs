@@ -18,7 +18,6 @@ mod unavailable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use serde_json::{Map, Value};
 use spillgate_cluster::Cluster;

@@ -8,22 +8,16 @@ mod fixed_control;
 mod gateway;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
-use serde_json::{Map, Value};
 use spillgate as daemon;
-use spillgate::api::{
-    Api, ChangeView, Configuration, DeciderView, Health, Http, Inspection, Lifecycle, Member, NodeView, Protocol as _,
-    Reader, Readiness, Remote, RequestObserver, Resp, Timeouts,
-};
+use spillgate::api::{Api, Http, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts};
 use spillgate::config::{Config, ConfigError, LegacyChange, Overrides, limit_of_change};
 use spillgate::driver::Driver;
-use spillgate::telemetry::history::History;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::internals::escrow::share::WHOLE;
@@ -34,7 +28,6 @@ use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};

@@ -249,7 +249,6 @@ fn finite(value: f64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
     use serde::Serialize;
@@ -271,7 +270,7 @@ mod tests {
         let api = Limit::new("api", spec, &[premium]).unwrap();
         let daily = RuleSpec::new(Algorithm::FixedWindow, "1M/d".parse().unwrap());
         let daily = Limit::new("daily", daily, &[]).unwrap();
-        let change = ChangeView { at: UNIX_EPOCH + Duration::from_millis(1500), by: "alice".into() };
+        let change = ChangeView { at: 1500, by: "alice".into() };
         let changes = BTreeMap::from([("daily".into(), change)]);
         let json = value(&limits(&Limits::new([api, daily]).unwrap(), &changes, OnPartition::Share));
         let expected = json!({

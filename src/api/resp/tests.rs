@@ -1,18 +1,15 @@
 //! Tests whole connections with a real driver, over streams in memory.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use serde_json::{Map, Value};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::NodeConfig;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf, duplex};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -28,12 +25,8 @@ mod transaction;
 use self::fixed_control::FixedControl;
 use super::*;
 use crate as daemon;
-use crate::api::{
-    Access, AccessSettings, ChangeView, Configuration, DeciderView, Health, Inspection, Lifecycle, Member, NodeView,
-    Readiness, RequestObserver,
-};
+use crate::api::{Access, AccessSettings, Readiness};
 use crate::driver::Driver;
-use crate::telemetry::history::History;
 
 const DEADLINE: Duration = Duration::from_secs(100);
 pub(in crate::api) const TIMEOUTS: Timeouts = Timeouts {

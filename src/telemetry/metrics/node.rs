@@ -1,28 +1,11 @@
 //! The metrics about the node itself: its peers, stores, disk and process.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use metrics::{
-    Histogram, Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-    with_local_recorder,
-};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use spillgate_cluster::Validity;
-use spillgate_core::decision::Reason;
-use spillgate_core::internals::records::Counts;
-use spillgate_core::lease::LeaseTally;
-use spillgate_core::limit::{Origin, TALLY_OTHER_NAME};
-use spillgate_core::node::Tally;
-use spillgate_core::time::Nanos;
-use spillgate_core::view::{PeerState, PeerView};
-use spillgate_gateways::{Gateways, RuleCounts};
+use metrics::{Label, counter, describe_counter, describe_gauge, gauge};
+use spillgate_core::view::PeerState;
 
-use crate::diagnosis::Check;
-use crate::driver::{Crowd, Durations};
-use crate::redis;
-use crate::responses::{InlineLimit, MemcachedServer, ServerState};
+use crate::responses::{MemcachedServer, ServerState};
 use crate::storage::snapshot::Written;
 
 use super::Sample;

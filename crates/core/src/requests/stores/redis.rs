@@ -436,5 +436,5 @@ pub(crate) fn locate(
         return Ok((index, Arc::clone(copy.rule())));
     }
     let index = shard.locate(id, limit, key, now)?;
-    Ok((index, Arc::clone(&shard.at(index, now).rule())))
+    Ok((index, Arc::clone(shard.at(index, now).rule())))
 }
