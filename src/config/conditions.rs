@@ -5,7 +5,7 @@ use spillgate_gateways::{Clause, Condition, Part, PathPattern, RuleLimit};
 use spillgate_toml::{Place, Problem, shorten};
 use toml::de::{DeTable, DeValue};
 
-use super::section::Section;
+use super::section::{Section, one_or_many};
 
 const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", bearer, address, path, method or host";
 
@@ -121,15 +121,4 @@ fn may_be_expression(text: &str) -> bool {
 /// Reads a text or a list of texts.
 fn texts(value: &DeValue<'_>) -> Option<Vec<String>> {
     one_or_many(value, |item| item.as_str().map(str::to_owned))
-}
-
-/// Reads one item, or a list of items. `None` if `read` rejects one.
-pub(super) fn one_or_many<'v, 'd, T>(
-    value: &'v DeValue<'d>,
-    read: impl Fn(&'v DeValue<'d>) -> Option<T>,
-) -> Option<Vec<T>> {
-    match value.as_array() {
-        Some(items) => items.iter().map(|item| read(item.get_ref())).collect(),
-        None => read(value).map(|item| vec![item]),
-    }
 }

@@ -12,12 +12,12 @@ use spillgate_toml::Problem;
 use toml::de::DeValue;
 
 use super::addressing::{read_addressing, read_prefixes};
-use super::conditions::{Notes, Reader, one_or_many};
+use super::conditions::{Notes, Reader};
 use super::denial::read_denial;
 use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
-use super::section::Section;
+use super::section::{Section, one_or_many};
 
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
 pub(super) fn read_rules(root: &Section<'_>, limits: &Limits, notes: &mut Notes) -> BTreeMap<String, GatewayRule> {

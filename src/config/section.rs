@@ -12,7 +12,6 @@ use spillgate_toml::{Document, Place, Table, shorten};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::conditions::one_or_many;
 use super::keys::ROOT;
 use super::kinds::{DURATIONS_MAX, Key, Kind};
 use super::placed::Placed;
@@ -287,6 +286,17 @@ impl Key {
     /// Returns whether this key is a table that contains a key `name`.
     fn contains(&self, name: &str) -> bool {
         matches!(self.kind, Kind::Table(keys) | Kind::Tables(keys) if keys.iter().any(|k| k.name == name))
+    }
+}
+
+/// Reads one item, or a list of items. `None` if `read` rejects one.
+pub(super) fn one_or_many<'v, 'd, T>(
+    value: &'v DeValue<'d>,
+    read: impl Fn(&'v DeValue<'d>) -> Option<T>,
+) -> Option<Vec<T>> {
+    match value.as_array() {
+        Some(items) => items.iter().map(|item| read(item.get_ref())).collect(),
+        None => read(value).map(|item| vec![item]),
     }
 }
 

@@ -106,7 +106,7 @@ impl Replication {
             && entry.counter().cells().any(|cell| is_import(&cell))
             && table.lock(key).find(key, now).is_some_and(|own| run_in_same_row(own, &entry));
         let is_imported_again = |cell: &Cell| {
-            has_import && is_import(cell) || metered.imports.are_in_previous(rule.limit()) && cell.is_restored
+            has_import && is_import(cell) || metered.overlap.is_in_previous(rule.limit()) && cell.is_restored
         };
         let counts = all_counts(&entry, |cell| self.runs.may_lack(cell) && !is_imported_again(cell), now);
         let was_known = |cell: &Cell| metered.may_have_in_totals(rule.limit(), cell);

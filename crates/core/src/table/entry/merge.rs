@@ -66,7 +66,7 @@ impl Entry {
         let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
         let amount = self.added_by(&cell, known, increase, update.missing, now);
-        self.store_cell(cell, known.is_none(), complete);
+        self.put_cell(cell, known.is_none(), complete);
         self.note_count_in_search(amount, now.at);
 
         if part > self.part() {
@@ -117,7 +117,7 @@ impl Entry {
 
     /// Puts a `cell` into the PN-counter. This node has all reports of its run up to the number `complete`.
     #[inline]
-    fn store_cell(&mut self, cell: Cell, is_new: bool, complete: u64) {
+    fn put_cell(&mut self, cell: Cell, is_new: bool, complete: u64) {
         let counter = &mut self.shared.get_or_insert_default().counter;
         if is_new && !self.rule.algorithm().windowed() {
             // A new cell shows that its run has dropped the key in between. The run's earlier cells won't change again,

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::saved_cells::{DroppedCells, MeteredAddition, PreviousOrigin};
+use super::saved_cells::{DroppedCells, MeteredAddition, PossibleLoss, PreviousOrigin};
 use crate::crdt::{AWAY_MAX, Addition, Progress};
 use crate::gossip::replication::Replication;
 use crate::metering::Numbered;
@@ -22,15 +22,6 @@ pub struct HiddenUsage {
     pub keys: u64,
     /// The most tokens that they lack together.
     pub tokens: u64,
-}
-
-/// Which tokens of a joining node's totals the cluster may lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PossibleLoss {
-    /// All of them, because the cluster's totals may be other tokens.
-    WholeTotals,
-    /// Those that exceed the cluster's totals. These come from an earlier state of the joining node's table.
-    Excess,
 }
 
 impl Replication {

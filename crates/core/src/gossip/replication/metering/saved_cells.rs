@@ -16,8 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::hidden::PossibleLoss;
-use super::overlap::Imports;
+use super::overlap::Overlap;
 use crate::cluster::membership::{Status, TableId};
 use crate::cluster::wire::usage::{Counters, SavedDigest};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
@@ -49,6 +48,15 @@ pub(crate) struct PreviousOrigin<'a> {
     pub cells: Option<SavedCells>,
 }
 
+/// Which tokens of a joining node's totals the cluster may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PossibleLoss {
+    /// All of them, because the cluster's totals may be other tokens.
+    WholeTotals,
+    /// Those that exceed the cluster's totals. These come from an earlier state of the joining node's table.
+    Excess,
+}
+
 /// How the metered keys of a joining node's previous table are added to the cluster's table.
 #[derive(Debug)]
 pub(crate) struct MeteredAddition {
@@ -69,7 +77,7 @@ pub(crate) struct MeteredAddition {
     /// Usage that an administrator has imported into the previous table may then already include the usage on that
     /// disk.
     pub is_replaced: bool,
-    pub imports: Imports,
+    pub overlap: Overlap,
     /// Set if the cluster may lack usage that the previous table has only as totals.
     possible_loss: Option<PossibleLoss>,
 }
@@ -88,17 +96,17 @@ impl MeteredAddition {
     /// Whether the previous table's totals under `limit` may have some tokens of a cell that it lacks.
     pub fn may_have_in_totals(&self, limit: &str, cell: &Cell) -> bool {
         let may_have_folded_older = self.progress.get(&cell.run).is_some_and(|of| of.is_folded);
-        self.has_seen(cell) || may_have_folded_older || self.imports.are_in_previous(limit)
+        self.has_seen(cell) || may_have_folded_older || self.overlap.is_in_previous(limit)
     }
 
     /// What the previous table adds to the metered keys of `limit`.
     pub fn addition_under(&self, limit: &str) -> Addition {
-        let may_overlap = self.addition != Addition::Nothing && self.imports.are_in_cluster(limit);
+        let may_overlap = self.addition != Addition::Nothing && self.overlap.is_in_cluster(limit);
         if may_overlap { Addition::Usage } else { self.addition }
     }
 
     pub fn possible_loss_under(&self, limit: &str) -> Option<PossibleLoss> {
-        if self.imports.are_in_cluster(limit) { Some(PossibleLoss::WholeTotals) } else { self.possible_loss }
+        if self.overlap.is_in_cluster(limit) { Some(PossibleLoss::WholeTotals) } else { self.possible_loss }
     }
 }
 
@@ -288,7 +296,8 @@ impl Replication {
 
         let progress = runs().map(|(run, of)| (run, of.clone())).collect();
         let has_new_cells = runs().any(|(run, of)| of.highest > self.runs.known_until(run));
-        let imports = Imports::find(&table.catalog().records, &self.lineage, origin, has_new_cells, now);
+        let overlap =
+            Overlap::find(&table.catalog().records, &self.lineage, origin.lineage, origin.saved, has_new_cells, now);
 
         // Two clusters that began from the same disks may have different versions of one cell. If this one has folded its
         // version, the other would be added in full.
@@ -302,7 +311,7 @@ impl Replication {
             progress,
             is_superseded,
             is_replaced,
-            imports,
+            overlap,
             possible_loss: None,
         };
         MeteredAddition { possible_loss: self.possible_loss(origin, &metered, now), ..metered }
