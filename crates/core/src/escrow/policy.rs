@@ -66,7 +66,7 @@ fn is_small(rule: &Rule, members: usize) -> bool {
     rule.capacity() < 2 * members as u64
 }
 
-/// Whether a request is *large*: it needs a quarter of the capacity or more.
+/// Whether a request needs a quarter of the capacity or more.
 ///
 /// Such requests get special treatment for two reasons. A single one looks like a high demand. And if a search misses
 /// some tokens, the refill does not soon make up for them.

@@ -123,7 +123,7 @@ impl Limiter {
         self.decide_all(&requests.collect::<Vec<_>>(), is_trial)
     }
 
-    /// Plans all checks before it carries out any, so that nothing has to be undone.
+    /// Drafts all checks before it carries out any, so that nothing has to be undone.
     fn decide_all(&self, requests: &[Request<'_>], is_trial: bool) -> Result<Vec<Decision>, (usize, CheckError)> {
         let mut indices: Vec<ShardIndex> = requests.iter().map(|request| self.table.shard_of(request.id)).collect();
         // lock the shards in ascending order, so that two batches can't deadlock
@@ -146,7 +146,7 @@ impl Limiter {
         requests.iter().zip(drafted).enumerate().map(finish).collect()
     }
 
-    /// Plans a check. `earlier` is the number of tokens that the batch's earlier checks take from the same key.
+    /// Drafts a check. `earlier` is the number of tokens that the batch's earlier checks take from the same key.
     fn draft_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Drafted, CheckError> {
         let Request { check, now, .. } = *request;
         if request.usable_entry(shard).is_none()

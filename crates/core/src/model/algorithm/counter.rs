@@ -3,8 +3,6 @@
 //! Several nodes may begin a window before they hear of each other. They then merge their windows, and the earliest end
 //! wins. But the end never moves so far back that the window would overlap one that has already ended at any of the
 //! nodes. Otherwise that node could grant its share of the limit twice within one period.
-//!
-//! The *leeway* of a running window is how far its end may still move back.
 
 use super::CLOCK_TOLERANCE;
 use crate::model::amount::Amount;
@@ -12,11 +10,12 @@ use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
 
 const MILLISECOND: u64 = 1_000_000;
-/// The largest leeway: a merge moves the end of a window back by at most this many milliseconds.
+/// A merge moves the end of a window back by at most this many milliseconds.
 ///
 /// So once the last window has been over for this long, no merge can make the next one overlap it, and the node may
 /// forget its end.
 const LEEWAY_MAX: u64 = 60_000;
+/// The bits that say how far the end of a running window may still move back.
 const LEEWAY_BITS: u32 = 16;
 const END_MAX: u64 = (1 << 45) - 1;
 

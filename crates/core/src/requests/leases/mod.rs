@@ -4,7 +4,7 @@
 //!
 //! | file | does |
 //! | --- | --- |
-//! | `registry.rs` | stores the leases, and logs their changes for the peers |
+//! | `registry` | stores the leases, and logs their changes for the peers |
 //! | `slots.rs` | decides requests under a concurrency limit |
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
 //! | `idempotency.rs` | lets a charge or a refund count once, however often it is sent |

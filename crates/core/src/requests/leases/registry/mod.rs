@@ -1,7 +1,7 @@
 //! Stores all leases that a node knows, and the tokens that they hold of each key.
 //!
-//! The log lists the changed leases that have to be sent to peers. Each lease also has a time for its next *review*,
-//! at which [`super::Leases::review`] expires, books or forgets it.
+//! The log lists the changed leases that have to be sent to peers. Each lease also has a time at which
+//! [`super::Leases::review`] expires, books or forgets it.
 
 mod lease;
 mod taken;
