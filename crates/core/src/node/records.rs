@@ -141,8 +141,9 @@ impl Node {
         let rule = shard.rule(count, check.limit, check.key, now).ok()?.into_owned();
         let hash = count.key_hash(rule.count_tag());
         let counter = DenialCounter::new(hash, &rule)?;
+        let divided_at = shard.divided_at();
         let entry = shard.entry(count).filter(|_| self.limiter.is_clustered());
-        let counted_at = entry.and_then(|entry| bans::last_counted_at(entry, now));
+        let counted_at = entry.and_then(|entry| bans::last_counted_at(entry, divided_at, now));
         drop(shard);
 
         let is_ban_due = counter.count(&mut self.table().lock(denials_of(hash)), now);

@@ -188,13 +188,16 @@ fn next_step(last: Option<BanStep>, used: u64, full_at: u64, counted_at: Option<
 
 /// When the grants under a key last changed at a node with peers, in milliseconds since the Unix epoch. `None` if the
 /// entry does not show that.
-pub(crate) fn last_counted_at(entry: &Entry, now: Now) -> Option<u64> {
+///
+/// The cells of a node that has left are dropped, so the result is not before the last recount, which ended at `divided_at`.
+pub(crate) fn last_counted_at(entry: &Entry, divided_at: Now, now: Now) -> Option<u64> {
     if entry.pending().next().is_some() {
         return Some(now.wall_millis());
     }
 
     // a cell's time is rounded down to a tenth of a second
     let ago = entry.counter().changed_ago(now.at).since(Nanos::from_millis(100));
+    let ago = ago.min(now.at.since(divided_at.at));
     (!entry.counter().is_empty()).then(|| Nanos(now.wall).since(ago).as_millis_ceil())
 }
 

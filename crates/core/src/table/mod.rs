@@ -185,6 +185,11 @@ impl Shard {
         self.steps.closed().is_some()
     }
 
+    /// When the last recount has ended.
+    pub const fn divided_at(&self) -> Now {
+        self.steps.division().at
+    }
+
     /// Whether the shard has ever evicted a key that had usage.
     pub const fn has_evicted(&self) -> bool {
         self.evictions > 0
