@@ -140,16 +140,15 @@ fn continues_without_peers(entry: &Entry, levels: Levels, need: Amount, now: Now
 
 /// Whether the slice may go into debt in order to hold `amount`.
 fn may_overdraw(entry: &Entry, levels: Levels, amount: Amount, now: Now, summary: ClusterSummary) -> bool {
-    let has_ended = has_search_ended(entry, now, summary);
     let has_cause = if summary.has_share {
         // a peer that may have tokens does not respond
         let has_waited = entry.search().waited(now.at).is_some_and(|time| time >= entry.rule().spec().base_wait());
-        has_waited || has_ended && summary.silent > 0
+        has_waited || summary.silent > 0 && has_search_ended(entry, now, summary)
     } else {
         // A node without a share is a guest: it has joined while a member is silent, and borrows all its tokens. To save
         // the round trip for a key's first request, it overdraws at once. It does so only for a key without reported
         // grants, because otherwise the peers may have used up the allowed overshoot already.
-        let can_borrow = levels.total.covers(amount) && summary.has_lender && !has_ended;
+        let can_borrow = levels.total.covers(amount) && summary.has_lender && !has_search_ended(entry, now, summary);
         entry.counter().is_empty() && can_borrow
     };
 
