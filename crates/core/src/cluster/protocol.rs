@@ -17,6 +17,7 @@ pub const VERSION: u8 = 3;
 /// | 0.4.0 | 31 |
 /// | 0.5.0 | 32 |
 /// | 0.6.0, 0.7.0 | 33 |
+/// | 0.8.0 | 34 |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Revision(pub u32);
 
@@ -27,7 +28,7 @@ impl Revision {
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this
     /// one.
-    pub const CURRENT: Self = Self(33);
+    pub const CURRENT: Self = Self(34);
     /// From this revision on, a node obeys a limit's switch and the bans of networks, and responds to its peers' queries.
     pub const OBEYS_SWITCHES: Self = Self(33);
     /// From this revision on, a node writes probes to Memcached, which its peers can read.
