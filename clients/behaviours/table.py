@@ -1,4 +1,4 @@
-"""Reads the expected results from the two tables in docs/integrations/behaviour.md."""
+"""Reads the expected results from the two tables in docs/reference/behaviour.md."""
 
 import re
 
@@ -28,7 +28,7 @@ def select(text, integrations):
 
 def expected_results(integrations):
     """For each situation, the result by the name of the integration."""
-    page = (ROOT / "docs/integrations/behaviour.md").read_text()
+    page = (ROOT / "docs/reference/behaviour.md").read_text()
     sections = {section.partition("\n")[0]: section for section in page.split("\n## ")}
     expected = {}
     for situation, result, names in rows(sections["What happens to a request"]):
