@@ -1,4 +1,4 @@
-"""Runs the code of docs/integrations/python.md and docs/recipes/run.md, with a node and after its death."""
+"""Runs the code of the README and of the pages on Python and `spillgate run`, with a node and after its death."""
 
 import ast
 import os
@@ -62,6 +62,13 @@ def test_a_limiter_and_a_second_one_for_logins(node, make):
         assert [web.post(path).status_code for _ in range(6)] == [200] * 5 + [429]
     node.die()
     assert [web.post(path).status_code for path in ["/", "/login"]] == [200, 200]
+
+
+def test_the_readme_limits_each_user(node):
+    handle = run_code(blocks("../README.md")[0])["handle"]
+    assert [handle(user)[0] for user in ["ann", "ann", "bob"]] == [200, 429, 200]
+    node.die()
+    assert handle("ann")[0] == 200
 
 
 def test_the_package_limits(node, run):
