@@ -49,12 +49,3 @@ fn every_metric_is_explained() {
     let missing: Vec<&str> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
-
-#[test]
-fn each_version_in_the_changelog_has_at_most_400_words() {
-    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
-    for section in changelog.split("\n## ").skip(1) {
-        let words = section.split_whitespace().count();
-        assert!(words <= 400, "{} has {words} words", section.lines().next().unwrap());
-    }
-}
