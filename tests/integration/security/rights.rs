@@ -69,7 +69,7 @@ async fn routes(client: &Client) -> Vec<Route> {
 }
 
 impl Route {
-    /// The kinds of token that may use it besides the administrator's, as docs/operating/security.md lists them. `none`
+    /// The kinds of token that may use it besides the administrator's, as docs/reference/security.md lists them. `none`
     /// is everybody.
     fn users(&self) -> &'static [&'static str] {
         match (self.method.as_str(), self.pattern.as_str()) {
