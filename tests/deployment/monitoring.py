@@ -95,11 +95,10 @@ def alerts() -> None:
     names = set(re.findall(r"- alert: (\w+)", rules()))
     tests = (directory / "spillgate.rules.test.yml").read_text()
     fired = set(re.findall(r"- alertname: (\w+)\n\s+eval_time: .*\n\s+exp_alerts:\n", tests))
-    explained = set(
-        re.findall(r"^\| `(Spillgate\w+)` \|", (ROOT / "docs/operating/operations.md").read_text(), re.MULTILINE)
-    )
+    page = (ROOT / "docs/reference/alerts.md").read_text()
+    explained = set(re.findall(r"^\| `(Spillgate\w+)` \|", page, re.MULTILINE))
     hold(names == fired, f"alerts, or tests that see them fire, are missing: {names ^ fired}")
-    hold(names == explained, f"docs/operating/operations.md and the rules have different alerts: {names ^ explained}")
+    hold(names == explained, f"docs/reference/alerts.md and the rules have different alerts: {names ^ explained}")
 
 
 def dashboard() -> None:

@@ -1,4 +1,4 @@
-# Alerts on spillgate's metrics. docs/operating/operations.md explains what to do about each.
+# Alerts on spillgate's metrics. docs/reference/alerts.md explains what to do about each.
 #
 # All nodes of a cluster must have the same job, and no other node may have it. SpillgatePeerSilent needs a
 # scrape_interval and an evaluation_interval of at most 15s, because a silent peer is forgotten after 60s
