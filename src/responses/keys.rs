@@ -76,7 +76,8 @@ pub struct Replica {
     pub recent: u32,
     /// Tokens asked for each second. It is 0 for other nodes than this one.
     pub demand: f64,
-    /// The time since the node last reported a change of these counts. It is 0 for this node.
+    /// The time since the node last reported a change of these counts. It is 0 for this node. After 27 minutes,
+    /// it may be up to two minutes too high.
     pub age_ms: f64,
 }
 

@@ -49,3 +49,16 @@ fn every_metric_is_explained() {
     let missing: Vec<&str> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
+
+#[test]
+fn every_check_of_doctor_is_explained() {
+    let paths = ["src/diagnosis", "src/cli/doctor"].into_iter().flat_map(|folder| files(&root().join(folder)));
+    let source: String = paths.map(|path| fs::read_to_string(path).unwrap()).collect();
+    let calls = source.split("Check::new(").skip(1).chain(source.split("certificate(").skip(1));
+    let names: Vec<&str> = calls.filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next()).collect();
+    assert!(names.len() > 30, "{names:?}");
+
+    let page = fs::read_to_string(root().join("docs/reference/diagnostics.md")).unwrap();
+    let missing: Vec<&str> = names.into_iter().filter(|name| !page.contains(&format!("\n| `{name}` |"))).collect();
+    assert_eq!(missing, Vec::<&str>::new());
+}

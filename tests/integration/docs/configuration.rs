@@ -10,7 +10,7 @@ use super::schema::{meaning, members, requires, values};
 const INTRODUCTION: &str = "# Configuration file
 
 This page has every key of the file that `spillgate serve --config FILE` reads. The file is TOML, and every section is optional.
-[Configuration](../start/configuration.md) explains the usual settings with examples.
+[Limits and rules](../start/configuration.md) explains the usual settings with examples.
 
 ```toml
 [[limit]]

@@ -13,8 +13,8 @@ This page has every route of a node's HTTP address, and the [types](#types) of t
 usual requests with examples. `GET /openapi.json` returns the same description as OpenAPI 3.1.
 
 A request with a body needs the header `Content-Type: application/json`. If the node has access tokens, a request also needs
-`Authorization: Bearer TOKEN`; [Security](../operating/security.md) says which access token may use which route. The body of an
-error is a [Problem](#problem).
+`Authorization: Bearer TOKEN`; [Security](security.md#rights-of-access-tokens) says which access token may use which route. The
+body of an error is a [Problem](#problem).
 
 ";
 /// This type has the fields of two others, and its description says so.
