@@ -3,6 +3,7 @@
 pub(super) mod limits;
 mod outcome;
 mod progress;
+mod summary;
 mod traced;
 mod traces;
 
@@ -173,11 +174,7 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
         outcomes.push(Outcome { scenario: &plan.scenario, results });
     }
 
-    let mut text = summary(args, &all);
-    for (trial, plan) in trials.iter().zip(&plans) {
-        text.push_str(&trial.advice(plan.seeds[0])?);
-    }
-
+    let mut text = results_text(args, &trials, &outcomes, &all)?;
     let swarms = outcomes.iter().filter(|outcome| outcome.scenario.swarm.is_some());
     text.extend(swarms.map(|swarm| report::coverage_table(swarm.results)));
     if let Some(baseline) = baseline {
@@ -199,15 +196,28 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     Ok(if wrong.is_empty() && violations == 0 { Exit::Ok } else { Exit::Negative })
 }
 
-fn summary(args: &SimulateArgs, all: &[RunResult]) -> String {
-    if args.shows_few() {
-        let shown = Vec::from_iter(all.iter().filter(|result| limits::is_shown(&result.strategy)).cloned());
-        report::brief(&shown) + &limits::legend()
-    } else if args.all {
-        report::terminal(all)
-    } else {
-        report::brief(all)
+/// The summary of each scenario, or the wide table of `--all`. If there are `trials`, each has one of the `outcomes`.
+fn results_text(
+    args: &SimulateArgs,
+    trials: &[Trial],
+    outcomes: &[Outcome<'_>],
+    all: &[RunResult],
+) -> anyhow::Result<String> {
+    let mut text = if args.all { report::terminal(all) } else { String::new() };
+    for (number, Outcome { results, .. }) in outcomes.iter().enumerate() {
+        let shown = results.iter().filter(|result| !args.shows_few() || summary::is_usual(&result.strategy));
+        text += &match (trials.get(number), args.all) {
+            (Some(trial), true) => trial.advice(results[0].seed)?,
+            (Some(trial), false) => trial.summary(shown)?,
+            (None, false) if !results.is_empty() => summary::of_file(results),
+            (None, _) => String::new(),
+        };
     }
+
+    if !args.all {
+        text += &report::violations(all);
+    }
+    Ok(text)
 }
 
 /// Runs all plans. The results have the order of the plans.
@@ -283,7 +293,7 @@ fn plan_one(args: &SimulateArgs, file: Option<PathBuf>, scenario: Scenario) -> P
         strategies.clone_from(&scenario.strategies);
     }
     if args.shows_few() && !args.uses_all_results() {
-        strategies.retain(|strategy| limits::is_shown(strategy.name));
+        strategies.retain(|strategy| summary::is_usual(strategy.name));
     }
 
     let first = args.seed.unwrap_or(scenario.seed);

@@ -5,31 +5,15 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use spillgate_core::limit::{Accuracy, Limit, OnPartition, Rule};
 use spillgate_sim::report::words::{part_of, short, wrapped};
-use spillgate_sim::run::{Options, run_watched};
+use spillgate_sim::run::{Options, RunResult, run_watched};
 use spillgate_sim::scenario::{Fault, Scenario, ScenarioLimit, Setup};
 use spillgate_sim::strategy;
 
 use super::SimulateArgs;
+use super::summary::{self, Row};
 use crate::cli::output::note;
 use crate::cli::serve::ServeArgs;
 use crate::config::{Config, Overrides};
-
-/// The strategies that are shown unless a flag asks for others.
-const SHOWN: [(&str, &str); 5] = [
-    ("bounded", "spillgate's default: may exceed the limit a little while a peer is slow"),
-    ("strict", "spillgate: waits for its peers, and denies if in doubt"),
-    ("gossip", "spillgate: never waits, and hears of the other nodes' grants later"),
-    ("central", "a central store like Redis, which each request must reach"),
-    ("static", "the limit divided by the number of nodes"),
-];
-
-pub(super) fn is_shown(strategy: &str) -> bool {
-    SHOWN.iter().any(|(name, _)| *name == strategy)
-}
-
-pub(super) fn legend() -> String {
-    format!("\n{}\n", SHOWN.map(|(name, words)| format!("  {name:<8}  {words}\n")).concat())
-}
 
 /// One limit on a cluster, with or without a fault.
 pub(super) struct Trial {
@@ -147,49 +131,97 @@ impl Trial {
         }
     }
 
-    /// Says what the fault costs under the limit's own settings, and under the opposite choice. Empty without a fault.
-    pub fn advice(&self, seed: u64) -> anyhow::Result<String> {
-        let forget_after = self.setup.nodes.forget_after;
-        let (fault, later) = match self.fault {
-            None => return Ok(String::new()),
-            Some(Fault::Crash) => ("crash", "the other nodes have the whole limit"),
-            Some(Fault::Partition) => ("partition", "each side has the whole limit"),
-        };
+    /// The summary of the trial's `runs`. A fault adds a run with the opposite choice of `on_partition`.
+    pub fn summary<'r>(&self, runs: impl Iterator<Item = &'r RunResult>) -> anyhow::Result<String> {
+        let (accuracy, on_partition) = self.settings();
+        let mut rows = summary::rows(runs, Some(accuracy.as_str()));
+        let first = rows[0].run;
+        let is_own = first.strategy == accuracy.as_str();
 
-        let accuracy = self.rule.spec().accuracy;
-        let on_partition = self.rule.on_partition(self.default);
-        let other = match (accuracy, on_partition) {
-            (Accuracy::Gossip, _) => (Accuracy::default(), OnPartition::Share),
-            (_, OnPartition::Continue) => (accuracy, OnPartition::Share),
-            _ => (accuracy, OnPartition::Continue),
+        let name = self.rule.limit();
+        let answer = summary::answer(&rows);
+        let situation = match self.fault {
+            None => "if a key is flooded",
+            Some(Fault::Crash) => "if a node dies",
+            Some(Fault::Partition) => "if the network splits",
         };
-        let lines = [
-            format!("With your {}", self.outcome(accuracy, on_partition, seed)?),
-            format!("With {}", self.outcome(other.0, other.1, seed)?),
-            "Under \"continue\", each side of a partition grants the whole limit. That does not suit logins or paid quotas."
-                .to_owned(),
-            format!("After forget_after = \"{forget_after}\", {later} in any case."),
-        ];
-        Ok(format!(
-            "What a {fault} costs under {}, with seed {seed}\n{}\n",
-            self.rule.limit(),
-            lines.map(|line| wrapped("  ", &line)).concat()
-        ))
+        let settings = match (is_own, self.fault) {
+            (false, _) => format!("the strategy {}", first.strategy),
+            (true, None) => format!("your accuracy = {:?}", accuracy.as_str()),
+            (true, Some(_)) => format!("your {}", described((accuracy, on_partition))),
+        };
+        let mut text = wrapped("", &format!("{name}: {situation}, {answer}. That is with {settings}."));
+        let Some(fault) = self.fault.filter(|_| is_own) else { return Ok(text + &summary::comparison(&rows)) };
+
+        let other = self.opposite();
+        let run = self.run(other, first.seed)?;
+        let row = Row { label: format!("{} with {:?}", run.strategy, other.1.as_str()), run: &run };
+        let change =
+            if other.0 == accuracy { format!("on_partition = {:?}", other.1.as_str()) } else { described(other) };
+        text += &wrapped("", &format!("With {change}, {}.", summary::answer(std::slice::from_ref(&row))));
+
+        // under gossip, the opposite choice may be a row already
+        if other.1 != on_partition {
+            rows.insert(rows.partition_point(|row| row.run.strategy == first.strategy), row);
+        }
+        Ok(text + &summary::comparison(&rows) + &self.warnings(fault) + "\n")
     }
 
-    fn outcome(&self, accuracy: Accuracy, on_partition: OnPartition, seed: u64) -> anyhow::Result<String> {
+    /// What follows the table of `--all`: the fault's cost under both choices. Empty without a fault.
+    pub fn advice(&self, seed: u64) -> anyhow::Result<String> {
+        let Some(fault) = self.fault else { return Ok(String::new()) };
+        let name = if fault == Fault::Crash { "crash" } else { "partition" };
+
+        let mut text = format!("What a {name} costs under {}, with seed {seed}\n", self.rule.limit());
+        for (start, settings) in [("With your", self.settings()), ("With", self.opposite())] {
+            let measures = self.run(settings, seed)?.measures;
+            let wrong = measures.wrong_refusals;
+            let sentence = format!(
+                "{start} {}, users who keep their limit are denied {}. In this run, a key gets up to {} tokens beyond \
+                 its limit.",
+                described(settings),
+                part_of(wrong.requests, wrong.requests_within_limit, "requests"),
+                short(measures.limits[0].overshoot)
+            );
+            text += &wrapped("  ", &sentence);
+        }
+        Ok(text + &self.warnings(fault) + "\n")
+    }
+
+    fn warnings(&self, fault: Fault) -> String {
+        let forget_after = self.setup.nodes.forget_after;
+        let who = match fault {
+            Fault::Crash => "the other nodes have",
+            Fault::Partition => "each side has",
+        };
+
+        let price = "Under \"continue\", each side of a partition grants the whole limit. That does not suit logins or paid quotas.";
+        let later = format!("After forget_after = \"{forget_after}\", {who} the whole limit in any case.");
+        wrapped("  ", price) + &wrapped("  ", &later)
+    }
+
+    fn settings(&self) -> Settings {
+        (self.rule.spec().accuracy, self.rule.on_partition(self.default))
+    }
+
+    fn opposite(&self) -> Settings {
+        match self.settings() {
+            (Accuracy::Gossip, _) => (Accuracy::default(), OnPartition::Share),
+            (accuracy, OnPartition::Continue) => (accuracy, OnPartition::Share),
+            (accuracy, _) => (accuracy, OnPartition::Continue),
+        }
+    }
+
+    fn run(&self, (accuracy, on_partition): Settings, seed: u64) -> anyhow::Result<RunResult> {
         let strategy = strategy::find(accuracy.as_str()).context("the simulator lacks this accuracy")?;
         let limit = ScenarioLimit::like(&self.rule, Vec::new())?.with_on_partition(on_partition)?;
-        let measures = run_watched(&self.scenario_of(limit), strategy, seed, Options::default()).measures;
-        let wrong = measures.wrong_refusals;
-
-        Ok(format!(
-            "accuracy = {:?} and on_partition = {:?}, users who keep their limit are denied {}. In this run, a key \
-             gets up to {} tokens beyond its limit.",
-            accuracy.as_str(),
-            on_partition.as_str(),
-            part_of(wrong.requests, wrong.requests_within_limit, "requests"),
-            short(measures.limits[0].overshoot)
-        ))
+        Ok(run_watched(&self.scenario_of(limit), strategy, seed, Options::default()))
     }
+}
+
+/// The settings of a limit that decide what a fault costs.
+type Settings = (Accuracy, OnPartition);
+
+fn described((accuracy, on_partition): Settings) -> String {
+    format!("accuracy = {:?} and on_partition = {:?}", accuracy.as_str(), on_partition.as_str())
 }

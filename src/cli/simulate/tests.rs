@@ -123,7 +123,12 @@ fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     let args = Line::try_parse_from(["simulate", &here, "--table", &table]).unwrap().args;
     assert_eq!(run(&args, &mut out).unwrap(), Exit::Ok);
     let out = String::from_utf8(out).unwrap();
-    assert!(out.starts_with("a\n") && out.ends_with("4 runs of 2 scenarios: all as expected\n"), "{out}");
+    assert!(
+        out.starts_with("a: with strict, ")
+            && out.contains("\nb: with strict, ")
+            && out.ends_with("4 runs of 2 scenarios: all as expected\n"),
+        "{out}"
+    );
     let filled = fs::read_to_string(path("page.md")).unwrap();
     assert!(filled.starts_with("# mine\n") && filled.ends_with("rest\n"), "{filled}");
     assert!(filled.contains("\n| a | 0 / ") && filled.contains("\n| b | 0 / "), "{filled}");
@@ -155,7 +160,7 @@ fn numbers_after(out: &str, start: &str) -> Vec<f64> {
 fn a_limit_alone_tells_five_strategies_apart_and_the_files_keep_all() {
     let directory = tempfile::tempdir().unwrap();
     let out = without_file(&format!("--limit 100/s --out {}", directory.path().display()));
-    assert!(out.contains("static the limit divided by") && !out.contains("oracle"), "{out}");
+    assert!(out.contains("static (limit / nodes)") && !out.contains("oracle"), "{out}");
     assert!(without_file("--limit api=10/s --all").contains("oracle"));
 
     let results = outcome::read(&directory.path().join("results.json")).unwrap();
@@ -165,12 +170,47 @@ fn a_limit_alone_tells_five_strategies_apart_and_the_files_keep_all() {
     assert!(of("gossip", "overshoot") > 5.0 && of("strict", "overshoot") == 0.0, "{out}");
 }
 
+/// The first `count` cells after `label` in the table.
+fn cells(out: &str, label: &str, count: usize) -> Vec<f64> {
+    let (_, table) = out.split_once(" in ms ").expect(out);
+    let (_, row) = table.split_once(&format!("{label} ")).expect(out);
+    row.split(' ').take(count).map(|cell| cell.replace(',', "").parse().expect(out)).collect()
+}
+
 #[test]
 fn a_crash_shows_that_continue_denies_fewer_requests() {
     let out = without_file("--limit 20/s --crash");
-    let denied = numbers_after(&out, "their limit are denied ");
-    assert!(out.contains(r#"With accuracy = "bounded" and on_partition = "continue""#), "{out}");
-    assert!(denied[0] > 100.0 && denied[1] < denied[0] / 5.0, "{out}");
+    let [share, continued] = ["bounded", r#"bounded with "continue""#].map(|label| cells(&out, label, 2)[1]);
+    assert!(share > 100.0 && continued < share / 5.0, "{out}");
+
+    let lost = numbers_after(&out, "keys within the limit lose ");
+    assert!(out.starts_with("api: if a node dies, keys within the limit lose "), "{out}");
+    assert!(out.contains(r#"With on_partition = "continue", keys"#) && lost[1] < lost[0] / 5.0, "{out}");
+
+    for figure in [share, lost[0], lost[1]].map(|figure| figure.to_string()) {
+        assert_eq!(out.split(' ').filter(|word| *word == figure).count(), 1, "{figure}: {out}");
+    }
+}
+
+#[test]
+fn the_answer_is_about_the_accuracy_of_the_limit() {
+    let out = without_file("--limit 100/s,accuracy=gossip");
+    assert!(out.starts_with("api: if a key is flooded, a key exceeds the limit by "), "{out}");
+    assert!(out.contains(r#"That is with your accuracy = "gossip"."#) && out.contains(" in ms gossip "), "{out}");
+
+    let out = without_file("--limit 100/s --crash --strategy static");
+    assert!(out.contains("That is with the strategy static.") && !out.contains("on_partition"), "{out}");
+}
+
+#[test]
+fn the_table_has_the_figures_of_the_results_with_whole_tokens() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = without_file(&format!("--limit 100/s --strategy gossip --out {}", directory.path().display()));
+    let measures = outcome::read(&directory.path().join("results.json")).unwrap().remove(0).measures;
+
+    let overshoot = measures.limits[0].overshoot;
+    assert!(overshoot.fract() > 0.0, "{overshoot}");
+    assert_eq!(cells(&out, "gossip", 2), [measures.admitted.count as f64, overshoot.ceil()], "{out}");
 }
 
 #[test]
@@ -182,9 +222,10 @@ fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
     fs::write(&file, format!("[cluster]\nsecret_file = 'secret'\non_partition = 'continue'\n{limits}")).unwrap();
 
     let out = without_file(&format!("--config {} --partition", file.display()));
-    let overshoot = numbers_after(&out, "gets up to ");
-    assert!(out.contains(r#"With your accuracy = "bounded" and on_partition = "continue""#), "{out}");
-    assert!(overshoot.len() == 2 && overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");
+    let overshoot = ["bounded", r#"bounded with "share""#].map(|label| cells(&out, label, 3)[2]);
+    assert!(out.starts_with("web: if the network splits, ") && !out.contains("jobs"), "{out}");
+    assert!(out.contains(r#"with your accuracy = "bounded" and on_partition = "continue""#), "{out}");
+    assert!(overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");
 }
 
 #[test]
@@ -209,8 +250,9 @@ fn each_accuracy_inherits_the_default_on_partition_as_in_a_real_cluster() {
 #[test]
 fn the_users_in_a_fault_keep_a_small_burst_and_a_sliding_window() {
     for limit in ["2/s", "10/s:1", "10/s,algorithm=sliding-window"] {
-        let out = without_file(&format!("--limit {limit} --crash --strategy central"));
-        let asked = 20.0 * numbers_after(&out, "each ask for ")[0];
+        let out = without_file(&format!("--limit {limit} --crash --strategy central --all"));
+        let question = without_file(&format!("--limit {limit} --crash --strategy central"));
+        let asked = 20.0 * numbers_after(&question, "each ask for ")[0];
 
         let (_, advice) = out.split_once("their limit are denied ").unwrap();
         let (counts, _) = advice.split_once(" requests").unwrap();

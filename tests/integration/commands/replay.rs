@@ -246,8 +246,11 @@ async fn simulate_needs_no_file_and_prints_its_summary_first() {
     Folder::with(&[]).run("simulate --limit api=1M/month --strategy bounded").await.good();
     let printed = Folder::with(&[]).run("simulate --limit api=100/s --nodes 10").await.good();
     let (response, table) = printed.split_once("\n  strategy ").unwrap();
-    assert!(response.contains("10 nodes") && response.contains("strict never went over the limit"), "{printed}");
+    assert!(response.starts_with("api: if a key is flooded, no key exceeds the limit"), "{printed}");
+    assert!(response.contains("10 nodes"), "{printed}");
     assert!(table.lines().nth(1).unwrap().starts_with("  bounded "), "{printed}");
+    let strict = Vec::from_iter(table.lines().nth(2).unwrap().split_whitespace());
+    assert_eq!([strict[0], strict[2]], ["strict", "0"], "{printed}");
     assert!(printed.lines().all(|line| line.chars().count() <= 100), "{printed}");
 }
 

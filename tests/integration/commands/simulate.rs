@@ -13,6 +13,7 @@ async fn the_variables_of_a_node_complete_its_file_and_unsimulated_settings_are_
     let outcome = finish(simulate).await;
 
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    assert!(outcome.out.contains(r#"With your accuracy = "bounded" and on_partition = "continue""#), "{outcome:?}");
+    let words = Vec::from_iter(outcome.out.split_whitespace()).join(" ");
+    assert!(words.contains(r#"with your accuracy = "bounded" and on_partition = "continue""#), "{outcome:?}");
     assert!(outcome.err.contains("limit web is simulated without its dry run"), "{outcome:?}");
 }

@@ -1,7 +1,6 @@
 //! Reports about runs: a table for the terminal, JSON, CSV, a comparison with an earlier run, Markdown tables, and an
 //! HTML page.
 
-mod brief;
 mod compare;
 mod coverage;
 mod html;
@@ -18,7 +17,6 @@ use crate::names::MEASURES;
 use crate::run::RunResult;
 use crate::trace::csv_cell;
 
-pub use brief::brief;
 pub use compare::compare;
 pub use coverage::{Coverage, coverage, coverage_table};
 pub use html::{html, page_start};
@@ -90,7 +88,9 @@ fn aligned(layout: &[Align], rows: &[Vec<String>]) -> String {
     out
 }
 
-fn violations(results: &[RunResult]) -> String {
+/// The violations of all runs, each with the command that repeats it.
+#[must_use]
+pub fn violations(results: &[RunResult]) -> String {
     let mut out = String::new();
     for result in results {
         for violation in &result.violations {

@@ -17,6 +17,7 @@ use spillgate_core::time::Nanos;
 
 use super::rivals::{Rival, described, rivals};
 use super::value;
+use super::words::percent;
 use crate::run::RunResult;
 use crate::scenario::{Figure, Published, Scenario};
 use crate::strategy;
@@ -131,16 +132,6 @@ fn cell(runs: &[&RunResult]) -> String {
         let _ = write!(text, " / {}", percent(wrong));
     }
     text
-}
-
-/// Rounds a percentage to the digits that matter. A value above 0 never becomes "0".
-fn percent(value: f64) -> String {
-    match value {
-        v if v <= 0.0 => "0".to_owned(),
-        v if v < 0.05 => "<0.1".to_owned(),
-        v if v < 10.0 => format!("{v:.1}"),
-        v => format!("{v:.0}"),
-    }
 }
 
 fn rivals_of(outcomes: &[Outcome<'_>]) -> String {

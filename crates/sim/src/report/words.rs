@@ -7,7 +7,7 @@ use crate::run::RunResult;
 const LINE_CHARS_MAX: usize = 100;
 
 /// The overshoot, the utilisation and the wrong denials of a run, to follow the strategy's name.
-pub(super) fn outcome(result: &RunResult) -> String {
+fn outcome(result: &RunResult) -> String {
     let measures = &result.measures;
     let of = |name| value(measures, name);
     let over = if of("overshoot") > 0.0 {
@@ -51,7 +51,8 @@ pub(super) fn sentence(result: &RunResult) -> String {
 }
 
 /// Names the keys with the most denials. `None` if the run has no denials, or only one key.
-pub(super) fn most_denied(result: &RunResult) -> Option<String> {
+#[must_use]
+pub fn most_denied(result: &RunResult) -> Option<String> {
     let limits = &result.measures.limits;
     let mut keys: Vec<_> = limits.iter().flat_map(|limit| &limit.most_refused).collect();
     keys.sort_by_key(|key| std::cmp::Reverse(key.refused));
@@ -80,6 +81,17 @@ pub fn grouped(count: u64) -> String {
 pub fn part_of(part: u64, whole: u64, plural: &str) -> String {
     let percent = short(100.0 * part as f64 / whole.max(1) as f64);
     format!("{} of {} {plural} ({percent} %)", grouped(part), grouped(whole))
+}
+
+/// Rounds a percentage to the digits that matter. A value above 0 never becomes "0".
+#[must_use]
+pub fn percent(value: f64) -> String {
+    match value {
+        v if v <= 0.0 => "0".to_owned(),
+        v if v < 0.05 => "<0.1".to_owned(),
+        v if v < 10.0 => format!("{v:.1}"),
+        v => format!("{v:.0}"),
+    }
 }
 
 /// Breaks text into indented lines for a terminal.

@@ -1,0 +1,191 @@
+//! The summary of a scenario's runs: the answer in a sentence, and a narrow table.
+//!
+//! The answer is about one strategy, and has only percentages. The table has the counts of all runs.
+
+use spillgate_sim::report::words::{grouped, most_denied, percent, wrapped};
+use spillgate_sim::run::RunResult;
+
+use crate::cli::terminal_text::table;
+
+/// The strategies that come first, and that a summary without a scenario is limited to, with their labels.
+const USUAL: [(&str, &str); 5] = [
+    ("bounded", "bounded"),
+    ("strict", "strict"),
+    ("gossip", "gossip"),
+    ("central", "central (like Redis)"),
+    ("static", "static (limit / nodes)"),
+];
+/// Fewer tokens than this are an error of floating-point numbers.
+const ROUNDING_ERROR: f64 = 1e-6;
+
+pub(super) fn is_usual(strategy: &str) -> bool {
+    USUAL.iter().any(|(name, _)| *name == strategy)
+}
+
+/// A run in the table.
+pub(super) struct Row<'r> {
+    pub label: String,
+    pub run: &'r RunResult,
+}
+
+/// The rows of `runs`, with those of the strategy `first` on top.
+pub(super) fn rows<'r>(runs: impl IntoIterator<Item = &'r RunResult>, first: Option<&str>) -> Vec<Row<'r>> {
+    let place = |run: &RunResult| USUAL.iter().position(|(name, _)| *name == run.strategy);
+    let label = |run: &RunResult| place(run).map_or_else(|| run.strategy.clone(), |place| USUAL[place].1.to_owned());
+
+    let mut rows = Vec::from_iter(runs.into_iter().map(|run| Row { label: label(run), run }));
+    rows.sort_by_key(|Row { run, .. }| (Some(run.strategy.as_str()) != first, place(run).unwrap_or(USUAL.len())));
+    rows
+}
+
+/// The summary of a scenario from a file.
+pub(super) fn of_file(runs: &[RunResult]) -> String {
+    let rows = rows(runs, None);
+    let first = rows[0].run;
+
+    let mut text = wrapped("", &format!("{}: with {}, {}.", first.scenario, first.strategy, answer(&rows)));
+    text += &comparison(&rows);
+    if !has_seeds(&rows) {
+        text.extend(most_denied(first).map(|sentence| wrapped("  ", &sentence) + "\n"));
+    }
+    text
+}
+
+/// How the strategy of the first row has done, as a clause. Of several seeds, the worst one counts for each figure.
+pub(super) fn answer(rows: &[Row<'_>]) -> String {
+    let runs = Vec::from_iter(rows.iter().filter(|row| row.label == rows[0].label).map(|row| row.run));
+    let worst = |measure: &str, is_worse: fn(&f64, &f64) -> bool| {
+        let figures = runs.iter().map(|run| (value(run, measure), run.seed));
+        let worst = figures.reduce(|worst, next| if is_worse(&next.0, &worst.0) { next } else { worst });
+        let (figure, seed) = worst.unwrap_or_default();
+        (figure, if runs.len() > 1 { format!(" (seed {seed}, the worst)") } else { String::new() })
+    };
+
+    let overshoot = match worst("overshoot_percent", f64::gt) {
+        (0.0, _) => "no key exceeds the limit".to_owned(),
+        (over, seed) => format!("a key exceeds the limit by {} % of its capacity{seed}", percent(over)),
+    };
+    if !runs.iter().copied().any(has_keys_within_limit) {
+        let (used, seed) = worst("utilisation_percent", f64::lt);
+        return format!("{overshoot}, and the nodes allow {} % of what one central limiter would{seed}", percent(used));
+    }
+
+    match worst("wrong_refusals_percent", f64::gt) {
+        (0.0, _) => format!("keys within the limit are never denied, and {overshoot}"),
+        (lost, seed) => {
+            format!("keys within the limit lose {} % of their requests{seed}, and {overshoot}", percent(lost))
+        }
+    }
+}
+
+/// The scenario's question and the table, between empty lines.
+pub(super) fn comparison(rows: &[Row<'_>]) -> String {
+    let RunResult { question, measures, .. } = rows[0].run;
+    let mut caption = question.clone();
+    if !has_seeds(rows) {
+        let [central, offered] = [measures.central.count, measures.offered.count].map(grouped);
+        caption += &format!(" One central limiter would allow {central} of {offered} requests.");
+    }
+
+    let parts = [wrapped("  ", &caption), figures(rows)];
+    parts.iter().filter(|part| !part.is_empty()).fold("\n".to_owned(), |text, part| text + part + "\n")
+}
+
+/// The two lines of a heading, and the cell of a row.
+type Column = ([&'static str; 2], fn(&Row<'_>) -> String);
+
+fn figures(rows: &[Row<'_>]) -> String {
+    let mut columns: Vec<Column> = vec![(["", "strategy"], |row| row.label.clone())];
+    if has_seeds(rows) {
+        columns.push((["", "seed"], |row| row.run.seed.to_string()));
+    }
+    columns.push((["requests", "allowed"], |row| grouped(row.run.measures.admitted.count)));
+    if rows.iter().any(|row| has_keys_within_limit(row.run)) {
+        columns
+            .push((["denied although", "within the limit"], |row| grouped(row.run.measures.wrong_refusals.requests)));
+    }
+    columns.push((["most tokens", "over the limit"], |row| whole_tokens(value(row.run, "overshoot"))));
+    columns.push((["p99 wait", "in ms"], |row| format!("{:.1}", row.run.measures.waits.p99_ms)));
+
+    let header = Vec::from_iter(columns.iter().map(|([upper, _], _)| *upper));
+    let mut lines = vec![Vec::from_iter(columns.iter().map(|([_, lower], _)| (*lower).to_owned()))];
+    lines.extend(rows.iter().map(|row| Vec::from_iter(columns.iter().map(|(_, cell)| cell(row)))));
+    table(&header, lines).lines().flat_map(|line| ["  ", line, "\n"]).collect()
+}
+
+/// An overshoot, rounded up. A bucket refills steadily, so a token that is granted a moment too early is a fraction.
+fn whole_tokens(tokens: f64) -> String {
+    if tokens > 0.0 && tokens < 1.0 - ROUNDING_ERROR {
+        "less than 1".to_owned()
+    } else {
+        grouped((tokens - ROUNDING_ERROR).ceil() as u64)
+    }
+}
+
+fn has_seeds(rows: &[Row<'_>]) -> bool {
+    rows.iter().any(|row| row.run.seed != rows[0].run.seed)
+}
+
+fn has_keys_within_limit(run: &RunResult) -> bool {
+    run.measures.wrong_refusals.keys_within_limit > 0
+}
+
+fn value(run: &RunResult, measure: &str) -> f64 {
+    run.measures.value(measure).unwrap_or(f64::NAN)
+}
+
+#[cfg(test)]
+mod tests {
+    use spillgate_sim::measure::{LimitMeasures, Measures, WrongDenials};
+
+    use super::*;
+
+    /// A run under a capacity of 100, in which the keys within the limit send 1000 requests.
+    fn run(seed: u64, overshoot: f64, denied: u64) -> RunResult {
+        let limit = LimitMeasures { overshoot, overshoot_percent: overshoot, ..LimitMeasures::default() };
+        let wrong_refusals =
+            WrongDenials { requests: denied, requests_within_limit: 1000, keys: 1, keys_within_limit: 1 };
+        RunResult {
+            scenario: "mine".to_owned(),
+            question: String::new(),
+            strategy: "bounded".to_owned(),
+            seed,
+            hash: String::new(),
+            events: 0,
+            measures: Measures { limits: vec![limit], wrong_refusals, ..Measures::default() },
+            violations: Vec::new(),
+            checked: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn tokens_are_whole_and_no_overshoot_is_rounded_down() {
+        for (tokens, shown) in [
+            (0.0, "0"),
+            (0.001, "less than 1"),
+            (0.9, "less than 1"),
+            (0.999_999_999, "1"),
+            (1.000_000_001, "1"),
+            (5.06, "6"),
+            (12_345.0, "12,345"),
+        ] {
+            assert_eq!(whole_tokens(tokens), shown, "{tokens}");
+        }
+    }
+
+    #[test]
+    fn the_answer_does_not_hide_a_tiny_overshoot() {
+        let said = |overshoot| answer(&rows(&[run(1, overshoot, 0)], None));
+        assert_eq!(said(0.0), "keys within the limit are never denied, and no key exceeds the limit");
+        assert!(said(0.001).ends_with("a key exceeds the limit by <0.1 % of its capacity"), "{}", said(0.001));
+    }
+
+    #[test]
+    fn each_figure_of_the_answer_is_that_of_its_worst_seed() {
+        assert_eq!(
+            answer(&rows(&[run(1, 0.0, 0), run(2, 3.0, 5), run(3, 1.0, 70)], None)),
+            "keys within the limit lose 7.0 % of their requests (seed 3, the worst), and a key exceeds the limit by 3.0 % \
+             of its capacity (seed 2, the worst)"
+        );
+    }
+}
