@@ -59,6 +59,8 @@ async fn a_drain_and_a_rejected_configuration_are_reported() {
     daemon.check("k", 1).await;
     let mut watched = Watched::new(&daemon).await;
     watched.page_has("#verdict", "All is well").await;
+    let above_tiles = "document.querySelector('main').innerText.split('Nodes')[0].trim()";
+    assert_eq!(watched.1.evaluate(above_tiles).await, "All is well.");
     daemon.post("/v1/drain", json!({})).await.unwrap();
     let file = directory.path().join("a.toml");
     std::fs::write(&file, daemon.setup.config().replace("100/h", "100/sek")).unwrap();

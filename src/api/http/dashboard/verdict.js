@@ -75,10 +75,9 @@ export class Verdict {
     const checks = [...new Set(this.findings.map(({ check }) => check))];
     const things = findings.length === 1 ? '1 thing to do' : `${findings.length} things to do`;
     // this line is read out whenever it changes, so it has no times in it
-    const line = findings.length === 0 ? 'All is well: nothing to do.' : `${things}: ${checks.join(', ')}`;
+    const line = findings.length === 0 ? 'All is well.' : `${things}: ${checks.join(', ')}`;
     say(find('verdict', HTMLElement).firstElementChild, line);
     find('content', HTMLElement).classList.toggle('well', findings.length === 0);
-    say(find('fine', HTMLElement), `Found nothing: ${found.fine.filter((check) => !checks.includes(check)).join(', ')}.`);
     this.show();
   }
 
@@ -87,7 +86,6 @@ export class Verdict {
     button.hidden = findings.length <= FEW && findings.every(({ cause }) => cause.length <= CAUSE_LENGTH);
     button.setAttribute('aria-expanded', String(all));
     say(button, all ? 'Show less' : findings.length > FEW ? `Show all ${findings.length} findings` : 'Show the whole text');
-    find('fine', HTMLElement).hidden = findings.length > 0 && !all;
     const create = (/** @type {[number, Finding]} */ [, { check }]) => {
       const view = DETAILS[check];
       const link = view ? [' ', make('a', { href: `#${view}` }, `See the ${view}`)] : [];
