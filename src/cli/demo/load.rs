@@ -1,6 +1,8 @@
 //! Sends evenly spaced requests to each node over keep-alive connections. The rate doesn't depend on the responses.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -11,15 +13,17 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::Plan;
 use super::measure::{Measure, Sample};
 
-/// Connections to each node, and therefore the most requests that it handles at once.
-const CONNECTIONS: usize = 16;
+/// The most connections to all nodes together. Each node has its share of them.
+///
+/// When a node dies, the others hold the requests for its tokens, up to 900 ms. Each of those occupies a connection.
+const CONNECTIONS_MAX: f64 = 2048.0;
 /// How many requests may wait for a free connection. Further requests are dropped and counted.
 const WAITING_MAX: usize = 256;
 /// How often the requests that have become due are sent.
@@ -67,13 +71,18 @@ impl Load {
         let mut tasks = JoinSet::new();
         let mut targets = Vec::new();
         for (node, (address, share)) in nodes.iter().zip(shares(nodes.len())).enumerate() {
-            let rate = plan.offered_per_second() * share;
-            let (due, queue) = async_queue();
+            let (due, queue) = mpsc::unbounded_channel();
             let target = watch::Sender::new(Target { node, address: *address });
-            for _ in 0..CONNECTIONS {
-                tasks.spawn(send(target.subscribe(), start, queue.clone(), report.clone()));
-            }
-            tasks.spawn(schedule(rate, start, plan.run_for, due, report.clone()));
+            let lane = Lane {
+                rate: plan.offered_per_second() * share,
+                connections_max: (CONNECTIONS_MAX * share).ceil() as usize,
+                start,
+                target: target.subscribe(),
+                queue: Mutex::new(queue),
+                unanswered: AtomicUsize::new(0),
+                report: report.clone(),
+            };
+            tasks.spawn(schedule(Arc::new(lane), due, plan.run_for));
             targets.push(target);
         }
         Self { reports, targets, _tasks: tasks }
@@ -108,39 +117,51 @@ impl Load {
     }
 }
 
-/// The due requests of a node, which all its senders share.
-type Queue = std::sync::Arc<tokio::sync::Mutex<mpsc::Receiver<()>>>;
-
-fn async_queue() -> (mpsc::Sender<()>, Queue) {
-    let (due, queue) = mpsc::channel(WAITING_MAX);
-    (due, std::sync::Arc::new(tokio::sync::Mutex::new(queue)))
+/// The load for one node, which all its senders share.
+struct Lane {
+    /// Requests per second.
+    rate: f64,
+    connections_max: usize,
+    start: Instant,
+    target: watch::Receiver<Target>,
+    /// The due requests that no sender has taken yet.
+    queue: Mutex<mpsc::UnboundedReceiver<()>>,
+    /// The due requests that have no response yet.
+    unanswered: AtomicUsize,
+    report: mpsc::UnboundedSender<Report>,
 }
 
-/// Queues each request when it is due.
-async fn schedule(
-    rate: f64,
-    start: Instant,
-    run_for: Duration,
-    due: mpsc::Sender<()>,
-    report: mpsc::UnboundedSender<Report>,
-) {
+/// Queues each request when it is `due`, and adds a sender if all are busy.
+async fn schedule(lane: Arc<Lane>, due: mpsc::UnboundedSender<()>, run_for: Duration) {
     let mut steps = interval(STEP);
     steps.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
+    let mut senders = JoinSet::new();
     let mut sent = 0u64;
-    loop {
+    let mut passed = Duration::ZERO;
+    while passed < run_for {
         steps.tick().await;
-        let passed = start.elapsed().min(run_for);
-        let wanted = (passed.as_secs_f64() * rate) as u64;
+        passed = lane.start.elapsed().min(run_for);
+
+        let wanted = (passed.as_secs_f64() * lane.rate) as u64;
         for _ in sent..wanted {
-            if due.try_send(()).is_err() && report.send(Report::Unsent).is_err() {
+            if lane.unanswered.load(Relaxed) < lane.connections_max + WAITING_MAX {
+                lane.unanswered.fetch_add(1, Relaxed);
+                // the lane keeps the queue open
+                let _ = due.send(());
+            } else if lane.report.send(Report::Unsent).is_err() {
                 return;
             }
         }
         sent = wanted;
-        if passed == run_for {
-            return;
+
+        while senders.len() < lane.unanswered.load(Relaxed).min(lane.connections_max) {
+            senders.spawn(send(Arc::clone(&lane)));
         }
     }
+
+    drop(due);
+    senders.join_all().await;
 }
 
 #[derive(Deserialize)]
@@ -149,22 +170,39 @@ struct Allowed {
 }
 
 /// Sends requests, one at a time, until the queue ends.
-async fn send(target: watch::Receiver<Target>, start: Instant, queue: Queue, report: mpsc::UnboundedSender<Report>) {
-    let run = async {
-        let mut connection = Connection::open(&target).await?;
-        while let Some(()) = { queue.lock().await.recv().await } {
-            let sent = start.elapsed();
-            let allowed = connection.check(&target).await?;
-            let sample = Sample { node: connection.target.node, sent, answered: start.elapsed(), allowed };
-            if report.send(Report::Answered(sample)).is_err() {
-                break;
-            }
+async fn send(lane: Arc<Lane>) {
+    let mut connection = None;
+    while let Some(()) = { lane.queue.lock().await.recv().await } {
+        let sent = lane.start.elapsed();
+        let report = match check(&mut connection, &lane.target).await {
+            Ok((node, allowed)) => Report::Answered(Sample { node, sent, answered: lane.start.elapsed(), allowed }),
+            Err(error) => Report::Failed(error),
+        };
+
+        lane.unanswered.fetch_sub(1, Relaxed);
+        if lane.report.send(report).is_err() {
+            return;
         }
-        anyhow::Ok(())
-    };
-    if let Err(error) = run.await {
-        // fails only after the demonstration has ended
-        let _ = report.send(Report::Failed(error));
+    }
+}
+
+/// Sends a check to the `current` target, over the `kept` connection if that leads there. Returns the node that has
+/// responded, and whether the check is allowed.
+async fn check(kept: &mut Option<Connection>, current: &watch::Receiver<Target>) -> anyhow::Result<(usize, bool)> {
+    loop {
+        let target = *current.borrow();
+        let attempt = async {
+            let connection = match kept.take().filter(|connection| connection.target == target) {
+                Some(connection) => connection,
+                None => Connection::open(target).await?,
+            };
+            ask(&mut kept.insert(connection).sender, target.address).await
+        };
+
+        let result = attempt.await;
+        if result.is_ok() || target == *current.borrow() {
+            return result.map(|allowed| (target.node, allowed));
+        }
     }
 }
 
@@ -174,8 +212,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(current: &watch::Receiver<Target>) -> anyhow::Result<Self> {
-        let target = *current.borrow();
+    async fn open(target: Target) -> anyhow::Result<Self> {
         let address = target.address;
         let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
@@ -184,20 +221,6 @@ impl Connection {
         // ends when the sender is dropped
         tokio::spawn(connection);
         Ok(Self { target, sender })
-    }
-
-    /// Sends a check to the `current` target, and returns whether it is allowed.
-    async fn check(&mut self, current: &watch::Receiver<Target>) -> anyhow::Result<bool> {
-        loop {
-            if self.target != *current.borrow() {
-                *self = Self::open(current).await?;
-            }
-
-            let result = ask(&mut self.sender, self.target.address).await;
-            if result.is_ok() || self.target == *current.borrow() {
-                return result;
-            }
-        }
     }
 }
 
@@ -214,4 +237,59 @@ async fn ask(sender: &mut SendRequest<Full<Bytes>>, address: SocketAddr) -> anyh
     let decision: Allowed = serde_json::from_slice(&body)
         .with_context(|| format!("{address} answered {status}: {}", String::from_utf8_lossy(&body)))?;
     Ok(decision.allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Response;
+    use hyper::server::conn::http1::Builder;
+    use hyper::service::service_fn;
+    use spillgate_core::limit::OnPartition;
+    use spillgate_harness::daemon::DEADLINE;
+    use tokio::net::TcpListener;
+    use tokio::sync::Barrier;
+
+    use super::*;
+
+    /// A node that holds all its responses until it has that many `requests`.
+    async fn hold(listener: TcpListener, requests: usize) {
+        let all = Arc::new(Barrier::new(requests));
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            let all = Arc::clone(&all);
+            let respond = move |_| {
+                let all = Arc::clone(&all);
+                async move {
+                    all.wait().await;
+                    anyhow::Ok(Response::new(Full::new(Bytes::from_static(br#"{"allowed":true}"#))))
+                }
+            };
+            tokio::spawn(Builder::new().serve_connection(TokioIo::new(stream), service_fn(respond)));
+        }
+    }
+
+    #[tokio::test]
+    async fn requests_that_a_node_holds_do_not_keep_later_ones_from_being_sent() {
+        const REQUESTS: usize = 2 * WAITING_MAX;
+        crate::api::raise_file_limit().unwrap();
+        let listener = crate::api::bind_tcp("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(hold(listener, REQUESTS));
+
+        let plan = Plan {
+            nodes: 1,
+            rate: format!("{REQUESTS}/s").parse().unwrap(),
+            burst: 1,
+            accuracy: "bounded",
+            on_partition: OnPartition::Share,
+            load: 1.0,
+            run_for: Duration::from_secs(1),
+            crash: false,
+            stay: false,
+        };
+        let mut measure = Measure::new(plan.rate, plan.burst, plan.nodes);
+        Load::start(&plan, &[address]).collect(Instant::now() + DEADLINE, &mut measure).await.unwrap();
+
+        assert_eq!((measure.samples().len(), measure.unsent()), (REQUESTS, 0));
+    }
 }

@@ -17,6 +17,7 @@ use spillgate_core::rate::Rate;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
+use crate::api::raise_file_limit;
 use crash::Crash;
 use load::Load;
 use measure::Measure;
@@ -65,6 +66,9 @@ impl Plan {
 /// # Errors
 /// A daemon could not start or exited by itself. The error contains the last line of its log.
 pub async fn run(plan: &Plan) -> anyhow::Result<()> {
+    // the load may need more connections than a shell's usual limit; a connection that fails is reported
+    let _ = raise_file_limit();
+
     let mut end = Interrupt::listen()?;
     let (mut nodes, mut ended) = tokio::select! {
         nodes = Nodes::start(plan) => nodes?,
@@ -146,13 +150,8 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
     if measure.unsent() > 0 {
         writeln!(
             out,
-            "\n{} requests could not be sent in time: {}",
-            measure.unsent(),
-            if plan.crash {
-                "earlier ones waited for the dead node, or this machine is too busy"
-            } else {
-                "this machine is too busy for the load"
-            }
+            "\n{} requests could not be sent in time: the load is too high for this machine",
+            measure.unsent()
         )?;
     }
 
