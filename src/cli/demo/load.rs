@@ -19,11 +19,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::Plan;
 use super::measure::{Measure, Sample};
+use crate::api::raise_file_limit;
 
 /// The most connections to all nodes together. Each node has its share of them.
 ///
 /// When a node dies, the others hold the requests for its tokens, up to 900 ms. Each of those occupies a connection.
-const CONNECTIONS_MAX: f64 = 2048.0;
+const CONNECTIONS_MAX: u64 = 2048;
+/// The connections take at most one in this many of the files that a process may open. The nodes have the same limit,
+/// and keep up to half of it for themselves.
+const FILES_PER_CONNECTION: u64 = 4;
 /// How many requests may wait for a free connection. Further requests are dropped and counted.
 const WAITING_MAX: usize = 256;
 /// How often the requests that have become due are sent.
@@ -67,6 +71,10 @@ impl Load {
     #[must_use]
     pub fn start(plan: &Plan, nodes: &[SocketAddr]) -> Self {
         let (report, reports) = mpsc::unbounded_channel();
+        // without a known limit, take the smallest that is usual
+        let files = raise_file_limit().unwrap_or(256);
+        let connections_max = CONNECTIONS_MAX.min(files / FILES_PER_CONNECTION);
+
         let start = Instant::now();
         let mut tasks = JoinSet::new();
         let mut targets = Vec::new();
@@ -75,7 +83,7 @@ impl Load {
             let target = watch::Sender::new(Target { node, address: *address });
             let lane = Lane {
                 rate: plan.offered_per_second() * share,
-                connections_max: (CONNECTIONS_MAX * share).ceil() as usize,
+                connections_max: (connections_max as f64 * share).ceil() as usize,
                 start,
                 target: target.subscribe(),
                 queue: Mutex::new(queue),
@@ -271,7 +279,6 @@ mod tests {
     #[tokio::test]
     async fn requests_that_a_node_holds_do_not_keep_later_ones_from_being_sent() {
         const REQUESTS: usize = 2 * WAITING_MAX;
-        crate::api::raise_file_limit().unwrap();
         let listener = crate::api::bind_tcp("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(hold(listener, REQUESTS));

@@ -17,7 +17,6 @@ use spillgate_core::rate::Rate;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::raise_file_limit;
 use crash::Crash;
 use load::Load;
 use measure::Measure;
@@ -66,9 +65,6 @@ impl Plan {
 /// # Errors
 /// A daemon could not start or exited by itself. The error contains the last line of its log.
 pub async fn run(plan: &Plan) -> anyhow::Result<()> {
-    // the load may need more connections than a shell's usual limit; a connection that fails is reported
-    let _ = raise_file_limit();
-
     let mut end = Interrupt::listen()?;
     let (mut nodes, mut ended) = tokio::select! {
         nodes = Nodes::start(plan) => nodes?,

@@ -1,10 +1,11 @@
 //! Tests `spillgate demo` as a process: its result, and that all processes of it end.
 
 use rustix::process::Signal;
-use spillgate_harness::command::{Outcome, run};
-use spillgate_harness::daemon::until;
+use spillgate_harness::command::{Outcome, finish, run};
+use spillgate_harness::daemon::{program, until};
 use spillgate_harness::demo::Running;
 use spillgate_harness::processes::runs;
+use tokio::process::Command;
 
 /// The figures in the last line.
 #[derive(Debug)]
@@ -108,6 +109,15 @@ async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its
     assert_eq!(after.iter().filter(|pid| !before.contains(pid)).count(), 1);
     assert_eq!(running.end(Signal::INT).await, Some(0));
     until("its daemons have ended", async || !after.iter().any(|pid| runs(*pid))).await;
+}
+
+#[tokio::test]
+async fn a_crash_runs_to_its_end_under_a_low_limit_of_open_files() {
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -n 256 && exec "$0" demo --crash --for 6s"#]).arg(program());
+
+    let verdict = Verdict::of(&finish(limited).await);
+    assert!(verdict.admitted > 0, "{verdict:?}");
 }
 
 #[tokio::test]
