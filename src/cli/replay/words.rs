@@ -1,10 +1,10 @@
 //! The answers of a replay in sentences and tables. The terminal and the HTML report show the same ones.
 
-use spillgate_sim::report::words::{grouped, part_of, short, wrapped};
+use spillgate_sim::report::words::{grouped, part_of, wrapped};
 
 use super::results::{AccuracyResults, KeyResults, LimitResults, Results};
 use crate::cli::log::Sources;
-use crate::cli::terminal_text::{escaped, format_millis, printable, table};
+use crate::cli::terminal_text::{escaped, format_millis, printable, table, whole_tokens};
 
 /// A question about a limit, and its answer.
 pub(super) struct Answer {
@@ -29,11 +29,12 @@ pub(super) fn sources(fields: &Sources) -> String {
     if fields.duration.is_some() {
         time += &format!(" minus {}", name(&fields.duration));
     }
-    format!(
-        "The client is read from {}, the time from {time}, and the cost from {}.",
-        name(&fields.client),
-        name(&fields.cost)
-    )
+
+    let client = name(&fields.client);
+    if fields.cost.is_none() {
+        return format!("The client is read from {client}, and the time from {time}.");
+    }
+    format!("The client is read from {client}, the time from {time}, and the cost from {}.", name(&fields.cost))
 }
 
 pub(super) fn heading(limit: &LimitResults) -> String {
@@ -140,9 +141,12 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
             )
         }
         seconds if limit.denied > 0 => {
-            format!("only the {seconds} s with the most denials, from {}, with full limits at first", cluster.from)
+            format!(
+                "only the {seconds} s with the most denials, from {}. Each key begins with all its tokens",
+                cluster.from
+            )
         }
-        seconds => format!("only the busiest {seconds} s from {}, with full limits at first", cluster.from),
+        seconds => format!("only the busiest {seconds} s from {}. Each key begins with all its tokens", cluster.from),
     };
 
     let without_bans = if limit.rule.spec().ban.is_some() { " Bans are left out." } else { "" };
@@ -176,7 +180,8 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
 
 fn accuracy_row(run: &AccuracyResults, limit: &LimitResults) -> Vec<String> {
     let mark = if run.accuracy == limit.rule.spec().accuracy.as_str() { " (yours)" } else { "" };
-    let counts = [run.accuracy.clone() + mark, grouped(run.denied), short(run.overshoot), grouped(run.wrong_refusals)];
+    let counts =
+        [run.accuracy.clone() + mark, grouped(run.denied), whole_tokens(run.overshoot), grouped(run.wrong_refusals)];
     counts.into_iter().chain([run.wait_median_ms, run.wait_p99_ms, run.wait_max_ms].map(format_millis)).collect()
 }
 

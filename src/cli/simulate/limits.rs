@@ -158,7 +158,8 @@ impl Trial {
         let row = Row { label: format!("{} with {:?}", run.strategy, other.1.as_str()), run: &run };
         let change =
             if other.0 == accuracy { format!("on_partition = {:?}", other.1.as_str()) } else { described(other) };
-        text += &wrapped("", &format!("With {change}, {}.", summary::answer(std::slice::from_ref(&row))));
+        let seed = if summary::has_seeds(&rows) { format!(" and only seed {}", first.seed) } else { String::new() };
+        text += &wrapped("", &format!("With {change}{seed}, {}.", summary::answer(std::slice::from_ref(&row))));
 
         // under gossip, the opposite choice may be a row already
         if other.1 != on_partition {

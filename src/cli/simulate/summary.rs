@@ -5,7 +5,7 @@
 use spillgate_sim::report::words::{grouped, most_denied, percent, wrapped};
 use spillgate_sim::run::RunResult;
 
-use crate::cli::terminal_text::table;
+use crate::cli::terminal_text::{table, whole_tokens};
 
 /// The strategies that come first, and that a summary without a scenario is limited to, with their labels.
 const USUAL: [(&str, &str); 5] = [
@@ -15,8 +15,6 @@ const USUAL: [(&str, &str); 5] = [
     ("central", "central (like Redis)"),
     ("static", "static (limit / nodes)"),
 ];
-/// Fewer tokens than this are an error of floating-point numbers.
-const ROUNDING_ERROR: f64 = 1e-6;
 
 pub(super) fn is_usual(strategy: &str) -> bool {
     USUAL.iter().any(|(name, _)| *name == strategy)
@@ -113,16 +111,7 @@ fn figures(rows: &[Row<'_>]) -> String {
     table(&header, lines).lines().flat_map(|line| ["  ", line, "\n"]).collect()
 }
 
-/// An overshoot, rounded up. A bucket refills steadily, so a token that is granted a moment too early is a fraction.
-fn whole_tokens(tokens: f64) -> String {
-    if tokens > 0.0 && tokens < 1.0 - ROUNDING_ERROR {
-        "less than 1".to_owned()
-    } else {
-        grouped((tokens - ROUNDING_ERROR).ceil() as u64)
-    }
-}
-
-fn has_seeds(rows: &[Row<'_>]) -> bool {
+pub(super) fn has_seeds(rows: &[Row<'_>]) -> bool {
     rows.iter().any(|row| row.run.seed != rows[0].run.seed)
 }
 
@@ -155,21 +144,6 @@ mod tests {
             measures: Measures { limits: vec![limit], wrong_refusals, ..Measures::default() },
             violations: Vec::new(),
             checked: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn tokens_are_whole_and_no_overshoot_is_rounded_down() {
-        for (tokens, shown) in [
-            (0.0, "0"),
-            (0.001, "less than 1"),
-            (0.9, "less than 1"),
-            (0.999_999_999, "1"),
-            (1.000_000_001, "1"),
-            (5.06, "6"),
-            (12_345.0, "12,345"),
-        ] {
-            assert_eq!(whole_tokens(tokens), shown, "{tokens}");
         }
     }
 

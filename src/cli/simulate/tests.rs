@@ -203,6 +203,12 @@ fn the_answer_is_about_the_accuracy_of_the_limit() {
 }
 
 #[test]
+fn the_other_choice_in_a_fault_names_its_only_seed() {
+    let out = without_file("--limit 5/s --crash --strategy bounded --seeds 2");
+    assert!(out.contains(r#"With on_partition = "continue" and only seed 1, "#), "{out}");
+}
+
+#[test]
 fn the_table_has_the_figures_of_the_results_with_whole_tokens() {
     let directory = tempfile::tempdir().unwrap();
     let out = without_file(&format!("--limit 100/s --strategy gossip --out {}", directory.path().display()));
@@ -210,7 +216,7 @@ fn the_table_has_the_figures_of_the_results_with_whole_tokens() {
 
     let overshoot = measures.limits[0].overshoot;
     assert!(overshoot.fract() > 0.0, "{overshoot}");
-    assert_eq!(cells(&out, "gossip", 2), [measures.admitted.count as f64, overshoot.ceil()], "{out}");
+    assert_eq!(cells(&out, "gossip", 2), [measures.admitted.count as f64, overshoot.round()], "{out}");
 }
 
 #[test]
