@@ -17,10 +17,12 @@ async fn provoke_ban(node: &Daemon) -> Value {
     ban_of(node).await
 }
 
-/// Stops the node, and starts that `program` on its data directory.
+/// Stops the node, and starts that `program` on its data directory. Returns when it is ready.
 async fn replace(mut node: Daemon, program: std::path::PathBuf) -> Daemon {
     node.stop().await;
-    Daemon::start(&node.directory, Setup { program, seeds: Vec::new(), ..node.setup.clone() }).await
+    let node = Daemon::start(&node.directory, Setup { program, seeds: Vec::new(), ..node.setup.clone() }).await;
+    until("the node is ready", async || node.ready().await).await;
+    node
 }
 
 #[tokio::test]
