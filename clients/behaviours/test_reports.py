@@ -1,4 +1,4 @@
-"""The gateways that report statuses: among a site's own settings, in a flood, and with the files and nodes of 0.7.0."""
+"""The gateways that report statuses: among a site's own settings, in a flood, and with older files and nodes."""
 
 import http.server
 import subprocess
@@ -102,6 +102,8 @@ class Gateway:
         with node(app, rules("path = '/session'"), program=OLD_NODE):
             self.assertTrue(all(is_error_page(log_in(app, "eve")) for _ in range(BURST)))
             self.assertTrue(is_denied(log_in(app, "eve")))
+        with node(app, program=OLD_NODE):
+            self.assertEqual(guess([app], "eve"), "denied after the fifth")
 
     def test_the_old_files_work_with_a_new_node(self):
         app = self.start(files=self.old_configuration() | {name: old_file(name) for name in self.scripts})

@@ -44,3 +44,19 @@ pub fn take_ban_growth(fields: &mut Map<String, Value>) -> Option<String> {
     ban.retain(|field, _| field != "forget");
     Some(whole)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_growing_ban_leaves_only_its_first_time_for_version_0_7_0() {
+        let ban = json!({"after": 1, "for": ["2s", "4s"], "forget": "1d"});
+        let mut limit = json!({"rate": "2/s", "ban": ban});
+
+        assert_eq!(take_ban_growth(limit.as_object_mut().unwrap()), Some(ban.to_string()));
+        assert_eq!(limit, json!({"rate": "2/s", "ban": {"after": 1, "for": "2s"}}));
+    }
+}

@@ -26,7 +26,7 @@ async fn replace(mut node: Daemon, program: std::path::PathBuf) -> Daemon {
 }
 
 #[tokio::test]
-async fn an_old_node_obeys_each_ban_and_keeps_the_steps_through_a_rollback() {
+async fn both_versions_obey_each_ban_and_continue_the_steps_through_a_rollback() {
     let mut nodes = old_and_new("").await;
     nodes[1].stop().await;
     let setup = Setup { node: keeping(&nodes[1].directory, "b").node, ..nodes[1].setup.clone() };
@@ -34,17 +34,19 @@ async fn an_old_node_obeys_each_ban_and_keeps_the_steps_through_a_rollback() {
     meet(&nodes).await;
     let Ok([mut old, new]) = <[Daemon; 2]>::try_from(nodes) else { unreachable!() };
 
-    let ban = json!({"after": 1, "for": ["2s", "4s", "1h"], "forget": "1d"});
+    let ban = json!({"after": 1, "for": ["2s", "3s", "4s", "5s", "1h"], "forget": "1d"});
     change(&new, "PUT", "/v1/limits/api", json!({"rate": "2/s", "ban": ban})).await;
-    let first_only = json!({"after": 1, "for": "2s"});
-    until("the old node has the limit", async || old.get("/v1/limits").await["limits"][0]["ban"] == first_only).await;
+    let shown = json!({"after": 1, "for": "2s", "then": ["3s", "4s", "5s", "1h"], "forget": "1d"});
+    until("the old node has the limit", async || old.get("/v1/limits").await["limits"][0]["ban"] == shown).await;
 
-    for step in [1, 2] {
-        let ban = provoke_ban(&new).await;
+    for (step, banning, other) in [(1, &new, &old), (2, &old, &new), (3, &new, &old)] {
+        let ban = provoke_ban(banning).await;
         assert_eq!(ban["step"], step);
-        until("the old node has the ban", async || ban_of(&old).await["until"] == ban["until"]).await;
-        assert_eq!(old.check("k", 0).await["reason"], "banned");
-        until("the ban has ended", async || ban_of(&new).await.is_null()).await;
+
+        let is_same = |theirs: Value| theirs["until"] == ban["until"] && theirs["step"] == step;
+        until("the other node has the ban", async || is_same(ban_of(other).await)).await;
+        assert_eq!(other.check("k", 0).await["reason"], "banned");
+        until("the ban has ended", async || ban_of(&new).await.is_null() && ban_of(&old).await.is_null()).await;
     }
 
     old.stop().await;
@@ -53,5 +55,8 @@ async fn an_old_node_obeys_each_ban_and_keeps_the_steps_through_a_rollback() {
     assert_eq!(rolled_back.get("/v1/cluster").await["health"]["files_set_aside"], json!([]));
     until("that ban has ended", async || ban_of(&rolled_back).await.is_null()).await;
 
-    assert_eq!(provoke_ban(&replace(rolled_back, program().into()).await).await["step"], 3);
+    assert_eq!(provoke_ban(&rolled_back).await["step"], 4);
+    until("the fourth ban has ended", async || ban_of(&rolled_back).await.is_null()).await;
+
+    assert_eq!(provoke_ban(&replace(rolled_back, program().into()).await).await["step"], 5);
 }

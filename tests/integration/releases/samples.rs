@@ -25,7 +25,7 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 8] = [
+const SAMPLES: [Sample; 9] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
@@ -34,6 +34,7 @@ const SAMPLES: [Sample; 8] = [
     Sample { folder: "0.5.0", time: "2026-12-31T21:27:00Z", holds: in_0_5_0 },
     Sample { folder: "0.6.0", time: "2027-01-02T05:33:00Z", holds: in_0_6_0 },
     Sample { folder: "0.7.0", time: "2027-01-03T12:59:00Z", holds: in_0_7_0 },
+    Sample { folder: "0.8.0", time: "2027-01-04T13:12:00Z", holds: in_0_8_0 },
 ];
 
 /// Only a snapshot.
@@ -71,32 +72,44 @@ fn in_0_4_0(bob: i64) -> Vec<Fact> {
 
 /// `spillgate.usage` has a reset, and `spillgate.keys` has settings that two `PATCH` requests have made.
 fn in_0_5_0(bob: i64) -> Vec<Fact> {
-    with_reset("2026-12-31T21:22:00Z", &[ban("2036-12-28T21:20")], bob)
+    with_reset("2026-12-31T21:22:00Z", &[ban("2036-12-28T21:20")], bob, &[])
 }
 
 /// `spillgate.keys` has a limit that is off, and the ban of a network.
 fn in_0_6_0(bob: i64) -> Vec<Fact> {
-    with_switch("2027-01-02T05:28:00Z", "2036-12-30T05:26", "2036-12-30T05:28", bob)
+    with_switch("2027-01-02T05:28:00Z", &[ban("2036-12-30T05:26"), network_ban("2036-12-30T05:28")], bob, &[])
 }
 
 /// The files have the formats of 0.6.0.
 fn in_0_7_0(bob: i64) -> Vec<Fact> {
-    with_switch("2027-01-03T12:54:00Z", "2036-12-31T12:52", "2036-12-31T12:54", bob)
+    with_switch("2027-01-03T12:54:00Z", &[ban("2036-12-31T12:52"), network_ban("2036-12-31T12:54")], bob, &[])
 }
 
-fn with_switch(turn: &str, key_banned_until: &str, network_banned_until: &str, bob: i64) -> Vec<Fact> {
-    let network = json!({"limit": "bucket", "key": "203.0.113.0/24", "until": format!("{network_banned_until}...")});
+/// `spillgate.keys` has a ban's step, and the mark of an import.
+fn in_0_8_0(bob: i64) -> Vec<Fact> {
+    let turn = "2027-01-04T13:07:00Z";
+    let trudy =
+        json!({"limit": "guesses", "key": "trudy", "until": "2035-03-23T13:07...", "automatic": true, "step": 1});
+    let bans = [ban("2037-01-01T13:05"), network_ban("2037-01-01T13:07"), trudy];
+    let grace = json!({"key": "grace", "starts_at": turn, "used": 9, "final": false});
 
-    let mut facts = with_reset(turn, &[ban(key_banned_until), network], bob);
+    let mut facts = with_switch(turn, &bans, bob, &[grace]);
+    facts.push(Fact::peek("guesses", "trudy", json!({"allowed": false, "reason": "banned"})));
+    facts.push(Fact::used("billed", "grace", 9, 1000));
+    facts
+}
+
+fn with_switch(turn: &str, bans: &[Value], bob: i64, more_rows: &[Value]) -> Vec<Fact> {
+    let mut facts = with_reset(turn, bans, bob, more_rows);
     facts.push(Fact::get("/v1/limits", json!({"off": [{"limit": "counter"}]})));
     facts
 }
 
-fn with_reset(turn: &str, bans: &[Value], bob: i64) -> Vec<Fact> {
+fn with_reset(turn: &str, bans: &[Value], bob: i64, more_rows: &[Value]) -> Vec<Fact> {
     let erin = json!({"key": "erin", "starts_at": turn, "used": 9, "final": false});
     let frank = json!({"key": "frank", "plan": "gold", "timezone": "Asia/Tokyo"});
 
-    let mut facts = with_rows(turn, bans, bob, &[erin], &[frank]);
+    let mut facts = with_rows(turn, bans, bob, &[&[erin], more_rows].concat(), &[frank]);
     facts.extend([Fact::used("billed", "erin", 9, 1000), Fact::used("calendar", "frank", 0, 5000)]);
     facts
 }
@@ -139,6 +152,10 @@ fn debt_and_live_limit(mut live: Value, bob: i64) -> Vec<Fact> {
 
 fn ban(until: &str) -> Value {
     json!({"limit": "calendar", "key": "mallory", "until": format!("{until}...")})
+}
+
+fn network_ban(until: &str) -> Value {
+    json!({"limit": "bucket", "key": "203.0.113.0/24", "until": format!("{until}...")})
 }
 
 fn plan_lease_and_bans(keys: &[Value], bans: &[Value], bob: i64) -> Vec<Fact> {
