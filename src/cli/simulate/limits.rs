@@ -139,7 +139,7 @@ impl Trial {
         let is_own = first.strategy == accuracy.as_str();
 
         let name = self.rule.limit();
-        let answer = summary::answer(&rows);
+        let answer = Self::answer(&rows);
         let situation = match self.fault {
             None => "if a key is flooded",
             Some(Fault::Crash) => "if a node dies",
@@ -150,7 +150,7 @@ impl Trial {
             (true, None) => format!("your accuracy = {:?}", accuracy.as_str()),
             (true, Some(_)) => format!("your {}", described((accuracy, on_partition))),
         };
-        let mut text = wrapped("", &format!("{name}: {situation}, {answer}. That is with {settings}."));
+        let mut text = wrapped("", &format!("{name}: {situation}, {answer} That is with {settings}."));
         let Some(fault) = self.fault.filter(|_| is_own) else { return Ok(text + &summary::comparison(&rows)) };
 
         let other = self.opposite();
@@ -159,13 +159,18 @@ impl Trial {
         let change =
             if other.0 == accuracy { format!("on_partition = {:?}", other.1.as_str()) } else { described(other) };
         let seed = if summary::has_seeds(&rows) { format!(" and only seed {}", first.seed) } else { String::new() };
-        text += &wrapped("", &format!("With {change}{seed}, {}.", summary::answer(std::slice::from_ref(&row))));
+        text += &wrapped("", &format!("With {change}{seed}, {}", Self::answer(std::slice::from_ref(&row))));
 
         // under gossip, the opposite choice may be a row already
         if other.1 != on_partition {
             rows.insert(rows.partition_point(|row| row.run.strategy == first.strategy), row);
         }
         Ok(text + &summary::comparison(&rows) + &self.warnings(fault) + "\n")
+    }
+
+    /// Ends a sentence with the answer. A crash adds the worst key, because the average hides the dead node's own users.
+    fn answer(rows: &[Row<'_>]) -> String {
+        format!("{}. {}", summary::answer(rows), summary::worst_key(rows))
     }
 
     /// What follows the table of `--all`: the fault's cost under both choices. Empty without a fault.
@@ -177,13 +182,17 @@ impl Trial {
         for (start, settings) in [("With your", self.settings()), ("With", self.opposite())] {
             let measures = self.run(settings, seed)?.measures;
             let wrong = measures.wrong_refusals;
-            let sentence = format!(
+            let mut sentence = format!(
                 "{start} {}, users who keep their limit are denied {}. In this run, a key gets up to {} tokens beyond \
                  its limit.",
                 described(settings),
                 part_of(wrong.requests, wrong.requests_within_limit, "requests"),
                 short(measures.limits[0].overshoot)
             );
+            if wrong.worst_key_refused > 0 {
+                let lost = part_of(wrong.worst_key_refused, wrong.worst_key_requests, "requests");
+                sentence += &format!(" After the crash, the worst-hit key within the limit loses {lost}.");
+            }
             text += &wrapped("  ", &sentence);
         }
         Ok(text + &self.warnings(fault) + "\n")

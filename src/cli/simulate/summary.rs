@@ -51,13 +51,8 @@ pub(super) fn of_file(runs: &[RunResult]) -> String {
 
 /// How the strategy of the first row has done, as a clause. Of several seeds, the worst one counts for each figure.
 pub(super) fn answer(rows: &[Row<'_>]) -> String {
-    let runs = Vec::from_iter(rows.iter().filter(|row| row.label == rows[0].label).map(|row| row.run));
-    let worst = |measure: &str, is_worse: fn(&f64, &f64) -> bool| {
-        let figures = runs.iter().map(|run| (value(run, measure), run.seed));
-        let worst = figures.reduce(|worst, next| if is_worse(&next.0, &worst.0) { next } else { worst });
-        let (figure, seed) = worst.unwrap_or_default();
-        (figure, if runs.len() > 1 { format!(" (seed {seed}, the worst)") } else { String::new() })
-    };
+    let runs = runs_of_first(rows);
+    let worst = |measure: &str, is_worse: fn(&f64, &f64) -> bool| worst_of(&runs, |run| value(run, measure), is_worse);
 
     let overshoot = match worst("overshoot_percent", f64::gt) {
         (0.0, _) => "no key exceeds the limit".to_owned(),
@@ -74,6 +69,31 @@ pub(super) fn answer(rows: &[Row<'_>]) -> String {
             format!("keys within the limit lose {} % of their requests{seed}, and {overshoot}", percent(lost))
         }
     }
+}
+
+/// A sentence to follow the [`answer`], about the key within the limit that loses most after a crash. Empty if none is denied.
+pub(super) fn worst_key(rows: &[Row<'_>]) -> String {
+    match worst_of(&runs_of_first(rows), |run| run.measures.wrong_refusals.worst_key_percent(), f64::gt) {
+        (0.0, _) => String::new(),
+        (lost, seed) => format!("After the crash, the worst-hit key within the limit loses {} %{seed}.", percent(lost)),
+    }
+}
+
+/// The runs of the first row's strategy, one for each seed.
+fn runs_of_first<'r>(rows: &[Row<'r>]) -> Vec<&'r RunResult> {
+    rows.iter().filter(|row| row.label == rows[0].label).map(|row| row.run).collect()
+}
+
+/// The worst `figure` of `runs`, and words that name its seed if there are several.
+fn worst_of(
+    runs: &[&RunResult],
+    figure: impl Fn(&RunResult) -> f64,
+    is_worse: fn(&f64, &f64) -> bool,
+) -> (f64, String) {
+    let figures = runs.iter().map(|run| (figure(run), run.seed));
+    let worst = figures.reduce(|worst, next| if is_worse(&next.0, &worst.0) { next } else { worst });
+    let (figure, seed) = worst.unwrap_or_default();
+    (figure, if runs.len() > 1 { format!(" (seed {seed}, the worst)") } else { String::new() })
 }
 
 /// The scenario's question and the table, between empty lines.
@@ -129,11 +149,17 @@ mod tests {
 
     use super::*;
 
-    /// A run under a capacity of 100, in which the keys within the limit send 1000 requests.
+    /// A run under a capacity of 100, in which the keys within the limit send 1000 requests. Only one with 100 is denied.
     fn run(seed: u64, overshoot: f64, denied: u64) -> RunResult {
         let limit = LimitMeasures { overshoot, overshoot_percent: overshoot, ..LimitMeasures::default() };
-        let wrong_refusals =
-            WrongDenials { requests: denied, requests_within_limit: 1000, keys: 1, keys_within_limit: 1 };
+        let wrong_refusals = WrongDenials {
+            requests: denied,
+            requests_within_limit: 1000,
+            keys: 1,
+            keys_within_limit: 10,
+            worst_key_refused: denied,
+            worst_key_requests: 100,
+        };
         RunResult {
             scenario: "mine".to_owned(),
             question: String::new(),
@@ -161,5 +187,14 @@ mod tests {
             "keys within the limit lose 7.0 % of their requests (seed 3, the worst), and a key exceeds the limit by 3.0 % \
              of its capacity (seed 2, the worst)"
         );
+    }
+
+    #[test]
+    fn the_worst_key_is_that_of_the_worst_seed_and_is_left_out_without_denials() {
+        assert_eq!(
+            worst_key(&rows(&[run(1, 0.0, 5), run(2, 0.0, 70), run(3, 0.0, 0)], None)),
+            "After the crash, the worst-hit key within the limit loses 70 % (seed 2, the worst)."
+        );
+        assert_eq!(worst_key(&rows(&[run(1, 0.0, 0)], None)), "");
     }
 }

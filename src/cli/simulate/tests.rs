@@ -193,6 +193,18 @@ fn a_crash_shows_that_continue_denies_fewer_requests() {
 }
 
 #[test]
+fn a_crash_shows_that_a_user_of_the_dead_node_loses_most_requests() {
+    for flags in ["--limit 20/s", "--limit 20/s,accuracy=strict"] {
+        let out = without_file(&format!("{flags} --crash --strategy bounded --strategy strict"));
+        let worst = numbers_after(&out, "the worst-hit key within the limit loses ");
+        assert!(worst[0] > 90.0 && worst[1..].iter().all(|continued| *continued < 10.0), "{out}");
+    }
+
+    let out = without_file("--limit 20/s --crash --strategy bounded --all");
+    assert!(numbers_after(&out, "the worst-hit key within the limit loses ")[0] > 0.9 * 16.0 * 25.0, "{out}");
+}
+
+#[test]
 fn the_answer_is_about_the_accuracy_of_the_limit() {
     let out = without_file("--limit 100/s,accuracy=gossip");
     assert!(out.starts_with("api: if a key is flooded, a key exceeds the limit by "), "{out}");
@@ -231,6 +243,7 @@ fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
     let overshoot = ["bounded", r#"bounded with "share""#].map(|label| cells(&out, label, 3)[2]);
     assert!(out.starts_with("web: if the network splits, ") && !out.contains("jobs"), "{out}");
     assert!(out.contains(r#"with your accuracy = "bounded" and on_partition = "continue""#), "{out}");
+    assert!(!out.contains("crash"), "{out}");
     assert!(overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");
 }
 
@@ -258,7 +271,7 @@ fn the_users_in_a_fault_keep_a_small_burst_and_a_sliding_window() {
     for limit in ["2/s", "10/s:1", "10/s,algorithm=sliding-window"] {
         let out = without_file(&format!("--limit {limit} --crash --strategy central --all"));
         let question = without_file(&format!("--limit {limit} --crash --strategy central"));
-        let asked = 20.0 * numbers_after(&question, "each ask for ")[0];
+        let asked = 22.0 * numbers_after(&question, "each ask for ")[0];
 
         let (_, advice) = out.split_once("their limit are denied ").unwrap();
         let (counts, _) = advice.split_once(" requests").unwrap();

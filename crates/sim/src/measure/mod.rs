@@ -100,6 +100,7 @@ pub struct Measure<'s> {
     waits: Durations,
     spans: Spans,
     uptime: Uptime,
+    first_crash: Option<Nanos>,
     slice: Nanos,
     /// First attempts that the central bucket has granted and the strategy has not. The central bucket skips their
     /// retries, because these clients would not have retried there.
@@ -133,6 +134,7 @@ impl<'s> Measure<'s> {
             waits: Durations::default(),
             spans: Spans::default(),
             uptime: Uptime::default(),
+            first_crash: None,
             slice: slice_length(scenario),
             granted: BTreeSet::new(),
         }
@@ -152,6 +154,9 @@ impl<'s> Measure<'s> {
             Observation::Fault { at, fault } => {
                 self.spans.note(self.scenario, seen);
                 self.uptime.until(*at);
+                if matches!(fault, Fault::Crashed(_)) {
+                    self.first_crash.get_or_insert(*at);
+                }
                 match fault {
                     Fault::Up(_) => self.uptime.running += 1,
                     Fault::Crashed(_) | Fault::Gone(_) => self.uptime.running = self.uptime.running.saturating_sub(1),
@@ -162,11 +167,17 @@ impl<'s> Measure<'s> {
         }
     }
 
+    fn is_after_crash(&self, request: &Request) -> bool {
+        self.first_crash.is_some_and(|at| request.at > at)
+    }
+
     fn offered(&mut self, request: &Request) {
         self.measures.offered.add(request.cost);
+        let is_after_crash = self.is_after_crash(request);
         let account = self.account(request.limit, request.key);
         account.offered += request.cost;
         account.requests.all += 1;
+        account.requests.after_crash += u64::from(is_after_crash);
         self.slice(request.limit, request.at).offered += request.cost;
         if let Some(node) = self.served.get_mut(request.node) {
             node.offered += request.cost;
@@ -217,10 +228,12 @@ impl<'s> Measure<'s> {
             .is_concurrency()
             .then(|| if verdict.allowed { self.holders.begin(request) } else { self.holders.of(request) });
         let free = held.map(|held| rule.capacity() as f64 - held as f64);
+        let is_after_crash = self.is_after_crash(request);
         let account = self.account(request.limit, request.key);
         if !verdict.allowed {
             let blamed = !matches!(verdict.reason, Reason::TooLarge | Reason::Unanswered | Reason::Unavailable);
             account.requests.refused += u64::from(blamed);
+            account.requests.refused_after_crash += u64::from(blamed && is_after_crash);
             if blamed && free.unwrap_or_else(|| account.excess.level(rule, *at)) >= request.cost as f64 {
                 account.false_refusals += 1;
                 self.measures.false_refusals.add(request.cost);

@@ -11,14 +11,18 @@ use super::{
 };
 
 const OVERLOAD_DURATION: Nanos = Nanos::from_secs(10);
-/// A fault begins at the first time, and lasts until the run ends at the second.
-const FAULT_AT: Nanos = Nanos::from_secs(2);
+const PARTITION_AT: Nanos = Nanos::from_secs(2);
+/// By then, the node has borrowed the shares for the users who stay at it.
+const CRASH_AT: Nanos = Nanos::from_secs(5);
+/// The length of a run with a fault, which lasts until the end.
 const FAULT_DURATION: Nanos = Nanos::from_secs(30);
 /// Under a large limit, requests cost more than one token, so that a workload has about this many at most.
 const REQUESTS_MAX: f64 = 100_000.0;
 /// The number of ordinary users during a fault, and the part of their limit that they ask for.
 const USERS: u32 = 20;
 const USERS_LOAD: f64 = 0.8;
+/// The number of further users in a crash, who send all their requests to the node that dies.
+const STAYING_USERS: u32 = 2;
 
 /// What goes wrong in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,13 +63,23 @@ impl Setup {
         let mut workloads = vec![flood];
         workloads.extend(self.users(rule, &mut keys, tokens));
 
-        let (name, words, what) = match fault {
-            Fault::Crash => ("crash", "a node dies", EventKind::Crash(self.nodes.all.len() - 1, None)),
-            Fault::Partition => ("partition", "the network splits in two", EventKind::Links(self.split(), None)),
+        let last = self.nodes.all.len() - 1;
+        let mut staying = String::new();
+        if fault == Fault::Crash {
+            workloads.extend(self.users_at(last, rule, &mut keys, tokens));
+            staying =
+                format!(" {STAYING_USERS} more ask for as many, only at the node that dies, and then at another one.");
+        }
+
+        let (name, words, at, what) = match fault {
+            Fault::Crash => ("crash", "a node dies", CRASH_AT, EventKind::Crash(last, None)),
+            Fault::Partition => {
+                ("partition", "the network splits in two", PARTITION_AT, EventKind::Links(self.split(), None))
+            }
         };
         let question = format!(
-            "What happens on {} in {FAULT_DURATION}, if {words} after {FAULT_AT}? {USERS} users each ask for {tokens:.0} \
-             tokens, mostly at one node, and so keep the limit of {}. One key asks for twice the limit.",
+            "What happens on {} in {FAULT_DURATION}, if {words} after {at}? {USERS} users each ask for {tokens:.0} \
+             tokens, mostly at one node, and so keep the limit of {}.{staying} One key asks for twice the limit.",
             self.description,
             rule.rate()
         );
@@ -73,7 +87,7 @@ impl Setup {
         Scenario {
             name: format!("{}-{name}", limit.name()),
             question,
-            events: vec![TimedEvent { at: FAULT_AT, what }],
+            events: vec![TimedEvent { at, what }],
             ..self.clone().scenario(FAULT_DURATION, vec![limit], keys, workloads)
         }
     }
@@ -99,6 +113,18 @@ impl Setup {
             }
         };
         (0..USERS).map(user).collect()
+    }
+
+    /// Like [`Self::users`], but they send all their requests to one `node` for as long as it runs.
+    fn users_at(&self, node: usize, rule: &Rule, keys: &mut Keys, tokens: f64) -> Vec<Workload> {
+        let first = keys.range("staying", STAYING_USERS);
+        let user = |number: u32| Workload {
+            name: format!("staying user {}", number + 1),
+            arrivals: Arrivals::Constant,
+            nodes: NodeChoice::One(node),
+            ..self.steady(rule, KeyChoice { first: first + number, count: 1, skew: 0.0 }, tokens, FAULT_DURATION)
+        };
+        (0..STAYING_USERS).map(user).collect()
     }
 
     fn split(&self) -> LinkChange {

@@ -21,7 +21,13 @@ fn measure(workloads: &[&str], strategy: &str) -> Measures {
 #[test]
 fn only_denials_of_keys_within_their_limit_count_as_wrong() {
     let users = ["key = 'light'\nrate = '2/s'", "key = 'busy'\nrate = '8/s'", "key = 'greedy'\nrate = '11/s'"];
-    let of_halves = WrongDenials { requests: 3, requests_within_limit: 10, keys: 1, keys_within_limit: 2 };
+    let of_halves = WrongDenials {
+        requests: 3,
+        requests_within_limit: 10,
+        keys: 1,
+        keys_within_limit: 2,
+        ..WrongDenials::default()
+    };
     let measures = measure(&users, "static");
     assert_eq!((measures.wrong_refusals, measures.limits[0].wrong_refusals), (of_halves, of_halves));
     assert_eq!(measures.value("wrong_refusals_percent"), Some(30.0));
