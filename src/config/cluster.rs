@@ -55,11 +55,35 @@ pub struct ClusterSection {
     /// The time for which a silent peer keeps its share of the limits. At least twice `stale_after`.
     pub forget_after: Nanos,
     /// The default of the limits that name none.
-    pub on_partition: OnPartition,
+    pub on_partition: DefaultOnPartition,
     /// How long a starting node waits for the cluster before it is ready without it. May be zero.
     pub join_timeout: Nanos,
     /// How long it waits if its seeds name nodes that don't respond. The key `join_timeout` sets both times.
     pub seeds_timeout: Nanos,
+}
+
+/// The cluster's `on_partition`, and whether it is set. Only the value is compared, so writing out the default needs no restart.
+#[derive(Clone, Copy, Debug, Eq)]
+pub struct DefaultOnPartition(Option<OnPartition>);
+
+impl DefaultOnPartition {
+    /// The value in force.
+    #[must_use]
+    pub fn value(self) -> OnPartition {
+        self.0.unwrap_or_default()
+    }
+
+    /// Whether the file, a flag or a variable gives the value.
+    #[must_use]
+    pub const fn is_set(self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl PartialEq for DefaultOnPartition {
+    fn eq(&self, other: &Self) -> bool {
+        self.value() == other.value()
+    }
 }
 
 /// The files that prove that a node belongs to the cluster. They haven't been opened yet.
@@ -116,7 +140,7 @@ pub(super) fn read_cluster(
         gossip_interval: times.gossip_interval,
         stale_after: times.stale_after,
         forget_after: times.forget_after,
-        on_partition: overrides.on_partition.or(on_partition).unwrap_or_default(),
+        on_partition: DefaultOnPartition(overrides.on_partition.or(on_partition)),
         join_timeout: join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT),
         seeds_timeout: join_timeout.unwrap_or(SEEDS_TIMEOUT_DEFAULT),
     })

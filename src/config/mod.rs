@@ -43,8 +43,8 @@ use spillgate_toml::{Document, Place};
 pub use self::bans::take_ban_growth;
 pub use self::redis::{ClientCertificate, RedisMode, RedisSection, RedisUrl, RedisUrlError, Sentinels};
 pub use cluster::{
-    CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, FORGET_AFTER_DEFAULT,
-    GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,
+    CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, DefaultOnPartition,
+    FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,
 };
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
@@ -268,7 +268,7 @@ impl Config {
     /// The `on_partition` of the limits that name none.
     #[must_use]
     pub fn on_partition(&self) -> OnPartition {
-        self.cluster.as_ref().map(|cluster| cluster.on_partition).unwrap_or_default()
+        self.cluster.as_ref().map(|cluster| cluster.on_partition.value()).unwrap_or_default()
     }
 }
 

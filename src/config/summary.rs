@@ -155,8 +155,8 @@ impl fmt::Display for ClusterLine<'_> {
         }
         write!(f, "; gossip every {}", cluster.gossip_interval)?;
         write!(f, ", stale after {}, forgotten after {}", cluster.stale_after, cluster.forget_after)?;
-        if cluster.on_partition != OnPartition::default() {
-            write!(f, ", on partition {}", cluster.on_partition.as_str())?;
+        if cluster.on_partition.value() != OnPartition::default() {
+            write!(f, ", on partition {}", cluster.on_partition.value().as_str())?;
         }
         Ok(())
     }
