@@ -30,7 +30,7 @@ fn well() -> Responses {
             "members": [{"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},
                 peer("b", "10.0.0.2:8471"), peer("c", "10.0.0.3:8471")],
         }),
-        limits: json!({"limits": [{"name": "api", "confirm_wait_ms": 5.0}]}),
+        limits: json!({"limits": [{"name": "api", "burst": 100, "accuracy": "bounded", "confirm_wait_ms": 5.0}]}),
         history: json!({"interval_ms": 5000, "limits": [
             {"name": "api", "cluster": {"allowed": [100.0, 100.0], "wrongly_denied": [0.5, 0.0], "denied": {"unconfirmed": [0.5, 0.0]}}}]}),
     }
@@ -224,6 +224,64 @@ fn denials_of_keys_with_tokens_are_reported_with_the_remedy_for_their_reason() {
         let found = found(&facts);
         assert!(found[0].1.starts_with("5 % of the recent requests of api were denied"), "{found:?}");
         assert!(found[0].1.contains(remedy), "{found:?}");
+    }
+}
+
+/// Keys that have tokens are denied as over the limit. This node gets that `part` of the requests.
+fn wrongly_denied(part: f64) -> Responses {
+    let rates = |part: f64| json!({"allowed": [95.0 * part], "wrongly_denied": [5.0 * part], "denied": {"over_limit": [5.0 * part]}});
+    let mut facts = well();
+    facts.limits["limits"][0]["confirm_wait_adapts"] = json!(true);
+    facts.history["limits"][0] = json!({"name": "api", "cluster": rates(1.0), "node": rates(part)});
+    facts
+}
+
+fn only_finding(facts: &Responses) -> String {
+    let [(_, text)] = &found(facts)[..] else { panic!("{:?}", found(facts)) };
+    text.clone()
+}
+
+#[test]
+fn regions_are_named_only_if_a_peer_is_far_and_other_nodes_get_requests() {
+    for (trip_ms, part, is_named) in [(1.5, 1.0, false), (1.5, 0.3, false), (80.0, 1.0, false), (80.0, 0.3, true)] {
+        let mut facts = wrongly_denied(part);
+        facts.cluster["members"][2]["round_trip_ms"] = json!(trip_ms);
+
+        let text = only_finding(&facts);
+        assert_eq!(text.contains("region"), is_named, "{trip_ms} ms, {part}: {text}");
+    }
+}
+
+#[test]
+fn the_remedy_for_wrong_denials_names_only_settings_that_suit_the_limit() {
+    for (mut limit, expected) in [
+        (json!({"name": "api", "accuracy": "bounded", "burst": 10_000}), &["burst", "gossip"][..]),
+        (json!({"name": "api", "accuracy": "strict", "burst": 5}), &["burst"]),
+        (json!({"name": "api", "accuracy": "bounded", "algorithm": "fixed-window"}), &["`rate`", "gossip"]),
+        (json!({"name": "api", "accuracy": "bounded", "concurrency": 4}), &["concurrency"]),
+        (json!({"name": "other", "accuracy": "bounded", "burst": 5}), &[]),
+    ] {
+        let mut facts = wrongly_denied(1.0);
+        limit["confirm_wait_adapts"] = json!(true);
+        facts.limits["limits"][0] = limit;
+
+        let text = only_finding(&facts);
+        let words = ["burst", "`rate`", "concurrency", "gossip", "small"];
+        assert_eq!(Vec::from_iter(words.into_iter().filter(|word| text.contains(word))), expected, "{text}");
+    }
+}
+
+#[test]
+fn callers_that_leave_are_blamed_on_far_peers_only_if_there_are_some() {
+    for (trip_ms, is_far) in [(1.5, false), (80.0, true)] {
+        let mut facts = well();
+        facts.limits["limits"][0]["confirm_wait_adapts"] = json!(true);
+        facts.cluster["members"][2]["round_trip_ms"] = json!(trip_ms);
+        facts.history["limits"][0]["cluster"]["abandoned"] = json!([5.0]);
+
+        let text = only_finding(&facts);
+        assert!(text.contains("Raise the timeout"), "{text}");
+        assert_eq!([text.contains("far peers"), text.contains("too busy")], [is_far, !is_far], "{text}");
     }
 }
 

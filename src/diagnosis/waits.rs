@@ -1,7 +1,7 @@
 //! Checks of the requests that wait for tokens from peers: whether they get them, and whether their callers stay.
 
 use spillgate_core::decision::Reason;
-use spillgate_core::limit::{Accuracy, OnPartition};
+use spillgate_core::limit::{Accuracy, CONFIRM_WAIT_DEFAULT, OnPartition};
 
 use super::peers::steady_ms;
 use super::{Check, Facts, Finding};
@@ -14,6 +14,8 @@ const WRONG_PART: f64 = 0.01;
 const WRONG_PART_OF_DENIALS: f64 = 0.2;
 /// Fewer wrong denials or abandoned requests are never reported.
 const REQUESTS_MIN: f64 = 10.0;
+/// A node with this part of a limit's requests counts as the only one that gets any.
+const NEARLY_ALL: f64 = 0.99;
 
 /// All checks of this module; none for a single node.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
@@ -36,11 +38,20 @@ fn total(facts: &Facts, rates: &[f32]) -> f64 {
     Rates::sum_of_last(rates, (steady_ms(facts) / interval_ms) as usize) * interval_ms / 1000.0
 }
 
+fn total_requests(facts: &Facts, rates: &Rates) -> f64 {
+    [&rates.allowed, &rates.would_deny].into_iter().chain(rates.denied.values()).map(|rates| total(facts, rates)).sum()
+}
+
+/// Whether some peer is too far away to respond within the default wait, like one in another region.
+fn has_far_peer(facts: &Facts) -> bool {
+    facts.longest_trip_ms() > 1000.0 * CONFIRM_WAIT_DEFAULT.as_secs_f64()
+}
+
 fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
     let rates = &limit.cluster;
     let denied_for = |reason: Reason| rates.denied.get(reason.as_str()).map_or(0.0, |rates| total(facts, rates));
     let denied: f64 = Reason::ALL.map(denied_for).iter().sum();
-    let requests = total(facts, &rates.allowed) + total(facts, &rates.would_deny) + denied;
+    let requests = total_requests(facts, rates);
 
     let late = denied_for(Reason::Unconfirmed);
     let cut_off = denied_for(Reason::Partition);
@@ -62,11 +73,37 @@ fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
     } else if 2.0 * late >= wrong {
         remedy_for_late_peers(facts, &limit.name)
     } else {
-        "These keys use nearly all of a small bucket, and some refill is lost while it moves between the nodes. Raise the \
-         `burst`, send each key's requests to one region, or set `accuracy = \"gossip\"`."
-            .to_owned()
+        remedy_for_scattered_tokens(facts, limit)
     };
     Some(Finding::new(cause, remedy))
+}
+
+/// For the denials that neither a silent peer nor a late one explains. The history does not show their cause.
+fn remedy_for_scattered_tokens(facts: &Facts, history: &LimitHistory) -> String {
+    let limit = facts.limits.find(&history.name);
+    let setting = match limit {
+        Some(Limit { burst: Some(_), .. }) => "the `burst`",
+        Some(Limit { concurrency: Some(_), .. }) => "the `concurrency`",
+        Some(_) => "the `rate`",
+        None => "the limit",
+    };
+    let mut remedy = format!(
+        "A key's tokens are divided among the nodes, and a node can't always get all of them. Raise {setting} to give these \
+         keys more room."
+    );
+
+    let is_all_here = total_requests(facts, &history.node) >= NEARLY_ALL * total_requests(facts, &history.cluster);
+    if has_far_peer(facts) && !is_all_here {
+        remedy += &format!(
+            " A round trip between the nodes takes up to {}. If a key's requests come to several regions, send them to one.",
+            format_millis(facts.longest_trip_ms())
+        );
+    }
+
+    if limit.is_some_and(|limit| limit.accuracy == "bounded" && limit.concurrency.is_none()) {
+        remedy += " If a rough cap is enough, set `accuracy = \"gossip\"`.";
+    }
+    remedy
 }
 
 fn remedy_for_silent_peers(facts: &Facts, name: &str) -> String {
@@ -131,7 +168,12 @@ fn abandoned(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
         "the callers of {requests:.0} recent requests of {} left before the response, and have probably let them pass",
         printable(&limit.name)
     );
-    let remedy = "Raise the timeout of the gateway or the client to 1 s, and above any `confirm_wait`. A node needs that time to \
-        fetch tokens from far peers.";
+
+    let why = if has_far_peer(facts) {
+        "A node needs that time to fetch tokens from far peers."
+    } else {
+        "The peers are near, so also look for a machine that is too busy, or a link that loses packets."
+    };
+    let remedy = format!("Raise the timeout of the gateway or the client to 1 s, and above any `confirm_wait`. {why}");
     Some(Finding::new(cause, remedy))
 }
