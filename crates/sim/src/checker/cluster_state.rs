@@ -424,6 +424,10 @@ impl<T: Clone> ByKey<T> {
         limits.flat_map(|(limit, keys)| (0..).zip(keys).map(move |(key, value)| (limit, key, value)))
     }
 
+    pub fn get(&self, limit: LimitIndex, key: KeyIndex) -> Option<&T> {
+        self.0[limit].get(key as usize)
+    }
+
     pub fn at(&mut self, limit: LimitIndex, key: KeyIndex, empty: &T) -> &mut T {
         let keys = &mut self.0[limit];
         if keys.len() <= key as usize {

@@ -20,11 +20,13 @@ mod promise;
 mod same_records;
 mod tally;
 mod within_limit;
+mod yardstick;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
 pub use self::tally::{Part, RuleCoverage, Tally, Unit};
+pub use self::yardstick::Yardstick;
 use crate::observe::Observation;
 use crate::scenario::Scenario;
 use crate::stage::Stage;

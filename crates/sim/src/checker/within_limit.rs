@@ -7,13 +7,18 @@ use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
 use super::tally::{Tally, Unit};
-use super::{Checker, Finding};
+use super::{Checker, Finding, Yardstick};
 use crate::observe::{Decided, Fault, Observation, Reason, Request};
 use crate::scenario::{EventKind, KeyIndex, LimitIndex, Scenario};
 use crate::stage::Stage;
 
 /// A request waits for 900 ms at most. That is enough for several rounds of a search if a round trip is this short.
 const ROUND_TRIP_MAX: Nanos = Nanos::from_millis(125);
+
+/// The yardstick applies to a bucket whose capacity has room for this many of the key's requests at each node.
+const REQUESTS_PER_NODE_MIN: u64 = 5;
+/// It applies if pieces are in transit for no more than one part in this many of the bucket's refill time.
+const TRANSIT_PARTS: u64 = 20;
 
 /// The recent requests of one key.
 #[derive(Clone, Debug, Default)]
@@ -23,18 +28,29 @@ struct Recent {
     tokens: u64,
     /// Whether `tokens` has ever been above the capacity.
     has_exceeded: bool,
+    yardstick: Yardstick,
+    /// Whether the yardstick has ever denied a request.
+    has_exceeded_yardstick: bool,
+    /// The cost of the last request, and the highest cost before it.
+    last_cost: u64,
+    highest_cost: u64,
 }
 
 /// A key is checked as long as it has never asked for more than its capacity in the time that used tokens take to come
 /// back. No algorithm denies such a key in a central limiter. In a cluster, the slices and the pieces in transit hold
 /// enough for each of its requests. So a denial means that a search has given up too early.
 ///
+/// A bucket allows its capacity on top of its rate. So its key is also checked as long as the [`Yardstick`] has granted
+/// all its requests, if all members respond and are near each other. A denial then means that slices have lost refill.
+/// Each slice may lack one request that a central bucket has refilled, so the yardstick must have that much to spare.
+///
 /// These denials are excused:
 /// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it
 ///   is too short to count as silence. Under `on_partition = "continue"`, a crash is over once the nodes have noticed it.
 /// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
 /// - The limit sets `confirm_wait` or `max_delay`, which both ask for a denial in place of a wait.
-/// - The key exceeds its limit within the longest wait after the denial, as at the end of a flooded quota.
+/// - The key exceeds its limit within the longest wait after the denial, as at the end of a flooded quota. That is no
+///   excuse if the yardstick applies.
 /// - The accuracy is `gossip`, under which nodes don't search.
 pub(super) struct WithinLimit<'s> {
     state: ClusterState<'s>,
@@ -48,6 +64,8 @@ pub(super) struct WithinLimit<'s> {
     tally: Tally,
     /// The first wrong denial of each key.
     found: BTreeMap<(LimitIndex, KeyIndex), Finding>,
+    /// The first denial of a request that the yardstick has granted.
+    found_by_yardstick: Option<Finding>,
 }
 
 impl<'s> WithinLimit<'s> {
@@ -58,27 +76,66 @@ impl<'s> WithinLimit<'s> {
         let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
         let short_pause = round_trip.and_then(|trip| short_pause(scenario, trip));
         let is_strict = strategy == "strict";
-        Self { state, is_strict, round_trip, short_pause, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
+        let keys = ByKey::new(scenario);
+        Self {
+            state,
+            is_strict,
+            round_trip,
+            short_pause,
+            keys,
+            tally,
+            found: BTreeMap::new(),
+            found_by_yardstick: None,
+        }
     }
 
-    /// How much later than one window after a request its tokens may come back.
-    ///
-    /// A sliding window counts in tenths. A request may be granted some round trips late. And a borrowed share is not
-    /// refilled on its way home, which may lead past every node.
-    fn tolerance(&self, rule: &Rule) -> Nanos {
+    /// For how long a share may be without refill. A request may be granted some round trips late. And a borrowed share is
+    /// not refilled on its way home, which may lead past every node.
+    fn transit(&self) -> Nanos {
         let trips = 4 + self.state.scenario.nodes.all.len() as u64;
-        Nanos(rule.window().0 / 10)
-            .plus(self.round_trip.unwrap_or_default().times(trips))
-            .plus(self.short_pause.unwrap_or_default())
+        self.round_trip.unwrap_or_default().times(trips).plus(self.short_pause.unwrap_or_default())
+    }
+
+    /// How much later than one window after a request its tokens may come back. A sliding window counts in tenths.
+    fn tolerance(&self, rule: &Rule) -> Nanos {
+        Nanos(rule.window().0 / 10).plus(self.transit())
+    }
+
+    /// Whether the cluster must grant a key's request because the yardstick has.
+    fn must_keep_up(&self, rule: &Rule, recent: &Recent) -> bool {
+        let one_each = recent.highest_cost.max(1) * self.state.scenario.nodes.all.len() as u64;
+        let is_large_bucket = !rule.algorithm().windowed() && rule.capacity() >= REQUESTS_PER_NODE_MIN * one_each;
+        let is_within = !recent.has_exceeded_yardstick && recent.yardstick.left(rule) >= one_each as f64;
+        let is_near = self.transit().times(TRANSIT_PARTS) <= rule.window();
+
+        // the slices have made up for a fault one window later
+        let since = recent.yardstick.full_at().since(rule.window());
+        let has_recovered = self.state.has_divided(since) && !self.state.may_await_majority(since);
+        is_large_bucket && is_near && is_within && (self.state.is_untroubled() || has_recovered)
+    }
+
+    /// Whether the cluster must grant a key's `request` because the key has never exceeded its capacity.
+    fn must_find_tokens(&self, request: &Request, recent: &Recent, reason: Reason) -> bool {
+        let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
+        let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
+        let continues = self.state.scenario.limits[request.limit].on_partition(self.is_strict) == OnPartition::Continue
+            && reason != Reason::Unavailable
+            && self.state.has_noticed_deaths(used_since);
+
+        !recent.has_exceeded && (self.state.is_untroubled() || has_recovered || continues)
     }
 
     fn offered(&mut self, request: &Request) {
         let rule = self.state.scenario.rule(request.limit, request.key);
         let back_after = rule.window().plus(self.tolerance(rule));
         let recent = self.keys.at(request.limit, request.key, &Recent::default());
+        recent.has_exceeded_yardstick |= !recent.yardstick.take(rule, request.at, request.cost);
+        recent.highest_cost = recent.highest_cost.max(recent.last_cost);
+        recent.last_cost = request.cost;
         if recent.has_exceeded {
             return;
         }
+
         while let Some((_, cost)) = recent.requests.pop_front_if(|(at, _)| at.plus(back_after) < request.at) {
             recent.tokens -= cost;
         }
@@ -96,33 +153,36 @@ impl<'s> WithinLimit<'s> {
     fn decided(&mut self, Decided { at, request, verdict }: &Decided) {
         let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
-        let tolerance = self.tolerance(rule);
-        let recent = self.keys.at(request.limit, request.key, &Recent::default());
+        let Some(recent) = self.keys.get(request.limit, request.key) else { return };
+        let must_keep_up = self.must_keep_up(rule, recent);
         // a node that dies drops its waiting requests before the fault is observed
-        if recent.has_exceeded || verdict.reason == Reason::Unanswered {
+        if recent.has_exceeded && !must_keep_up || verdict.reason == Reason::Unanswered {
             return;
         }
 
-        let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
-        let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
-        let continues = scenario.limits[request.limit].on_partition(self.is_strict) == OnPartition::Continue
-            && verdict.reason != Reason::Unavailable
-            && self.state.has_noticed_deaths(used_since);
-        let is_calm = self.state.is_untroubled() || has_recovered || continues;
+        let must_grant = must_keep_up || self.must_find_tokens(request, recent, verdict.reason);
         let may_wait = rule.spec().confirm_wait.is_none() && rule.spec().max_delay.is_none();
-        let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
+        let is_due = self.round_trip.is_some() && must_grant && may_wait && !self.state.windows_differ(rule);
+        if !self.tally.should_check(*at, is_due, self.tolerance(rule).as_secs_f64()) || verdict.allowed {
+            return;
+        }
 
-        if self.tally.should_check(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
-            let what = format!(
-                "{} denies a request ({}) after {}, although the key has asked for only {} of {} tokens",
-                scenario.nodes.name(request.node),
-                verdict.reason.as_str(),
-                at.since(request.at),
-                recent.tokens,
-                rule.capacity()
-            );
-            let key = Some(named(scenario, request.limit, request.key));
-            self.found.entry((request.limit, request.key)).or_insert(Finding { at: *at, key, what });
+        let although = if recent.has_exceeded {
+            "a central bucket with 90 % of the limit has granted all requests of the key".to_owned()
+        } else {
+            format!("the key has asked for only {} of {} tokens", recent.tokens, rule.capacity())
+        };
+        let what = format!(
+            "{} denies a request ({}) after {}, although {although}",
+            scenario.nodes.name(request.node),
+            verdict.reason.as_str(),
+            at.since(request.at),
+        );
+        let finding = Finding { at: *at, key: Some(named(scenario, request.limit, request.key)), what };
+        if must_keep_up {
+            self.found_by_yardstick.get_or_insert(finding);
+        } else {
+            self.found.entry((request.limit, request.key)).or_insert(finding);
         }
     }
 }
@@ -164,6 +224,7 @@ impl Checker for WithinLimit<'_> {
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
-        std::mem::take(&mut self.found).into_values().min_by_key(|finding| finding.at)
+        let found = std::mem::take(&mut self.found).into_values();
+        found.chain(self.found_by_yardstick.take()).min_by_key(|finding| finding.at)
     }
 }

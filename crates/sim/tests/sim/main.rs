@@ -16,3 +16,4 @@ mod scenarios;
 mod strategies;
 mod swarm;
 mod tables;
+mod uneven;

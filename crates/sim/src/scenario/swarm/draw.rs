@@ -3,6 +3,7 @@
 mod billing;
 mod outages;
 mod redis;
+mod uneven;
 mod users;
 
 use std::fmt::Write as _;
@@ -83,6 +84,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     }
     if swarm.has_users && swarm.faults.1 == 0 && seed % 2 == 1 {
         draw.short_pauses();
+    }
+    if swarm.has_users {
+        draw.uneven_users();
     }
     draw.text
 }
