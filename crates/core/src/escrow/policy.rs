@@ -259,8 +259,15 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     let has_plenty = level > kept + Amount::TOKEN && level > capacity.scaled(1, PLENTY);
     // Share is only moved to balance the two nodes if at least `least` would move. That threshold is low if this node
     // has tokens to spare. It is also low while this node holds back its searches, because searches are then rare and
-    // each one must balance the shares.
-    let least = if has_plenty || own.is_paused { 0.1 * theirs } else { theirs.max(0.7 * share) };
+    // each one must balance the shares. An idle node gives even a small share, or a busy node in a large cluster could
+    // never collect enough.
+    let least = if has_plenty && own_demand == 0.0 {
+        0.0
+    } else if has_plenty || own.is_paused {
+        0.1 * theirs
+    } else {
+        theirs.max(0.7 * share)
+    };
 
     let spare = if !own.is_short {
         level - kept

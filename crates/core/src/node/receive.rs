@@ -183,7 +183,9 @@ impl Cluster {
                 Lender { peers, replication }.handle_ask(peer, &mut table.lock(key), of, ask, has_turns, now);
             }
             KeyItem::Piece(piece) => {
-                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), of, &piece, now) {
+                let summary = limiter.summary().get();
+                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), of, &piece, summary, now)
+                {
                     self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;

@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
-use super::Limiter;
 use super::small_limits::SmallLimits;
+use super::{Limiter, early};
 use crate::cluster::events::Event;
+use crate::cluster::summary::ClusterSummary;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
 use crate::escrow::portion::Portion;
@@ -74,6 +75,7 @@ impl<'a> Searcher<'a> {
         shard: &mut Shard,
         RuledKey { key, rule }: RuledKey<'_>,
         piece: &Piece,
+        summary: ClusterSummary,
         now: Now,
     ) -> bool {
         // A piece is dropped unless the sender's slices come from the same recount as this node's. Its tokens are not
@@ -83,7 +85,10 @@ impl<'a> Searcher<'a> {
             let entry = shard.entry_for(key, rule, now);
             metering::before_adding_piece(entry, piece, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
+            let before = entry.levels(now).own;
             add_piece(entry, piece, rule, is_current, now);
+            entry.trim_after_piece(before, self.replication.trim(summary, now.at), now);
+
             self.peers.note_piece(Event::Borrowed, peer, RuledKey { key, rule }, piece);
             if has_announcement(entry) {
                 shard.note_urgent(key);
@@ -117,11 +122,29 @@ impl<'a> Searcher<'a> {
     /// Ends a search that has found enough, or else asks more peers.
     fn go_on(&mut self, entry: &mut Entry, now: Now) {
         let own = entry.levels(now).own;
+        let lacks_share = self.lacks_share(entry, now);
         if entry.search_mut().has_succeeded(own) {
-            self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
-        } else {
-            self.ask_some(entry, &self.peers.partners(now.at), now);
+            if !lacks_share {
+                return self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
+            }
+            // the rest of the batch may not have responded yet
+            entry.search_mut().skip_responses();
         }
+        self.ask_some(entry, &self.peers.partners(now.at), now);
+    }
+
+    /// Whether the slice has too little share to refill a large request, which is granted or still waits.
+    fn lacks_share(&self, entry: &Entry, now: Now) -> bool {
+        let Levels { own, total } = entry.levels(now);
+        let need = entry.search().need();
+
+        early::will_lose_refill(entry, Levels { own: own - need, total: total - need })
+            && self.may_borrow_early(entry, now)
+    }
+
+    fn may_borrow_early(&self, entry: &Entry, now: Now) -> bool {
+        let members = self.peers.membership().members();
+        early::is_worthwhile(entry, members, self.peers.longest_trip(self.peers.all()), now.at)
     }
 
     /// Ends the entry's search if a peer has left it without a response for so long that it counts as silent.
@@ -256,8 +279,7 @@ impl<'a> Searcher<'a> {
     fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
         let share = entry.slice().share();
         let own = entry.levels(now).own;
-        // A repeated search states no demand. The peers then give up the tokens that they keep for their own requests.
-        let demand = if entry.search().has_repeated() { 0.0 } else { entry.slice().demand.rate(now.at) as f32 };
+        let demand = self.demand_to_state(entry, now) as f32;
         // If the slice is in debt, the peers are also asked to cover the debt, apart from what the slice's own refill
         // pays soon.
         let held = if own < Amount::ZERO { (own + policy::soon(entry.rule(), share)).min(Amount::ZERO) } else { own };
@@ -271,6 +293,19 @@ impl<'a> Searcher<'a> {
         let overdue =
             policy::overdue_after(self.peers.longest_trip(peers.iter().copied())).since(Nanos::from_millis(1));
         entry.search_mut().note_asked(peers.len(), are_likely, overdue, now.at);
+    }
+
+    /// The demand that the entry's search tells the peers.
+    fn demand_to_state(&self, entry: &Entry, now: Now) -> f64 {
+        // A repeated search states no demand. The peers then give up the tokens that they keep for their own requests.
+        if entry.search().has_repeated() {
+            return 0.0;
+        }
+
+        // a key counts as quiet soon after a large request, and the peers would then lend no share to refill it
+        let is_early = entry.search().need() == Amount::ZERO && self.may_borrow_early(entry, now);
+        let demand = entry.slice().demand;
+        if is_early || self.lacks_share(entry, now) { demand.recent(now.at) } else { demand.rate(now.at) }
     }
 
     fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {

@@ -1,6 +1,7 @@
 //! Charges take their tokens even if there are too few.
 
 use super::Limiter;
+use super::early::Spent;
 use super::response::{Outcome, fixed};
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate_change};
@@ -74,10 +75,12 @@ impl Limiter {
         let levels = shard.at(index, now).levels(now);
         shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get(), now);
         let entry = shard.at(index, now);
+        let spent = Spent { cost, gap: entry.slice().demand.quiet_for(now.at) };
         if is_charge {
             entry.add_demand(now.at, cost);
         }
         self.cover_debt(entry, now);
+        self.keep_refill(entry, spent, now);
 
         let levels = entry.levels(now);
         let outcome = Outcome { cost, reserved: 0, reason: denied.and_then(|d| d.reason), has_tokens: false };

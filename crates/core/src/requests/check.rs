@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::decide::{decide, decide_behind, delay, needed};
+use super::early::{self, Spent};
 use super::response::{Outcome, banned, fixed, refilled_in, undecided};
 use super::{Limiter, concurrency, metering, throttle};
 use crate::cluster::summary::ClusterSummary;
@@ -271,6 +272,7 @@ impl Limiter {
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
         let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule().asked_plan().is_some());
+        let spent = Spent { cost, gap: entry.slice().demand.quiet_for(now.at) };
         if attempt == Attempt::First && is_demand {
             entry.add_demand(now.at, cost);
         }
@@ -287,7 +289,7 @@ impl Limiter {
             if attempt != Attempt::First {
                 end_need(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved));
             }
-            if should_prefetch(entry, levels.own, delay, summary, now) {
+            if should_prefetch(entry, levels, spent, delay, summary, now) {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
         }
@@ -342,15 +344,24 @@ pub(super) fn draft(
     Ok(Draft { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
 }
 
-/// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left `own` tokens in the slice.
+/// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left these `levels`.
 #[inline(always)]
-fn should_prefetch(entry: &Entry, own: Amount, delay: Nanos, summary: ClusterSummary, now: Now) -> bool {
+fn should_prefetch(
+    entry: &Entry,
+    levels: Levels,
+    spent: Spent,
+    delay: Nanos,
+    summary: ClusterSummary,
+    now: Now,
+) -> bool {
     let demand = || entry.slice().demand.rate(now.at);
     // don't prefetch the tokens of a small limit, because the next request may arrive at another node
-    let is_low = policy::is_low(own, entry.capacity(), summary.trip_ms, demand)
+    let is_low = policy::is_low(levels.own, entry.capacity(), summary.trip_ms, demand)
         && !is_small(entry.rule().capacity(), summary.members.into());
+    let is_losing = early::is_losing_refill(entry, levels, spent)
+        && early::is_worthwhile(entry, summary.members.into(), summary.trip(), now.at);
     // more share from the peers would shorten the delays of a leaky bucket
-    let wants_more = is_low || delay > Nanos::ZERO;
+    let wants_more = is_low || is_losing || delay > Nanos::ZERO;
     if !wants_more || summary.is_closed {
         return false;
     }

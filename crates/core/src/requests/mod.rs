@@ -15,6 +15,7 @@
 //! | `metering.rs` | requests that are billed although no limit is enforced |
 //! | `throttle.rs` | when a request for an empty bucket is denied without a search |
 //! | `denial.rs` | whether a key's counts justify a denial |
+//! | `early.rs` | when a bucket borrows although its slice has tokens |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `bans.rs`, `key_changes.rs` | turns a ban or the settings of a key into a record |
 //! | `stores` | requests that a central store decides |
@@ -33,6 +34,7 @@ mod check;
 pub(crate) mod concurrency;
 mod decide;
 mod denial;
+mod early;
 pub mod key_changes;
 pub(crate) mod leases;
 pub(crate) mod lend;
@@ -56,6 +58,7 @@ pub(crate) use self::borrow::Searcher;
 pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
 pub(crate) use self::decide::needed;
+pub(crate) use self::early::Spent;
 pub(crate) use self::refund::{PendingRefund, Refunds};
 pub(crate) use self::response::{banned, undecided};
 pub(crate) use self::small_limits::SmallLimits;
@@ -163,6 +166,21 @@ impl Limiter {
         if needs_search && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);
         }
+    }
+
+    /// Returns whether the key loses refill after a charge has `spent` tokens. If so, asks the peers for share, unless a
+    /// search is running or has just ended.
+    pub(crate) fn keep_refill(&self, entry: &mut Entry, spent: Spent, now: Now) -> bool {
+        let summary = self.summary.get();
+        let has_lenders = summary.members > 1 && !summary.is_closed && entry.rule().is_sliced();
+        let is_losing = has_lenders
+            && early::is_losing_refill(entry, entry.levels(now), spent)
+            && early::is_worthwhile(entry, summary.members.into(), summary.trip(), now.at);
+
+        if is_losing && entry.search().may_begin(now.at) {
+            self.request_search(entry, Amount::ZERO, now.at);
+        }
+        is_losing
     }
 
     /// Requests a search for `need` tokens at the peers. [`Searcher::begin_all`] begins it.

@@ -44,7 +44,7 @@ use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{AtStore, Entry, Flag, Levels, Overlap, Received, Timing};
+pub use self::entry::{AtStore, Entry, Flag, Levels, Overlap, Received, Timing, Trim};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::metering::MeteringState;

@@ -336,6 +336,10 @@ impl Cluster {
         self.machines[i].paused = self.now + nanos;
     }
 
+    pub fn is_paused(&self, i: usize) -> bool {
+        self.now < self.machines[i].paused
+    }
+
     /// Calls the node, then sends its messages and records its responses.
     pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output) -> T) -> T {
         let now = self.present(i);

@@ -308,7 +308,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "b94ea0d3b9ddc5cf"), ("bounded", "86791ef73c0c4c78")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "6e73e8ace3edde38"), ("bounded", "88320a3efcd4b0a8")];
 
 #[test]
 fn runs_repeat_in_every_profile() {

@@ -8,8 +8,9 @@ use crate::cluster::summary::ClusterSummary;
 use crate::crdt::{CellUpdate, RunIndex};
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
 use crate::model::limit::{Rule, RuledKey};
+use crate::model::pace::REPORT_ALL_EVERY;
 use crate::model::time::{Instant, Now};
-use crate::table::{Entry, Overlap, Received, Shard, Timing};
+use crate::table::{Entry, Overlap, Received, Shard, Timing, Trim};
 
 /// The peer that has sent an update, and the state of the cluster in which it grants.
 #[derive(Clone, Copy)]
@@ -61,6 +62,7 @@ impl Replication {
         if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
             let overlap = sender.overlap(entry.rule(), &update, now.at);
             entry.merge(&Received { overlap, ..received }, &rule, now);
+            entry.trim_after_update(update.missing, self.trim(sender.cluster, now.at), now);
         }
         metering::after_merge(entry, &place);
         visit(entry);
@@ -76,6 +78,15 @@ impl Replication {
             shard.note_urgent(key);
         }
         level > before
+    }
+
+    /// How slices are trimmed now. While all is well, no peer grants beyond its slice, so the lag is that of the latest
+    /// reports. Around a fault, it is that of urgent ones.
+    #[inline]
+    pub fn trim(&self, cluster: ClusterSummary, now: Instant) -> Trim {
+        let is_well = !cluster.has_dead && now >= self.levels_current_from;
+        let lag = if is_well { REPORT_ALL_EVERY.plus(cluster.trip()) } else { cluster.report_delay() };
+        Trim { on_partition: cluster.on_partition, lag }
     }
 
     /// Notes an update in the digest, and returns it with its sender. `None` if the peer may not send it, or if this node

@@ -22,7 +22,7 @@ use crate::model::amount::Amount;
 use crate::model::key::{KeyId, fnv};
 use crate::model::limit::{Origin, Period, Rule};
 use crate::model::time::{Nanos, Now};
-use crate::requests::PendingRefund;
+use crate::requests::{PendingRefund, Spent};
 use crate::store::{Settlement, StoreOp, StoreResult};
 use crate::table::{Entry, EntryIndex, Shard, Table};
 
@@ -439,6 +439,10 @@ fn charge_lease(
     // credit, which now pays for the charge.
     entry.pay_from_credit(Amount::tokens(tokens), timing, now);
     cx.limiter.cover_debt(entry, now);
+    if cx.limiter.keep_refill(entry, Spent { cost: tokens, gap: Nanos::ZERO }, now) {
+        // the peers lend by the demand, which so far has only the estimate
+        entry.add_demand(now.at, tokens);
+    }
     let undoes_refund = lease.record.overrun().is_none();
     if rule.is_metered() && undoes_refund && entry.running().excludes(granted_in, now) {
         // Both refunds went to an ended stay that still counts against the running quota.

@@ -72,9 +72,14 @@ impl Entry {
         self.cold().filter(|_| self.flags.has(Flag::MoreGauges)).map_or(&[], |cold| &cold.parked)
     }
 
+    /// Whether the key also counts under a window that does not apply now.
+    pub fn has_parked(&self) -> bool {
+        !self.parked().is_empty()
+    }
+
     /// Whether the level may have been parked lately. Its debts are then real, because the slices don't bound the grants.
     pub(super) fn was_parked(&self, now: Now) -> bool {
-        !self.parked().is_empty() && self.cold().is_some_and(|cold| now.at < cold.owes_until)
+        self.has_parked() && self.cold().is_some_and(|cold| now.at < cold.owes_until)
     }
 
     /// The time until the tokens are back that were granted under the parked windows.

@@ -22,6 +22,7 @@ mod roll;
 mod slots;
 mod store;
 mod transfer;
+mod trim;
 mod window;
 
 use std::sync::{Arc, LazyLock};
@@ -38,6 +39,7 @@ pub use self::level::Timing;
 pub use self::merge::{Overlap, Received};
 use self::metering::History;
 pub use self::store::AtStore;
+pub use self::trim::Trim;
 use super::Denials;
 use crate::crdt::reset::Reset;
 use crate::crdt::{Counter, Pending};
