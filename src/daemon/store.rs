@@ -92,6 +92,7 @@ impl Store {
                     switched_back: view.switches.1,
                     last_error: view.last_error,
                     request_error: view.request_error,
+                    waits_longer: view.waits_longer,
                 };
                 DeciderView { mode: view.mode.as_str(), store: Some(store), memcached: Vec::new() }
             }

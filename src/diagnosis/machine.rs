@@ -71,7 +71,14 @@ fn redis(redis: &Redis) -> Check {
             "Remove the cause of that error. Until then, each node decides those requests by itself.",
         )
     });
-    Check::new("redis", format!("{address} responds"), rejection.or(outage))
+    let delay = redis.waits_longer.then(|| {
+        Finding::new(
+            format!("Redis at {address} is slow during a flood: checks wait for it longer than [redis] timeout"),
+            "Look for the flood with `spillgate denials`, and at the load and the network of Redis. The longer wait ends \
+             with the flood.",
+        )
+    });
+    Check::new("redis", format!("{address} responds"), rejection.or(outage).into_iter().chain(delay))
 }
 
 fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {

@@ -45,6 +45,9 @@ pub trait CentralStore: Send + Sync {
         true
     }
 
+    /// Notes that requests of a connection can't begin until earlier ones have ended.
+    fn note_held_up(&self) {}
+
     /// Whether the count of `check` may be in the store. A request for any other count waits in the node's queues.
     fn keeps(&self, _driver: &Driver, _check: &Check<'_>) -> bool {
         true
@@ -52,6 +55,13 @@ pub trait CentralStore: Send + Sync {
 }
 
 impl Driver {
+    /// Calls [`CentralStore::note_held_up`] if the store decides.
+    pub fn note_held_up(&self) {
+        if let Some(store) = self.active_store() {
+            store.note_held_up();
+        }
+    }
+
     /// Calls [`CentralStore::decide`]. A node that stops waits for the response, so that its peers hear of the grants.
     ///
     /// A grant that comes too late for that becomes unavailable. No bill would have it, and Redis would later take the

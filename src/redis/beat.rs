@@ -77,8 +77,9 @@ impl Session {
         let timeout = self.redis.target.timeout;
         let patience = &self.redis.patience;
         let run = async |call| {
-            let reply = patience.wait(Instant::now() + timeout, connection.run(scripts.of(&call), &call)).await;
-            reply.unwrap_or(Err(RedisError::Timeout(timeout))).inspect(|_| patience.note_reply())
+            let sent = Instant::now();
+            let reply = patience.wait(sent + timeout, connection.run(scripts.of(&call), &call)).await;
+            reply.unwrap_or(Err(RedisError::Timeout(timeout))).inspect(|_| patience.note_reply(sent))
         };
 
         // Redis may accept heartbeats and still reject checks; the others must not believe then that Redis decides here

@@ -138,7 +138,7 @@ impl Target {
         self.timeout.max(SYNC_TIMEOUT_MIN)
     }
 
-    /// How many queries may be under way before pipelines send no more. The others' requests need room too.
+    /// How many queries may be under way before pipelines send only a few. The others' requests need room too.
     pub(super) fn queries_in_time(&self) -> usize {
         queries_in_time(self.timeout.into()).min(UNDER_WAY_MAX / 2)
     }

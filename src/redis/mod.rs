@@ -88,6 +88,8 @@ pub struct View {
     pub last_error: Option<String>,
     /// The error that Redis keeps giving to requests, although it replies to heartbeats.
     pub request_error: Option<String>,
+    /// Whether requests wait longer than `timeout`, because Redis is slow in a flood.
+    pub waits_longer: bool,
     /// The number of requests for each outcome.
     pub outcomes: [(Outcome, u64); Outcome::ALL.len()],
 }
@@ -188,6 +190,7 @@ impl Central {
             switches: status.switches,
             last_error: shared.last_error.lock().clone(),
             request_error: shared.failures.lock().repeated_error().map(ToString::to_string),
+            waits_longer: status.is_up && shared.patience.waits_longer(),
             outcomes: shared.outcomes.counts(),
         }
     }
@@ -243,5 +246,9 @@ impl CentralStore for Central {
 
     fn has_room(&self) -> bool {
         self.0.under_way.load(Relaxed) < self.0.target.queries_in_time()
+    }
+
+    fn note_held_up(&self) {
+        self.0.patience.note_held_up();
     }
 }

@@ -1,14 +1,16 @@
 //! How long a request or a heartbeat waits for its reply.
 //!
 //! That is `timeout`, unless the nodes' own load explains the delay. A node that gives up decides by itself, so a flood
-//! that slows Redis down would multiply all limits.
+//! that slows Redis down would multiply all limits. But the longer wait must not stall the application, so it ends when
+//! requests pile up behind it.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -21,6 +23,8 @@ const FLOOD_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const FLOOD_LASTS: Duration = Duration::from_secs(2);
 /// Redis counts as slow for this time after a reply has taken longer than `timeout`.
 const SLOW_FOR: Duration = Duration::from_secs(1);
+/// For how long late replies may hold up a connection. One more wait can follow, and the clients must get its response.
+const HOLD_UP_MAX: Duration = Duration::from_millis(250);
 
 /// When something has last happened.
 #[derive(Debug, Default)]
@@ -34,16 +38,31 @@ impl Last {
     fn is_within(&self, time: Duration) -> bool {
         self.0.lock().is_some_and(|at| at.elapsed() < time)
     }
+
+    fn is_after(&self, instant: Instant) -> bool {
+        self.0.lock().is_some_and(|at| at > instant)
+    }
+}
+
+/// A time in which Redis keeps missing `timeout`.
+#[derive(Debug)]
+struct Delay {
+    since: Instant,
+    /// Whether it has held up a connection for too long.
+    has_stalled: bool,
 }
 
 /// What a node knows about why Redis is slow.
 #[derive(Debug, Default)]
 pub(super) struct Patience {
+    timeout: Duration,
     /// How much longer than `timeout` a reply may take in a flood.
     extension: Duration,
     own_flood: Last,
     reported_flood: Last,
     overdue: Last,
+    given_up: Last,
+    delay: Mutex<Option<Delay>>,
     /// The number of replies so far, including late ones.
     replies: AtomicU64,
     /// Whether Redis has sent nothing since the start of an extended wait that has run out. No flood explains that.
@@ -54,7 +73,7 @@ pub(super) struct Patience {
 
 impl Patience {
     pub fn new(timeout: Duration) -> Self {
-        Self { extension: FLOOD_TIMEOUT.saturating_sub(timeout), ..Self::default() }
+        Self { timeout, extension: FLOOD_TIMEOUT.saturating_sub(timeout), ..Self::default() }
     }
 
     /// Whether a flood changes how long this node waits.
@@ -80,10 +99,33 @@ impl Patience {
         self.reported_flood.is_within(FLOOD_LASTS)
     }
 
-    /// Notes any reply, even if nobody waits for it.
-    pub fn note_reply(&self) {
+    /// Notes any reply to a call that was `sent` at that instant, even if nobody waits for it.
+    pub fn note_reply(&self, sent: Instant) {
         self.replies.fetch_add(1, Relaxed);
         self.is_silent.store(false, Relaxed);
+
+        // one shard can reply in time while another is late
+        if sent.elapsed() <= self.timeout && !self.overdue.is_within(self.timeout) {
+            *self.delay.lock() = None;
+        }
+    }
+
+    /// Notes that requests of a connection can't begin until earlier ones have ended.
+    pub fn note_held_up(&self) {
+        if let Some(delay) = &mut *self.delay.lock() {
+            delay.has_stalled |= delay.since.elapsed() >= HOLD_UP_MAX;
+        }
+    }
+
+    /// Whether requests wait longer than `timeout` at present.
+    pub fn waits_longer(&self) -> bool {
+        self.can_extend() && self.is_slow() && self.may_extend()
+    }
+
+    fn may_extend(&self) -> bool {
+        let is_flood = self.has_own_flood() || self.has_reported_flood();
+        let has_stalled = self.delay.lock().as_ref().is_some_and(|delay| delay.has_stalled);
+        is_flood && !has_stalled && !self.is_silent.load(Relaxed)
     }
 
     /// Whether a reply has lately taken longer than `timeout`.
@@ -99,18 +141,37 @@ impl Patience {
     /// Waits for `reply` until `deadline`, or longer in a flood. Returns `None` if it is late.
     pub async fn wait<T>(&self, deadline: Instant, reply: impl Future<Output = T>) -> Option<T> {
         let start = Instant::now();
+        let mut reply = pin!(reply);
+
+        // A pipelined request is not polled until the earlier ones for its key have ended. `within` takes that for a
+        // pause of the process, so their timeouts would add up.
+        let is_hopeless = || Instant::now() >= deadline + self.extension && self.given_up.is_after(start);
+        let reply = poll_fn(|cx| match reply.as_mut().poll(cx) {
+            Poll::Pending if is_hopeless() => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
+            polled => polled.map(Ok),
+        });
+
+        let reply = self.wait_in_two_steps(deadline, reply).await;
+        if reply.is_none() {
+            self.given_up.note();
+        }
+        reply
+    }
+
+    async fn wait_in_two_steps<T>(&self, deadline: Instant, reply: impl Future<Output = io::Result<T>>) -> Option<T> {
+        let start = Instant::now();
         let usual = deadline - start;
         let replies_before = self.replies.load(Relaxed);
 
-        let mut reply = pin!(reply.map(io::Result::Ok));
+        let mut reply = pin!(reply);
         if let Ok(reply) = within(usual, &mut reply).await {
             return Some(reply);
         }
 
         self.overdue.note();
         self.is_overdue.notify_one();
-        let is_flood = self.has_own_flood() || self.has_reported_flood();
-        if !is_flood || self.is_silent.load(Relaxed) {
+        self.delay.lock().get_or_insert_with(|| Delay { since: Instant::now(), has_stalled: false });
+        if !self.may_extend() {
             return None;
         }
 
@@ -126,6 +187,7 @@ impl Patience {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use tokio::time::{advance, sleep};
 
     use super::*;
@@ -163,7 +225,7 @@ mod tests {
         patience.note_own_flood();
         assert!(!awaits(&patience, 2 * TIMEOUT).await);
 
-        patience.note_reply();
+        patience.note_reply(Instant::now());
         assert!(awaits(&patience, SLOW).await);
     }
 
@@ -172,9 +234,33 @@ mod tests {
         let patience = Patience::new(TIMEOUT);
         patience.note_own_flood();
 
-        let other_reply = sleep(SLOW).map(|()| patience.note_reply());
+        let other_reply = sleep(SLOW).map(|()| patience.note_reply(Instant::now()));
         let (has_reply, ()) = tokio::join!(awaits(&patience, TOO_SLOW), other_reply);
         assert!(!has_reply);
+        assert!(awaits(&patience, SLOW).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_late_replies_hold_up_ends_the_extension_until_replies_come_in_time() {
+        let patience = Patience::new(TIMEOUT);
+        patience.note_own_flood();
+        assert!(awaits(&patience, HOLD_UP_MAX / 2).await);
+
+        patience.note_held_up();
+        let sent = Instant::now();
+        assert!(awaits(&patience, SLOW).await && patience.waits_longer());
+
+        patience.note_held_up();
+        patience.note_reply(sent);
+        assert!(!awaits(&patience, 2 * TIMEOUT).await && !patience.waits_longer());
+
+        // another shard replies
+        patience.note_reply(Instant::now());
+        assert!(!awaits(&patience, 2 * TIMEOUT).await);
+
+        advance(TIMEOUT).await;
+        patience.note_reply(Instant::now());
+        patience.note_held_up();
         assert!(awaits(&patience, SLOW).await);
     }
 

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
-use spillgate_core::internals::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied};
+use spillgate_core::internals::store::{
+    REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_denied, queries_in_time,
+};
 use spillgate_core::node::{Attempt, Limiter};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -292,8 +294,9 @@ impl Session {
         match reply {
             Ok(replies) => {
                 self.store().note_response();
-                // a hung or distant Redis has a backlog too, but no reply in time beside it
-                if self.redis.under_way.load(Relaxed) >= self.redis.target.queries_in_time() {
+                // a distant Redis has a backlog too, but one that is too short to explain its delay
+                let backlog_min = queries_in_time(sent.elapsed().into()).max(self.redis.target.queries_in_time());
+                if self.redis.under_way.load(Relaxed) >= backlog_min {
                     self.redis.patience.note_own_flood();
                 }
                 Some(replies)

@@ -7,6 +7,7 @@ use spillgate_core::internals::store::StoreQuery;
 use spillgate_redis::Call;
 use tokio::sync::oneshot;
 use tokio::task::{unconstrained, yield_now};
+use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::job::{Job, ReplySender, Waiting};
@@ -65,6 +66,7 @@ impl Session {
     }
 
     async fn run_call(self, SharedCall { call, jobs }: SharedCall, connection: Connection) {
+        let sent = Instant::now();
         let script = self.redis.scripts.of(&call);
         // calls that are sent again with the script's text would lose their order
         let reply = if script.is_stored.load(Relaxed) {
@@ -74,7 +76,7 @@ impl Session {
         };
         self.redis.under_way.fetch_sub(call.keys.len(), Relaxed);
         if reply.is_ok() {
-            self.redis.patience.note_reply();
+            self.redis.patience.note_reply(sent);
         }
 
         let is_shared = jobs.len() > 1;

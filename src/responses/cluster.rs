@@ -64,6 +64,8 @@ pub struct Redis {
     pub last_error: Option<String>,
     /// The error that Redis has kept giving to requests within the last minute, although it responds to heartbeats.
     pub request_error: Option<String>,
+    /// Whether requests wait longer than `timeout`, because Redis is slow during a flood.
+    pub waits_longer: bool,
 }
 
 /// The state of a Memcached server.

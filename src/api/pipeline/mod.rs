@@ -25,6 +25,8 @@ use super::Api;
 
 /// A connection begins no further request while those without a response have this many bytes.
 const BYTES_MAX: usize = 256 << 10;
+/// A connection may have this many requests without a response, however busy the others keep the central store.
+const REQUESTS_IF_BUSY: usize = 32;
 /// An empty pipeline keeps memory for this many requests.
 const KEPT: usize = 16;
 
@@ -40,6 +42,8 @@ pub struct Pipeline<'a> {
     first: usize,
     /// The last request for each key.
     last: HashMap<u64, Last>,
+    /// The number of the last request that may begin only when an earlier one has ended.
+    last_queued: usize,
     size: Size,
 }
 
@@ -81,7 +85,16 @@ impl<'a> Pipeline<'a> {
         let requests = self.size.requests + more.requests;
         let bytes = self.size.bytes + more.bytes;
         // otherwise a burst would run into the timeout for Redis, and the node would decide without it
-        requests >= requests_max || bytes >= BYTES_MAX || !self.is_empty() && api.driver.is_store_busy()
+        let has_its_part = !self.is_empty() && requests >= REQUESTS_IF_BUSY && api.driver.is_store_busy();
+        requests >= requests_max || bytes >= BYTES_MAX || has_its_part
+    }
+
+    /// Tells the central store if requests wait for earlier ones, here or because the connection `is_blocked`. Their
+    /// waits for the store add up.
+    pub fn report_hold_up(&self, api: &Api, is_blocked: bool) {
+        if is_blocked || self.last_queued > self.first {
+            api.driver.note_held_up();
+        }
     }
 
     /// Whether a request with that use would follow an earlier one.
@@ -100,6 +113,10 @@ impl<'a> Pipeline<'a> {
                 earlier.push(Earlier { may_be_joined: manner.may_join(last.manner), progress: last.progress });
             }
         }
+        if earlier.iter().any(|earlier| !earlier.may_be_joined) {
+            self.last_queued = number;
+        }
+
         let work = Box::pin(work);
         // otherwise the runtime could interrupt the first step, and a later request would overtake this one
         self.running.push(Box::pin(unconstrained(async move { (number, follow(earlier, progress, work).await) })));

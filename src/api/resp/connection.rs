@@ -126,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 // a connection with more pipelined commands than fit in one pass yields to the others
                 yield_now().await;
             } else if !self.held.is_empty() {
+                self.held.pipeline.report_hold_up(&self.session.resp.api, batch == Batch::More);
                 self.hold(stop.as_mut()).await;
             } else if batch == Batch::Last {
                 return self.part().await;

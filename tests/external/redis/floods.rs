@@ -1,21 +1,25 @@
 //! A flood of a used-up key stays away from Redis, and its denials count all the same. A Redis that is slow in a flood
-//! still decides.
+//! still decides, unless that stalls a connection.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use spillgate_harness::daemon::{Daemon, until};
+use spillgate_harness::daemon::{DEADLINE, Daemon, until};
+use spillgate_harness::http1::check_bytes;
+use spillgate_harness::pipeline::{Commands, bodies, post};
 use spillgate_harness::redis_node::{ALWAYS, all_decide, check, metric, outcome, start, start_with};
 use spillgate_harness::redis_server::Redis;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const BATCH: u64 = 100;
 const TIMEOUT: Duration = Duration::from_millis(50);
+/// A delay between `TIMEOUT` and the longer wait in a flood.
+const LATE: Duration = Duration::from_millis(300);
 
 /// Sends each of the requests on many connections until the node has spared Redis 1000 of them. Returns how often each was
 /// sent. All must be denied.
@@ -166,6 +170,99 @@ async fn a_redis_that_is_slow_in_a_flood_decides_for_flooded_and_idle_nodes_unti
     all_decide(&daemons, "degraded").await;
     until("the flood's key has expired", async || redis.ask::<Vec<String>>(&["KEYS", "*:flood"]).await.is_empty())
         .await;
+}
+
+/// A node with a port for the Redis protocol, and the switch for the delay of its Redis.
+async fn start_delayed(redis: &Redis) -> ([Daemon; 1], watch::Sender<Duration>) {
+    let (section, delay) = delayed(redis).await;
+    ([start("a", &format!("[resp]\nlisten = '127.0.0.1:0'\n{section}")).await], delay)
+}
+
+/// Makes Redis slow. Returns when `doctor` says that the node waits for it.
+async fn slow_down(daemon: &Daemon, delay: &watch::Sender<Duration>) {
+    delay.send_replace(LATE);
+    until("doctor reports the longer wait", async || {
+        let said = daemon.command("doctor").await;
+        said.code == 1 && said.out.contains("is slow during a flood")
+    })
+    .await;
+}
+
+/// Runs `client` beside a flood and a slow Redis, which can't keep up with its requests. The node must decide them.
+async fn assert_no_stall(client: impl AsyncFnOnce(&Daemon)) {
+    let redis = Redis::start().await;
+    let (daemons, delay) = start_delayed(&redis).await;
+
+    beside_a_flood(&daemons[0], async {
+        delay.send_replace(LATE);
+        timeout(DEADLINE, client(&daemons[0])).await.expect("the connection is stalled");
+        all_decide(&daemons, "degraded").await;
+    })
+    .await;
+
+    // not beside the flood, whose clients share a thread with the relay and would delay its replies
+    delay.send_replace(Duration::ZERO);
+    all_decide(&daemons, "redis").await;
+}
+
+#[tokio::test]
+async fn a_slow_redis_in_a_flood_stalls_no_pipeline_of_checks() {
+    assert_no_stall(async |daemon| {
+        let mut connection = daemon.connect().await;
+        for round in 0..5 {
+            connection.send(Vec::from_iter((0..300).flat_map(|i| check_bytes(&format!("user{round}-{i}"))))).await;
+            bodies(&mut connection, 300).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_slow_redis_in_a_flood_stalls_no_pipeline_of_counts_for_one_key() {
+    assert_no_stall(async |daemon| {
+        let mut connection = daemon.connect().await;
+        let count = post("/v1/count", &json!({"limit": "api", "key": "ann", "cost": 1}));
+        for _ in 0..10 {
+            connection.send(count.repeat(20)).await;
+            bodies(&mut connection, 20).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_slow_redis_in_a_flood_stalls_no_pipeline_of_commands() {
+    assert_no_stall(async |daemon| {
+        let mut commands = Commands::connect(daemon).await;
+        commands.send(&"SPILLGATE.CHARGE api ann 1\nSPILLGATE.CHECK api ann\n".repeat(200)).await;
+        for _ in 0..400 {
+            commands.decision().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_longer_wait_and_its_finding_end_with_the_flood_although_other_checks_go_on() {
+    let redis = Redis::start().await;
+    let (daemons, delay) = start_delayed(&redis).await;
+    let daemon = &daemons[0];
+
+    // together they have more queries under way than Redis can serve within the timeout
+    let user = async |number: u32| {
+        sleep_until(Instant::now() + LATE / 6 * number).await;
+        for round in 0.. {
+            let checks = (0..40).map(|i| json!({"limit": "api", "key": format!("user{number}-{round}-{i}")}));
+            daemon.post("/v1/checks", json!({"checks": Vec::from_iter(checks)})).await.unwrap();
+        }
+    };
+    beside_a_flood(daemon, slow_down(daemon, &delay)).await;
+    tokio::select! {
+        _ = join_all((0..6).map(user)) => {}
+        () = all_decide(&daemons, "degraded") => {}
+    }
+
+    assert!(!daemon.command("doctor").await.out.contains("flood"));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The requests of one connection go to Redis together, and those for one key keep their order.
 
+use futures_util::future::join_all;
 use serde_json::json;
 use spillgate_harness::daemon::{Daemon, until};
 use spillgate_harness::http1::check_bytes;
@@ -115,6 +116,38 @@ async fn checks_and_batches_for_one_key_wait_together_and_in_order() {
         assert_eq!((&response["allowed"], &decision["remaining"]), (&json!(i < 100), &json!(0.max(99 - i))), "{i}");
     }
     distant.assert_redis_has_decided_all().await;
+}
+
+#[tokio::test]
+async fn checks_wait_together_although_other_connections_fill_the_queue_to_redis() {
+    let distant = Distant::start().await;
+    let mut others = join_all((0..3).map(|_| distant.daemon.connect())).await;
+    for (n, connection) in others.iter_mut().enumerate() {
+        let checks = Vec::from_iter((0..1000).map(|i| json!({"limit": "api", "key": format!("bot{n}-{i}")})));
+        connection.send(post("/v1/checks", &json!({"checks": checks}))).await;
+        until("Redis has the batch", async || distant.redis.used(&format!("bot{n}-999"), "api").await > 0.5).await;
+    }
+
+    let mut connection = distant.daemon.connect().await;
+    connection.send(Vec::from_iter((0..32).flat_map(|i| check_bytes(&format!("k{i}"))))).await;
+    distant.reply_once_used("k31", 1.0).await;
+    bodies(&mut connection, 32).await;
+    distant.assert_redis_has_decided_all().await;
+}
+
+#[tokio::test]
+async fn checks_for_one_key_time_out_together_if_redis_hangs() {
+    let redis = Redis::start().await;
+    let daemon = start("a", &redis.section("mode = 'always'\ntimeout = '1s'")).await;
+    let mut connection = daemon.connect().await;
+
+    redis.signal("STOP");
+    connection.send(check_bytes("k").repeat(50)).await;
+    bodies(&mut connection, 50).await;
+    redis.signal("CONT");
+
+    // a check that waits any longer ends with an error of the connection to Redis
+    assert_eq!([outcome(&daemon, "timeout").await, outcome(&daemon, "error").await], [50, 0]);
 }
 
 #[tokio::test]

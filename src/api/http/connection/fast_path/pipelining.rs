@@ -49,6 +49,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Pipelined<'a, S> {
 
         while !pipeline.is_empty() {
             let needs_input = may_go_on && self.begin_all(&mut pipeline);
+            pipeline.report_hold_up(self.handlers.api, !needs_input);
+
             let has_ended = *self.has_ended.borrow();
             // not while writing, because a client that doesn't read its responses counts as idle
             let in_progress = ResponseInProgress::new(self.activity, Version::HTTP_11);
