@@ -72,7 +72,8 @@ fn seed(seed: Seed) -> SeedHealth {
         Some(DialFailure::Silent(reason)) => (SeedState::Silent, Some(reason)),
         Some(DialFailure::Refused(reason)) => (SeedState::Refused, Some(reason)),
     };
-    SeedHealth { seed: seed.name, state, reason }
+    let was_reached = seed.was_reached && state == SeedState::Silent;
+    SeedHealth { seed: seed.name, state, reason, was_reached }
 }
 
 pub(super) fn certificate(validity: Validity, now: SystemTime) -> CertificateHealth {

@@ -126,7 +126,9 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
     let is_settling = !is_alone && steady_ms(facts) < SETTLING_MS;
 
     let mut findings = Vec::from_iter(health.duplicate_ids.iter().map(|(address, node)| duplicate_id(address, node)));
-    let unexplained = seeds.iter().filter(|seed| !health.duplicate_ids.contains_key(&seed.seed));
+    let unexplained = seeds
+        .iter()
+        .filter(|seed| !health.duplicate_ids.contains_key(&seed.seed) && !is_of_dead_peer(seed, facts, health));
     findings.extend(unexplained.filter_map(|seed| failing_seed(seed, is_settling)));
     if seeds.iter().all(|seed| seed.state != SeedState::Refused) {
         findings.extend(health.seeds_refusing.iter().map(|address| {
@@ -157,6 +159,15 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
 
     let fine = if seeds.is_empty() { "none are configured, and other nodes are known" } else { "none has failed" };
     Check::new("seeds", fine, findings)
+}
+
+/// Whether a seed is silent because of a peer that the check `peers` reports. The path to such a seed has worked.
+///
+/// Addresses can't always tell that: a seed may be a name, and a vanished peer has no address.
+fn is_of_dead_peer(seed: &SeedHealth, facts: &Facts, health: &Health) -> bool {
+    let mut silent = facts.cluster.peers().filter(|peer| peer.is(PeerState::Silent));
+    let has_silent_peer = silent.any(|peer| seed.was_reached || peer.address.as_ref() == Some(&seed.seed));
+    seed.state == SeedState::Silent && (has_silent_peer || seed.was_reached && !health.members_away.is_empty())
 }
 
 fn virtual_seed(seed: &SeedHealth) -> Finding {

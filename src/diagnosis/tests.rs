@@ -121,6 +121,29 @@ fn each_problem_has_a_finding_with_its_remedy() {
 }
 
 #[test]
+fn a_dead_node_that_is_a_seed_has_one_finding() {
+    let checks = |facts: &Responses| Vec::from_iter(found(facts).into_iter().map(|(check, _)| check));
+    let mut silent = well();
+    silent.cluster["members"][1]["state"] = json!("silent");
+    silent.cluster["members"][1]["news_age_ms"] = json!(12_000.0);
+    let mut vanished = well();
+    vanished.cluster["health"]["members_away"] = json!(["d"]);
+
+    for (mut facts, address) in [(silent, "10.0.0.2:8471"), (vanished, "10.0.0.4:8471")] {
+        for seed in [address, "dead.example:8471"] {
+            facts.cluster["health"]["seeds"] = json!([{"seed": seed, "state": "silent", "was_reached": true}]);
+            assert_eq!(checks(&facts), ["peers"], "{seed}");
+        }
+
+        facts.cluster["health"]["seeds"] = json!([{"seed": "mistyped.example:8471", "state": "silent"}]);
+        assert_eq!(checks(&facts), ["peers", "seeds"]);
+    }
+
+    let of_stopped_node = json!({"seed": "10.0.0.4:8471", "state": "silent", "was_reached": true});
+    assert_eq!(found_with("/health/seeds/0", of_stopped_node)[0].0, "seeds");
+}
+
+#[test]
 fn a_node_that_differs_from_all_peers_is_named_once() {
     let mut facts = well();
     for peer in [1, 2] {

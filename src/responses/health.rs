@@ -217,6 +217,9 @@ pub struct SeedHealth {
     pub state: SeedState,
     /// Why the state is `silent` or `refused`, or why it is `self` although the address is none of this node's.
     pub reason: Option<String>,
+    /// `true` if the seed is `silent`, but has led to a peer since this node started. Otherwise it is absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_reached: bool,
 }
 
 /// A link between two running nodes that does not work.

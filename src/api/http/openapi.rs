@@ -17,7 +17,7 @@ use crate::responses::Problem;
 const SPARSE: [&str; 7] =
     ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 35] = [
+const OPTIONAL: [(&str, &str); 37] = [
     ("Ban", "handle"),
     ("Ban", "network"),
     ("Ban", "step"),
@@ -38,6 +38,8 @@ const OPTIONAL: [(&str, &str); 35] = [
     ("Limit", "secret"),
     ("Limit", "protect_usage"),
     ("Limit", "history"),
+    ("Limit", "from_flag"),
+    ("SeedHealth", "was_reached"),
     ("Ban", "persistent"),
     ("Ban", "warnings"),
     ("Key", "warnings"),

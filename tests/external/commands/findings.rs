@@ -112,6 +112,11 @@ async fn a_crashed_node_is_reported_until_it_returns_and_a_stopped_one_is_not() 
     c.kill().await;
     let mut watched = Watched::new(&a).await;
     watched.shows("spillgate_members_away", "peers", "c vanished without leaving").await;
+    watched.page_has("#tile-nodes b", "1 of 2 alive").await;
+    watched.page_has("#tile-nodes small", "1 vanished").await;
+    watched.click("nav [href='#nodes']").await;
+    watched.page_has("#node-list .vanished", "cvanished").await;
+
     let _c = c.restart().await;
     watched.has_ended("spillgate_members_away").await;
     watched.1.close().await;

@@ -35,6 +35,8 @@ pub struct Seed {
     pub name: String,
     /// Why the seed leads to no other node. `None` means that it does, or that this isn't known yet.
     pub unreached: Option<DialFailure>,
+    /// Whether the seed has led to a peer since this node started.
+    pub was_reached: bool,
 }
 
 /// What the seeds say about other nodes. Of several seeds, the greatest value counts.
@@ -54,7 +56,7 @@ pub enum SeedReach {
 #[derive(Default)]
 pub(crate) struct SeedAddresses {
     outcomes: Mutex<HashMap<String, Outcome>>,
-    /// When each seed that is a name last led to a peer.
+    /// When each seed last led to a peer.
     reached: Mutex<HashMap<String, Instant>>,
 }
 
@@ -78,9 +80,16 @@ impl SeedAddresses {
                 failures.max_by_key(|failure| *failure != DialFailure::Myself).filter(|_| have_all_failed)
             }
         };
-        let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
+
+        let reached = self.reached.lock().get(name).copied();
+        let is_name = name.parse::<SocketAddr>().is_err();
+        let is_recent = is_name && reached.is_some_and(|at| at.elapsed() < CACHED_MAX);
         let is_cached = matches!(unreached, Some(DialFailure::Silent(_))) && is_recent && mesh.peers_up() > 0;
-        Seed { name: name.to_owned(), unreached: if is_cached { None } else { unreached } }
+        Seed {
+            name: name.to_owned(),
+            unreached: if is_cached { None } else { unreached },
+            was_reached: reached.is_some(),
+        }
     }
 
     /// Returns what one seed says about other nodes.
@@ -120,7 +129,6 @@ pub(crate) async fn follow(
     untried: Arc<AtomicUsize>,
     resolved: Arc<SeedAddresses>,
 ) {
-    let is_name = seed.parse::<SocketAddr>().is_err();
     let mut addresses = Vec::new();
     let mut tried = false;
     let mut resolved_at: Option<Instant> = None;
@@ -143,7 +151,7 @@ pub(crate) async fn follow(
         for address in &addresses {
             if other_at(*address, &mesh) != SeedReach::Connected {
                 mesh.dial(*address, None);
-            } else if is_name {
+            } else {
                 resolved.reached.lock().insert(seed.clone(), Instant::now());
             }
         }

@@ -16,7 +16,8 @@
 /** @typedef {{ findings: Finding[], fine: string[] }} Findings */
 /**
  * @typedef {{ cluster: string | null, node: string, version: string, uptime_ms: number, state: string, mode: string,
- *   redis: { address: string } | null, members: Member[], health: { disk_error: string | null, files_set_aside: string[] } }} Cluster
+ *   redis: { address: string } | null, members: Member[],
+ *   health: { disk_error: string | null, files_set_aside: string[], members_away: string[] } }} Cluster
  */
 /**
  * @typedef {{ name: string, algorithm: string, rate: string, capacity: number, window_ms: number, accuracy: string, enforce: boolean,

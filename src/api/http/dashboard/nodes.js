@@ -6,9 +6,20 @@ import { age, compareNames, number, some, time, visible } from './format.js';
 import { fill, table } from './page.js';
 
 /** Those who need a look come first. */
-const ORDER = ['silent', 'joining', 'alive'];
+const ORDER = ['vanished', 'silent', 'joining', 'alive'];
 /** The largest difference between two clocks that `spillgate doctor` does not report. */
 const CLOCKS_MS = 1000;
+
+/**
+ * The members, and the nodes that the cluster has forgotten although they never left.
+ * @param {Cluster} cluster
+ * @returns {Member[]}
+ */
+export function allNodes({ members, health }) {
+  const vanished = health.members_away.filter((node) => members.every((member) => member.node !== node));
+  const unknown = { address: null, round_trip_ms: null, news_age_ms: null, clock_offset_ms: null, unreached: null };
+  return [...members, ...vanished.map((node) => ({ node, self: false, state: 'vanished', differing_limits: [], ...unknown }))];
+}
 
 /**
  * What is wrong with a node, besides its state.
@@ -30,7 +41,7 @@ function troubles({ self, unreached, differing_limits: differing, clock_offset_m
 export class Nodes {
   /** @param {Update} update */
   look({ cluster, history }) {
-    const rows = cluster.members.map((member) => {
+    const rows = allNodes(cluster).map((member) => {
       const rates = history.nodes.find(({ node }) => node === member.node);
       const notes = troubles(member, cluster);
       return { member, rates, notes, troubled: Number(notes.length > 0 || (rates?.unavailable ?? 0) > 0) };

@@ -7,6 +7,7 @@ import { chart, drawPeaks, markMinutes } from './chart.js';
 import { coverage, getDenials } from './denials.js';
 import { exact, number, time } from './format.js';
 import { showKeys } from './keys.js';
+import { allNodes } from './nodes.js';
 import { fill, find, make, say, table } from './page.js';
 import { PLACES, added, denied, present, ranked, sum } from './series.js';
 
@@ -35,10 +36,11 @@ function tile(name, figure, note, mark = 'soft') {
 }
 
 /** @param {Cluster} cluster */
-function showNodes({ members, health }) {
+function showNodes(cluster) {
+  const members = allNodes(cluster);
   const count = (/** @type {string} */ state) => members.filter((member) => member.state === state).length;
-  const others = ['silent', 'joining'].filter(count).map((state) => `${count(state)} ${state}`);
-  const notes = [...others, ...(health.disk_error ? ['this node\'s disk fails'] : [])].join(', ');
+  const others = ['vanished', 'silent', 'joining'].filter(count).map((state) => `${count(state)} ${state}`);
+  const notes = [...others, ...(cluster.health.disk_error ? ['this node\'s disk fails'] : [])].join(', ');
   tile('nodes', `${count('alive')} of ${members.length} alive`, notes || 'none is silent', notes ? 'bad' : 'soft');
 }
 
