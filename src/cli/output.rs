@@ -35,15 +35,20 @@ impl Output<'_> {
     }
 }
 
-/// Prints a warning or a note on standard error.
+/// Prints a note on standard error.
 pub(super) fn note(text: &str) {
     // a command goes on if nobody reads its notes
     let _ = writeln!(std::io::stderr(), "spillgate: {}", escaped(text));
 }
 
+/// Prints a warning on standard error: the command goes on, but may not do what was meant.
+pub(super) fn warning(text: &str) {
+    note(&format!("warning: {text}"));
+}
+
 /// Prints the warnings of a response.
 pub(super) fn warn(warnings: &[Warning]) {
-    warnings.iter().for_each(|warning| note(&warning.detail));
+    warnings.iter().for_each(|one| warning(&one.detail));
 }
 
 /// Warns if the response to a change says that the node has not saved it.

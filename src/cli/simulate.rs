@@ -6,6 +6,7 @@ mod progress;
 mod summary;
 mod traced;
 mod traces;
+mod verdict;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -24,7 +25,7 @@ use spillgate_sim::scenario::{NO_LEASES, Scenario};
 use spillgate_sim::strategy::{self, Registered};
 
 use super::log::LogArgs;
-use super::output::note;
+use super::output::{note, warning};
 use super::terminal_text::counted;
 use super::{Exit, latency};
 use crate::config::{LimitFlag, parse_unnamed_limits};
@@ -182,10 +183,9 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     }
     text.extend(wrong.iter().map(String::as_str));
     let violations: usize = all.iter().map(|result| result.violations.len()).sum();
-    let verdict = match wrong.len() + violations {
-        0 => "all as expected".to_owned(),
-        count => format!("{count} not as expected"),
-    };
+    let skipped = verdict::skipped(&plans);
+    skipped.iter().for_each(|text| warning(text));
+    let verdict = verdict::text(&plans, wrong.len() + violations, skipped.len());
     text.push_str(&format!("{} of {}: {verdict}\n", counted(all.len(), "run"), counted(plans.len(), "scenario")));
     out.write_all(text.as_bytes()).context("cannot print")?;
 

@@ -33,7 +33,23 @@ fn runs_that_are_as_expected_exit_with_0() {
     let (exit, out) = simulate(PLAIN, &[], |_| {});
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert!(out.contains("oracle") && out.contains("strict"), "{out}");
-    assert!(out.ends_with("2 runs of 1 scenario: all as expected\n"), "{out}");
+    assert!(out.ends_with("2 runs of 1 scenario: no invariant broken, no expectations to check\n"), "{out}");
+}
+
+#[test]
+fn all_is_as_expected_only_if_every_expectation_was_checked() {
+    let claim =
+        |strategy| format!("[[expect]]\nstrategy = {strategy}\nmeasure = 'overshoot'\nmax = 0\nwhy = 'exact'\n");
+    let text = format!("{PLAIN}{}{}", claim("'strict'"), claim("['oracle', 'strict']"));
+
+    for (strategies, verdict) in [
+        ("oracle,strict", ": all as expected\n"),
+        ("strict", ": nothing failed, but 1 of 2 expectations skipped\n"),
+        ("bounded", ": nothing failed, but 2 of 2 expectations skipped\n"),
+    ] {
+        let (exit, out) = simulate(&text, &["--strategy", strategies], |_| {});
+        assert!(exit.unwrap() == Exit::Ok && out.ends_with(verdict), "{strategies}: {out}");
+    }
 }
 
 #[test]
@@ -126,7 +142,7 @@ fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     assert!(
         out.starts_with("a: with strict, ")
             && out.contains("\nb: with strict, ")
-            && out.ends_with("4 runs of 2 scenarios: all as expected\n"),
+            && out.ends_with("4 runs of 2 scenarios: no invariant broken, no expectations to check\n"),
         "{out}"
     );
     let filled = fs::read_to_string(path("page.md")).unwrap();
