@@ -1,5 +1,7 @@
 //! Formats values as text that is safe to show to people.
 
+use spillgate_core::time::Nanos;
+
 /// How many characters of a text, such as a key, are shown.
 pub(crate) const KEY_CHARS_SHOWN: usize = 60;
 
@@ -40,6 +42,18 @@ pub(crate) fn format_millis(ms: impl Into<Option<f64>>) -> String {
         _ if size < 7200e3 => format!("{:.0} min", ms / 60e3),
         _ if size < 48.0 * 3600e3 => format!("{:.1} h", ms / 3600e3),
         _ => format!("{:.1} d", ms / 86_400e3),
+    }
+}
+
+/// Formats a time with its unit spelled out, like `1 minute`, so that nobody takes `m` for months.
+pub(crate) fn in_words(time: Nanos) -> String {
+    let units = [(86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")];
+    let sizes = units.map(|(seconds, unit)| (Nanos::from_secs(seconds).0, unit));
+
+    match sizes.into_iter().find(|(size, _)| time.0 >= *size && time.0.is_multiple_of(*size)) {
+        Some((size, unit)) if time.0 == size => format!("1 {unit}"),
+        Some((size, unit)) => format!("{} {unit}s", time.0 / size),
+        None => time.to_string(),
     }
 }
 

@@ -171,6 +171,9 @@ pub trait Configuration {
     /// When and by whom limits were set through the API, by the limit's name.
     fn changes(&self) -> BTreeMap<String, ChangeView>;
 
+    /// Whether the node was started with a `--limit` of that name.
+    fn has_limit_flag(&self, name: &str) -> bool;
+
     /// Sets a limit on all nodes. `limit` has the keys of a `[[limit]]` in the configuration file. Returns whether the
     /// change is saved on this node's disk. May block on files.
     ///

@@ -17,7 +17,7 @@ use crate::responses::{Limit, Limits, Problem};
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
-const PORT_DEFAULT: u16 = 8470;
+pub(super) const PORT_DEFAULT: u16 = 8470;
 /// How long to wait for a response, in addition to the wait that the request itself allows.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -149,15 +149,18 @@ fn advice(cause: &str) -> &'static str {
     }
 }
 
-/// A remark for an error about the default address, if the environment names another address for the client libraries.
+/// The name and the value of the variable that tells the client libraries their nodes.
 ///
-/// The variable's value is left out, because it may have an access token.
-fn variable_hint(address: &Address) -> String {
-    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let variable = ["SPILLGATE_URLS", "SPILLGATE_URL"].into_iter().find(is_set);
+/// No message may show the value, because it may have an access token.
+pub(super) fn clients_variable() -> Option<(&'static str, String)> {
+    let set = |name| Some((name, std::env::var_os(name).filter(|value| !value.is_empty())?.to_string_lossy().into()));
+    ["SPILLGATE_URLS", "SPILLGATE_URL"].into_iter().find_map(set)
+}
 
-    match variable {
-        Some(name) if address.to_string() == ADDRESS_DEFAULT => {
+/// A remark for an error about the default address, if the environment names another address for the client libraries.
+fn variable_hint(address: &Address) -> String {
+    match clients_variable() {
+        Some((name, _)) if address.to_string() == ADDRESS_DEFAULT => {
             format!(" ({name} is set, but the commands ignore it: set SPILLGATE_ADDR, or use --addr)")
         }
         _ => String::new(),

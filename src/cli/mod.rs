@@ -6,6 +6,7 @@ pub mod client;
 mod completions;
 mod config;
 mod credentials;
+mod default_address;
 pub mod demo;
 mod doctor;
 mod exit;
@@ -29,6 +30,7 @@ mod status;
 mod terminal_text;
 mod top;
 mod usage;
+mod variables;
 
 use std::io;
 
@@ -138,6 +140,11 @@ pub enum Command {
 /// # Errors
 /// The error to show to the user. [`Exit::after`] returns its exit code.
 pub fn run(cli: Cli) -> anyhow::Result<Exit> {
+    // a node writes these to its log
+    if !matches!(cli.command, Command::Serve(_)) {
+        variables::warnings().iter().for_each(|text| output::warning(text));
+    }
+
     match cli.command {
         Command::Serve(args) => serve::run(args),
         Command::Demo(args) => demo::args::run(&args),
@@ -179,14 +186,21 @@ pub fn explain(error: &anyhow::Error) -> String {
     text.lines().map(|line| format!("spillgate: {line}\n")).collect()
 }
 
-/// Parses a duration of the command line.
+/// Parses a duration of the command line, and warns if its unit is `M`.
 fn duration(text: &str) -> Result<Nanos, RateError> {
+    warn_of_capital_m(text);
     parse_duration(text)
+}
+
+fn warn_of_capital_m(duration: &str) {
+    if let Some(text) = crate::config::capital_m::duration_warning(duration) {
+        output::warning(&text);
+    }
 }
 
 /// Parses the delay between two simulated nodes. With a longer one, they would take each other for dead.
 fn latency(text: &str) -> Result<Nanos, String> {
-    let latency = parse_duration(text).map_err(|error| error.to_string())?;
+    let latency = duration(text).map_err(|error| error.to_string())?;
     if latency <= Nanos::SECOND { Ok(latency) } else { Err("it must be at most 1s".to_owned()) }
 }
 

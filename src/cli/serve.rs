@@ -10,10 +10,9 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, FromArgMatches as _};
 use spillgate_cluster::private_file::warn_if_public;
 use spillgate_core::limit::OnPartition;
-use spillgate_core::rate::parse_duration;
 use spillgate_core::time::Nanos;
 
-use super::Exit;
+use super::{Exit, duration, variables};
 use crate::config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
 use crate::daemon::CouldNotStart;
 use crate::daemon::Daemon;
@@ -148,7 +147,7 @@ pub(super) fn on_partition() -> impl TypedValueParser<Value = OnPartition> {
 }
 
 fn delay(text: &str) -> Result<Duration, &'static str> {
-    let delay = parse_duration(text).ok().filter(|delay| *delay <= Nanos::from_secs(600));
+    let delay = duration(text).ok().filter(|delay| *delay <= Nanos::from_secs(600));
     delay.map(Duration::from).ok_or("it must be a duration from 0s to 10m like 5s")
 }
 
@@ -167,6 +166,10 @@ fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
 /// Runs the daemon until it is stopped.
 pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
     let _log = logs::start();
+    for warning in variables::warnings() {
+        tracing::warn!("{warning}");
+    }
+
     let config = load_and_warn(&args)?;
     if let (Some(file), Some(redis)) = (&args.config, &config.redis)
         && redis.url.has_password()

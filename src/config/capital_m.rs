@@ -1,7 +1,9 @@
-//! Rates like `50000/M`, whose unit people write for minutes and for months.
+//! Rates like `50000/M` and durations like `1M`, whose unit people write for minutes and for months.
 
-use spillgate_core::rate::Rate;
+use spillgate_core::rate::{Rate, parse_duration};
 use spillgate_toml::shorten;
+
+use crate::text::in_words;
 
 /// How a rate that ends in `M` is read.
 pub(crate) struct CapitalM {
@@ -29,6 +31,19 @@ impl CapitalM {
     }
 }
 
+/// Says how a duration with the unit `M` is read. Returns `None` for any other text.
+pub(crate) fn duration_warning(text: &str) -> Option<String> {
+    if !text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return None;
+    }
+
+    let time = in_words(parse_duration(text).ok()?);
+    Some(format!(
+        "{:?} is read as {time}, because M is not a month: write m for minutes, or days like 30d",
+        shorten(text)
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -44,6 +59,18 @@ mod tests {
         ] {
             let read = |is_calendar| CapitalM::read(text, is_calendar).unwrap().rate.to_string();
             assert_eq!([read(false), read(true)], [minutes, months]);
+        }
+    }
+
+    #[test]
+    fn only_durations_with_the_unit_capital_m_have_a_warning() {
+        for (text, time) in
+            [("1M", "1 minute"), (" 6 M ", "6 minutes"), ("1h30M", "90 minutes"), ("0.5M", "30 seconds")]
+        {
+            assert!(duration_warning(text).unwrap().contains(&format!("is read as {time},")), "{text}");
+        }
+        for text in ["1m", "1MIN", "1Ms", "1H", "M", "2027-01-31T09:30:00Z", ""] {
+            assert_eq!(duration_warning(text), None);
         }
     }
 

@@ -17,6 +17,8 @@ const ACCURACIES: [Accuracy; 3] =
 pub struct LimitFlag {
     /// The limits.
     pub limits: Vec<Limit>,
+    /// The options that are given: the name of each one's limit, and its key in the file.
+    pub options: Vec<(String, String)>,
     /// What may be an error in them.
     pub warnings: Vec<String>,
 }
@@ -74,6 +76,7 @@ pub fn parse_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
                 "burst" => return Err(LimitFlagError::BurstOption(shorten(value))),
                 _ => return Err(unknown("option", option, &OPTIONS)),
             }
+            flag.options.push((name.to_owned(), option.replace('-', "_")));
         }
         if let Some(read) = CapitalM::read(rate_text, spec.algorithm == Algorithm::CalendarWindow) {
             spec.rate = read.rate;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 use spillgate_core::limit::Limit;
-use spillgate_toml::{Document, Problems};
+use spillgate_toml::{Document, Problem, Problems};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -21,6 +21,17 @@ const ERRORS_MAX: usize = 10;
 /// # Errors
 /// All errors, each with its key, the value and what is allowed.
 pub fn limit_of_json(name: &str, fields: &Map<String, Value>) -> Result<Limit, String> {
+    read_json(name, fields).map(|(limit, _)| limit)
+}
+
+/// The warnings about the durations of a limit that [`limit_of_json`] accepts.
+pub(crate) fn duration_warnings_of_json(name: &str, fields: &Map<String, Value>) -> Vec<String> {
+    let warnings = read_json(name, fields).map(|(_, warnings)| warnings).unwrap_or_default();
+    warnings.iter().map(|warning| warning.text().to_owned()).collect()
+}
+
+/// Returns the limit, and the warnings about its durations.
+fn read_json(name: &str, fields: &Map<String, Value>) -> Result<(Limit, Vec<Problem>), String> {
     let name_value = Value::from(name);
     let fields = fields.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
     let fields = [("name", &name_value)].into_iter().chain(fields);
@@ -35,13 +46,17 @@ pub fn limit_of_json(name: &str, fields: &Map<String, Value>) -> Result<Limit, S
     let limits = [Spanned::new(0..0, DeValue::Table(limit.collect()))].into_iter().collect();
     let root = DeTable::from_iter([(Spanned::new(0..0, "limit".into()), Spanned::new(0..0, DeValue::Array(limits)))]);
     let document = Document::new(&text);
-    let limits = read_limits(&Section::root(&document, &root, Path::new("")), &Overrides::default(), &mut Vec::new());
+    let section = Section::root(&document, &root, Path::new(""));
+    let limits = read_limits(&section, &Overrides::default(), &mut Vec::new());
+    let warnings = section.take_duration_warnings();
+
     let problems = Problems::new(None, document.into_problems());
     let errors: Vec<_> = problems.all().iter().take(ERRORS_MAX).map(|problem| problem.text()).collect();
     if !errors.is_empty() {
         return Err(errors.join("; "));
     }
-    limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
+    let limit = limits.find(name).ok_or_else(|| format!("{name:?} is not a limit"))?;
+    Ok((limit.clone(), warnings))
 }
 
 /// Returns the JSON of a value for messages. JSON escapes all control characters except the delete character.

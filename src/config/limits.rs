@@ -15,6 +15,7 @@ use super::keys::known;
 use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
+use super::replaced_limit;
 use super::section::Section;
 use crate::responses::Warning;
 use spillgate_toml::{Place, Problem};
@@ -38,7 +39,12 @@ pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides, warnings: &
         if !by_flag.insert(name) {
             root.report(Place::Flag(LIMIT_FLAG), &format!("limit \"{name}\" is given twice: give each name once"));
         }
-        limits.insert(name.to_owned(), limit.clone());
+
+        if let Some(replaced) = limits.insert(name.to_owned(), limit.clone()) {
+            let options = overrides.limit_options.iter().filter(|(of, _)| of == name).map(|(_, key)| key.as_str());
+            let losses = replaced_limit::warnings(&replaced, limit, &Vec::from_iter(options));
+            warnings.extend(losses.into_iter().map(|text| Problem::new(Place::Flag(LIMIT_FLAG), text)));
+        }
     }
     Limits::new(limits.into_values()).expect("a map's keys differ, and so do the names")
 }

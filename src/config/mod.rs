@@ -21,6 +21,8 @@ mod node;
 mod overrides;
 mod placed;
 mod redis;
+mod replaced_limit;
+pub(crate) mod retention;
 mod rules;
 mod schema;
 mod section;
@@ -31,6 +33,7 @@ mod values;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -51,6 +54,7 @@ pub use error::ConfigError;
 pub use limit_change::{LegacyChange, limit_of_change};
 pub(crate) use limit_difference::limit_difference;
 pub use limit_flag::{LimitFlag, LimitFlagError, limit_flag_help, parse_limits, parse_unnamed_limits};
+pub(crate) use limit_json::duration_warnings_of_json;
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
 pub use memcached::{MemcachedSection, MemcachedTls};
@@ -86,9 +90,12 @@ pub struct Config {
     pub memcached: Option<MemcachedSection>,
     /// All named limits.
     pub limits: Limits,
+    /// The names of the limits that come from `--limit`.
+    pub flag_limits: BTreeSet<String>,
     /// The rules for gateways.
     pub gateways: Gateways,
-    /// What may be an error in the limits or in their protection, each with its file and line. It doesn't stop a node.
+    /// What may be an error in the limits, their protection or a duration, each with its file and line. It doesn't
+    /// stop a node.
     pub limit_warnings: Vec<String>,
 }
 
@@ -257,12 +264,15 @@ impl Config {
             }
         }
 
+        warnings.extend(root.take_duration_warnings());
         let problems = document.into_problems();
-        if problems.is_empty() {
-            Ok(Self { node, http, resp, cluster, redis, memcached, limits, gateways, limit_warnings: lines(warnings) })
-        } else {
-            Err(Problems::new(path, problems).into())
+        if !problems.is_empty() {
+            return Err(Problems::new(path, problems).into());
         }
+
+        let flag_limits = overrides.limits.iter().map(|limit| limit.rule().limit().to_owned()).collect();
+        let limit_warnings = lines(warnings);
+        Ok(Self { node, http, resp, cluster, redis, memcached, limits, flag_limits, gateways, limit_warnings })
     }
 
     /// The `on_partition` of the limits that name none.

@@ -46,6 +46,8 @@ pub struct Overrides {
     pub on_partition: Option<OnPartition>,
     /// Added to the limits in the file. A limit replaces the one with the same name there.
     pub limits: Vec<Limit>,
+    /// The options that the flags have given, like [`LimitFlag::options`].
+    pub limit_options: Vec<(String, String)>,
     /// What may be an error in the text of `limits`.
     pub limit_warnings: Vec<String>,
 }
@@ -56,6 +58,7 @@ impl Overrides {
     pub fn of_limits(flags: &[LimitFlag]) -> Self {
         Self {
             limits: flags.iter().flat_map(|flag| flag.limits.clone()).collect(),
+            limit_options: flags.iter().flat_map(|flag| flag.options.clone()).collect(),
             limit_warnings: flags.iter().flat_map(|flag| flag.warnings.clone()).collect(),
             ..Self::default()
         }

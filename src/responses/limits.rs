@@ -83,6 +83,9 @@ pub struct Limit {
     /// `api` if the limit was set through the API, else `file`.
     #[schema(schema_with = schemas::limit_source)]
     pub source: String,
+    /// `true` if `source` is `file`, but the limit comes from `--limit` or `SPILLGATE_LIMIT`. Otherwise it is absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_flag: bool,
     /// When the limit was set through the API. `null` for a limit of the configuration file.
     #[schema(format = DateTime)]
     pub changed_at: Option<String>,

@@ -8,12 +8,13 @@ use utoipa::ToSchema;
 use crate::text::printable;
 
 const OTHER_KEY: &str = "other-key";
+const SHORTER_HISTORY: &str = "shorter-history";
 
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `not-restored`, `orphaned-keys`, `other-key`,
-    /// `unprotected` or `unreached`. A later version may have more.
+    /// `ambiguous-duration`, `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `not-restored`,
+    /// `orphaned-keys`, `other-key`, `shorter-history`, `unprotected` or `unreached`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -33,6 +34,21 @@ impl Warning {
     /// A rate can be read in two ways.
     pub fn ambiguous_rate(detail: String) -> Self {
         Self::new("ambiguous-rate", detail)
+    }
+
+    /// A duration has the unit `M`.
+    pub fn ambiguous_duration(detail: String) -> Self {
+        Self::new("ambiguous-duration", detail)
+    }
+
+    /// Metered usage is kept for a shorter time than before.
+    pub fn shorter_history(detail: String) -> Self {
+        Self::new(SHORTER_HISTORY, detail)
+    }
+
+    /// Whether this is a [`Self::shorter_history`].
+    pub fn is_shorter_history(&self) -> bool {
+        self.r#type == SHORTER_HISTORY
     }
 
     /// A limit has `protect_usage`, but the node has no administrator's token.

@@ -19,7 +19,7 @@ use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
 use super::{HandlerResult, Shared, audit, run_blocking};
 use crate::api::incidents::{Freshness, network_bans, unsent_names};
 use crate::api::problem::{Kind, Problem};
-use crate::api::request::{self, Limit, invalid};
+use crate::api::request::{self, BanTime, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
 use crate::responses::{Ban, BansPage, Warning};
@@ -96,7 +96,7 @@ async fn apply(api: &Api, records: Vec<Record>) -> Result<Ban, Problem> {
 }
 
 /// Reads the body of a request for a ban.
-pub(super) fn time_in(body: &[u8]) -> Result<Nanos, Problem> {
+pub(super) fn time_in(body: &[u8]) -> Result<BanTime, Problem> {
     let body: BanBody = request::read(body, r#"{"for":"1h"}"#)?;
     request::ban_time(&body.r#for)
 }
@@ -107,13 +107,14 @@ pub(super) async fn ban(
     limit: LimitRef<'_>,
     key: &str,
     network: Option<IpNet>,
-    time: Nanos,
+    BanTime { time, warning }: BanTime,
 ) -> Result<Ban, Problem> {
     let exact = prepare(api, limit, key, time, Author::Administrator)?;
     let ends = exact.value().ok().and_then(|value| value.ends);
     let of_network = network.map(|network| network_record(api, limit.name(), network, ends));
 
-    let warnings = api.ban_warnings(limit, key);
+    let mut warnings = api.ban_warnings(limit, key);
+    warnings.extend(warning);
     Ok(Ban { warnings, ..apply(api, [exact].into_iter().chain(of_network).collect()).await? })
 }
 
@@ -180,7 +181,7 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     responses((status = 200, body = Ban), (status = 404), (status = 503)))]
 pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerResult {
     let body = body::read(request).await?;
-    let (target, time) = request::ban(&body)?;
+    let (target, BanTime { time, warning }) = request::ban(&body)?;
     if !matches!(target.limit, Limit::Inline(_)) {
         return Err(invalid("limit must be an object; for a configured limit, use PUT /v1/bans/{limit}/{key}"));
     }
@@ -192,7 +193,8 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
         Some(left) => prepare(&api, limit, key, time.max(left), Author::Administrator)?,
         None => prepare(&api, limit, key, time, Author::Program)?,
     };
-    Ok(audit::Subject::note(limit, key, render::json(&apply(&api, vec![record]).await?)))
+    let ban = Ban { warnings: Vec::from_iter(warning), ..apply(&api, vec![record]).await? };
+    Ok(audit::Subject::note(limit, key, render::json(&ban)))
 }
 
 /// Lifts the ban of a key or a network on all nodes.

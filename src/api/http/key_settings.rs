@@ -26,6 +26,7 @@ use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, render};
 use crate::config::capital_m::CapitalM;
+use crate::config::retention;
 use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
 
@@ -278,8 +279,8 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     Ok(KeysSet { set, room: room - new, persistent, ..checked })
 }
 
-/// Spells out the unit of rates like `50000/M`. Warns of such rates, of settings that have expired, and of addresses
-/// that are not their own keys.
+/// Spells out the unit of rates like `50000/M`. Warns of such rates, of a shorter history, of settings that have
+/// expired, and of addresses that are not their own keys.
 fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
     let algorithm = api.driver.limits().find(limit).map(|limit| limit.rule().algorithm());
     let is_calendar = algorithm == Some(Algorithm::CalendarWindow);
@@ -293,13 +294,22 @@ fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
             warn(Warning::ambiguous_rate(read.warning));
         }
         api.key_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
-        if let Some(ended) = expires_at.filter(|at| *at <= now) {
+
+        let ended = expires_at.filter(|at| *at <= now);
+        shorter_history(api, limit, key, ended.is_none().then_some(&*settings)).into_iter().for_each(&mut warn);
+        if let Some(ended) = ended {
             warn(Warning::expired(&format_instant(ended)));
         } else if let Some(earlier) = expires_at.and_then(|at| lost_at(at, &find(api, limit, key)?, settings)) {
             warn(Warning::not_restored(&earlier));
         }
     }
     warnings
+}
+
+/// Warns if the usage of `key` is kept for a shorter time under its `new` settings, or without any.
+fn shorter_history(api: &Api, limit: &str, key: &str, new: Option<&KeySettings>) -> Option<Warning> {
+    let old = find(api, limit, key).and_then(|known| KeySettings::decode(&known.content)).unwrap_or_default();
+    retention::of_key(api.driver.limits().find(limit)?, key, &old, new.unwrap_or(&KeySettings::default()))
 }
 
 /// Names the `known` settings of a key, if they would have outlasted the `end` of its `new` ones and differ from them.
@@ -376,9 +386,12 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> H
     if find(&api, &limit, &key).is_none() {
         api.reject_unknown(&limit)?;
     }
+    let warning = shorter_history(&api, &limit, &key, None);
+
     // also without settings here, because a peer that is cut off may have some
     let record = key_changes::removal(api.driver.node().records(), &limit, &key, api.driver.now());
     run_blocking(move || apply(&api, vec![record])).await??;
+    log(&limit, warning.as_slice());
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -19,11 +19,12 @@ use crate::api::render;
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::config::capital_m::CapitalM;
+use crate::config::{duration_warnings_of_json, retention};
 use crate::responses::{self, DeletedLimit, SetLimit, Warning};
 
 /// Fields that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
 /// back what it got.
-const READ_ONLY: [&str; 5] = ["capacity", "window_ms", "source", "changed_at", "changed_by"];
+const READ_ONLY: [&str; 6] = ["capacity", "window_ms", "source", "from_flag", "changed_at", "changed_by"];
 
 /// Lists the limits in force.
 #[utoipa::path(get, path = "/v1/limits", responses((status = 200, body = responses::Limits), (status = 503)))]
@@ -92,11 +93,15 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit,
     }
 
     let mut warnings = spell_out_rates(&mut limit);
+    warnings.extend(duration_warnings_of_json(name, &limit).into_iter().map(Warning::ambiguous_duration));
+
+    let before = api.driver.limits();
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let changes = api.control.changes();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name), api.driver.on_partition()));
 
+    warnings.extend(shorter_history(before.find(name), limits.find(name)));
     warnings.extend(orphans_of(api, name));
     if is_protected() && !api.access.has_administrators() {
         warnings.push(Warning::unprotected(name));
@@ -123,6 +128,11 @@ fn spell_out_rate(rate: &mut Value, is_calendar: bool) -> Option<Warning> {
     Some(Warning::ambiguous_rate(read.warning))
 }
 
+/// Logs and returns a warning if a change has shortened the time for which a limit's usage is kept.
+fn shorter_history(old: Option<&Limit>, new: Option<&Limit>) -> Option<Warning> {
+    retention::of_limit(old?, new?).inspect(|warning| tracing::warn!("{}", warning.detail))
+}
+
 /// Warns of the keys that have lost the limit `name`, or one of its plans.
 fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
     api.control
@@ -141,12 +151,15 @@ fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
 /// A [`Problem`] if no such limit was set.
 fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
     api.reject_if_draining()?;
+    let before = api.driver.limits();
     let deleted = api.control.delete_limit(name, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None, api.driver.on_partition()));
+    let limit = limit.map(|limit| view::with_origin(api, limit));
     match limit {
         limit if deleted => {
-            let mut warnings = orphans_of(api, name);
+            let mut warnings = Vec::from_iter(shorter_history(before.find(name), limits.find(name)));
+            warnings.extend(orphans_of(api, name));
             warnings.extend(api.unshared_warning());
             if let Some((rule, _)) =
                 api.control.gateways().missing_limits(&limits).find(|(_, missing)| *missing == name)

@@ -41,14 +41,15 @@ pub async fn off(State(api): Shared, name: PathResult<String>, request: Request<
     let name = parameters::limit(name)?;
     parameters::author(&uri)?;
     let OffBody { r#for } = request::read(&body, r#"{"for":"30m"} or {}"#)?;
-    let time = r#for.as_deref().map(request::ban_time).transpose()?;
+    let length = r#for.as_deref().map(request::ban_time).transpose()?;
 
     let is_inline = matches!(api.resolve(&name, "", Freshness::Now).await?, Limit::Inline(_));
     let now = api.driver.now();
-    let until = time.map(|time| now.wall_millis() + time.as_millis_ceil());
+    let until = length.as_ref().map(|length| now.wall_millis() + length.time.as_millis_ceil());
     let persistent = apply(&api, vec![api.driver.node().records().switch_off(&name, is_inline, until, now)]).await?;
 
     let mut warnings = api.node_warnings();
+    warnings.extend(length.and_then(|length| length.warning));
     if !is_inline {
         warnings.extend(api.namesake_warning(&name).await);
     }

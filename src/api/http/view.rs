@@ -47,10 +47,13 @@ pub fn limits_in_force(api: &Api) -> responses::Limits {
         since: format_instant(off.since),
         until: off.until.map(format_instant),
     });
-    responses::Limits {
-        off: off.collect(),
-        ..limits(&api.driver.limits(), &api.control.changes(), api.driver.on_partition())
-    }
+    let all = limits(&api.driver.limits(), &api.control.changes(), api.driver.on_partition()).limits;
+    responses::Limits { off: off.collect(), limits: all.into_iter().map(|limit| with_origin(api, limit)).collect() }
+}
+
+/// Marks a limit that comes from `--limit`.
+pub fn with_origin(api: &Api, limit: responses::Limit) -> responses::Limit {
+    responses::Limit { from_flag: limit.source != "api" && api.control.has_limit_flag(&limit.name), ..limit }
 }
 
 fn window_ms(rule: &Rule) -> u64 {
@@ -103,6 +106,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: On
         overrides: overrides.collect(),
         plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
         source: if change.is_some() { "api" } else { "file" }.to_owned(),
+        from_flag: false,
         changed_at: change.map(|change| format_instant(change.at)),
         changed_by: change.map(|change| change.by.clone()),
     }

@@ -9,7 +9,7 @@ use spillgate_core::limit::{
 use spillgate_core::rate::Rate;
 use utoipa::ToSchema;
 
-use super::{Number, Object, ban_time, invalid, shorten};
+use super::{BanTime, Number, Object, ban_time, invalid, shorten};
 use crate::api::problem::Problem;
 use crate::config::capital_m::CapitalM;
 use crate::schemas;
@@ -75,7 +75,14 @@ impl RuleBody {
         }
         spec.anchor = Anchor { zone: parsed(self.timezone.as_deref())?, starts: parsed(self.starts.as_deref())? };
         if let Some(Object(BanBody { after, r#for })) = self.ban {
-            spec.ban = Some(Ban { after: after.whole("after", COST_MAX)?, time: ban_time(&r#for)? });
+            let after = after.whole("after", COST_MAX)?;
+            let BanTime { time, warning } = ban_time(&r#for)?;
+            if let Some(warning) = warning {
+                static WARNED: Once = Once::new();
+                WARNED
+                    .call_once(|| tracing::warn!(limit = shorten(&self.name), "in a request: ban.{}", warning.detail));
+            }
+            spec.ban = Some(Ban { after, time });
         }
         Rule::new(&self.name, Origin::Inline, spec).map_err(|e| invalid(e.to_string()))
     }

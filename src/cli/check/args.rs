@@ -8,9 +8,9 @@ use spillgate_core::time::Nanos;
 
 use super::Whose;
 use crate::cli::CredentialArgs;
-use crate::cli::client::Client;
-use crate::cli::output::Output;
-use crate::cli::{Exit, duration, key_argument};
+use crate::cli::client::{ADDRESS_DEFAULT, Client};
+use crate::cli::output::{Output, warning};
+use crate::cli::{Exit, default_address, duration, key_argument};
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
@@ -31,9 +31,10 @@ const RESET_EXAMPLES: &str = "Example:\n  spillgate reset api user:42    as if n
 /// How to reach and query the node.
 #[derive(Args, Clone, Debug)]
 pub struct ClientArgs {
-    /// Address of the node's HTTP API.
-    #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR", default_value = "http://127.0.0.1:8470")]
-    pub addr: String,
+    /// Address of the node's HTTP API [default: http://127.0.0.1:8470].
+    #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR")]
+    #[allow(rustdoc::bare_urls, reason = "the help shows the address as it is written here")]
+    pub addr: Option<String>,
     /// The token and the certificates.
     #[command(flatten)]
     pub credentials: CredentialArgs,
@@ -48,10 +49,24 @@ impl ClientArgs {
         &self,
         ask: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, E>,
     ) -> anyhow::Result<Exit> {
-        let client = self.credentials.client(&self.addr)?;
+        let client = self.credentials.client(self.addr.as_deref().unwrap_or(ADDRESS_DEFAULT))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut output = Output { to: &mut std::io::stdout().lock(), json: self.json };
         runtime.block_on(ask(&client, &mut output)).map_err(Into::into)
+    }
+
+    /// Like [`Self::ask`], for a command that changes the node. Warns if its user has probably meant another node.
+    pub(in crate::cli) fn change<E: Into<anyhow::Error>>(
+        &self,
+        change: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, E>,
+    ) -> anyhow::Result<Exit> {
+        let exit = self.ask(change)?;
+        if self.addr.is_none()
+            && let Some(text) = default_address::change_warning()
+        {
+            warning(&text);
+        }
+        Ok(exit)
     }
 }
 
@@ -155,15 +170,15 @@ pub(in crate::cli) fn peek(args: &PeekArgs) -> anyhow::Result<Exit> {
 
 pub(in crate::cli) fn charge(ChargeArgs { cost, whose: args }: &ChargeArgs) -> anyhow::Result<Exit> {
     let whose = Whose { limit: &args.limit, key: &args.key, plan: args.plan.as_deref() };
-    args.client.ask(async |client, output| super::charge(client, whose, *cost, output).await)
+    args.client.change(async |client, output| super::charge(client, whose, *cost, output).await)
 }
 
 pub(in crate::cli) fn refund(args: &RefundArgs) -> anyhow::Result<Exit> {
-    args.client.ask(async |client, output| super::refund(client, &args.limit, &args.key, args.cost, output).await)
+    args.client.change(async |client, output| super::refund(client, &args.limit, &args.key, args.cost, output).await)
 }
 
 pub(in crate::cli) fn reset(args: &ResetArgs) -> anyhow::Result<Exit> {
-    args.client.ask(async |client, output| super::reset(client, &args.limit, &args.key, output).await)
+    args.client.change(async |client, output| super::reset(client, &args.limit, &args.key, output).await)
 }
 
 fn tokens(range: RangeInclusive<u64>) -> clap::builder::RangedU64ValueParser {
@@ -184,7 +199,7 @@ mod tests {
             panic!("not a check");
         };
         assert_eq!((args.limit.as_str(), args.key.as_str(), args.cost, args.wait), ("api", "user:42", 1, None));
-        assert_eq!(args.client.addr, "http://127.0.0.1:8470");
+        assert_eq!(args.client.addr, None);
     }
 
     #[test]
@@ -192,7 +207,7 @@ mod tests {
         let args = ["spillgate", "check", "api", "k", "--cost=10", "--wait", "50ms", "--addr", "http://h:1"];
         let Command::Check(args) = Cli::try_parse_from(args).unwrap().command else { panic!("not a check") };
         assert_eq!((args.cost, args.wait), (10, Some(Nanos::from_millis(50))));
-        assert_eq!(args.client.addr, "http://h:1");
+        assert_eq!(args.client.addr.as_deref(), Some("http://h:1"));
     }
 
     #[test]

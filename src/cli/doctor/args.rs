@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::client::{ADDRESS_DEFAULT, Address};
+use crate::cli::client::Address;
 use crate::cli::{ClientArgs, CredentialArgs, Exit, ServeArgs};
 use crate::config::{Config, HttpConfig};
 
@@ -48,7 +48,7 @@ pub(in crate::cli) fn run(args: &DoctorArgs) -> anyhow::Result<Exit> {
     let of_file = || http?.read_token_file.clone().or_else(|| Some(http?.token_files().next()?.1.to_owned()));
     let token_file = args.credentials.token_file().or_else(of_file);
     let client = ClientArgs {
-        addr: args.addr.clone().or_else(|| address(http?)).unwrap_or_else(|| ADDRESS_DEFAULT.to_owned()),
+        addr: args.addr.clone().or_else(|| address(http?)),
         credentials: CredentialArgs { token_file, ..args.credentials.clone() },
         json: args.json,
     };

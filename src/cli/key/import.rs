@@ -8,7 +8,7 @@ use super::args::ImportArgs;
 use super::settings::SETTINGS;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, note, warn_if_in_memory};
+use crate::cli::output::{Output, warn_if_in_memory, warning};
 use crate::cli::paging::escape;
 use crate::cli::sheet::{Batches, Layout, Progress, Row, UNCHANGED, plan_in, zone_of};
 use crate::cli::terminal_text::{counted, printable};
@@ -72,7 +72,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
 
     for Warning { detail, items, .. } in warnings {
         let more = items.filter(|items| *items > 1).map(|items| format!(" (and {})", counted(items - 1, "more row")));
-        note(&(detail + &more.unwrap_or_default()));
+        warning(&(detail + &more.unwrap_or_default()));
     }
     warn_if_in_memory(last.persistent);
     Ok(Exit::Ok)

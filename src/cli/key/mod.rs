@@ -20,15 +20,15 @@ use crate::cli::output::{Output, note, warn, warn_if_in_memory};
 use crate::cli::paging::{escape, more};
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
 use crate::cli::terminal_text::{printable, table};
-use crate::responses::{KeySettings, KeysPage, Warning};
+use crate::responses::{KeySettings, KeysPage, KeysSet, Warning};
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {
-        KeyCommand::Set(args) => args.which.client.ask(async |client, output| set(client, args, output).await),
+        KeyCommand::Set(args) => args.which.client.change(async |client, output| set(client, args, output).await),
         KeyCommand::Get(which) => which.client.ask(async |client, output| get(client, which, output).await),
-        KeyCommand::Delete(which) => which.client.ask(async |client, output| delete(client, which, output).await),
+        KeyCommand::Delete(which) => which.client.change(async |client, output| delete(client, which, output).await),
         KeyCommand::List(args) => args.client.ask(async |client, output| list(client, args, output).await),
-        KeyCommand::Import(args) => args.client.ask(async |client, output| import::run(client, args, output).await),
+        KeyCommand::Import(args) => args.client.change(async |client, output| import::run(client, args, output).await),
         KeyCommand::Export(args) => args.client.ask(async |client, output| export::run(client, args, output).await),
     }
 }
@@ -59,6 +59,7 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
     };
     let settings: KeySettings = parse::<Option<_>>(&response)?.unwrap_or_default();
     if settings::values(&settings, printable).iter().all(Option::is_none) {
+        warn(&settings.warnings);
         return print_deleted(&args.which, output);
     }
     output.print(&response, settings_text)?;
@@ -114,9 +115,23 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     warn_if_other_key(client, &which.limit, &which.key).await;
+    let warnings = removal_warnings(client, which).await;
     client.delete(&with_user(&path(which))).await?;
+
+    warn(&warnings);
     warn_if_unshared(client, Warning::unshared()).await;
     print_deleted(which, output)
+}
+
+/// Asks by a dry run whether removing the key's settings shortens its history, because a `DELETE` returns no body.
+async fn removal_warnings(client: &Client, which: &OneKey) -> Vec<Warning> {
+    let path = format!("/v1/limits/{}/keys", escape(&which.limit));
+    let body = json!({"dry_run": true, "remove_empty": true, "keys": [{"key": which.key}]});
+
+    // older nodes reject that request
+    let checked: KeysSet =
+        client.ask(Method::POST, &path, body.to_string().into(), Duration::ZERO).await.unwrap_or_default();
+    checked.warnings.into_iter().filter(Warning::is_shorter_history).collect()
 }
 
 fn print_deleted(which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {

@@ -95,9 +95,9 @@ pub async fn list_limits(client: &Client, output: &mut Output<'_>) -> Result<Exi
 
 /// Formats the limits as a table.
 pub(super) fn limits_text(limits: &[Limit], inline: &[InlineLimit], off: &[OffLimit]) -> String {
-    let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "OVERRIDES", "SOURCE"];
+    let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "ON PARTITION", "OVERRIDES", "SOURCE"];
     let inline_rows = inline.iter().map(|limit| {
-        let others = [&limit.algorithm, &limit.rate, "-", &limit.accuracy, "-", "requests"].map(printable);
+        let others = [&limit.algorithm, &limit.rate, "-", &limit.accuracy, "-", "-", "requests"].map(printable);
         [name_cell(&limit.name, true, off)].into_iter().chain(others).collect()
     });
     table(&header, limits.iter().map(|limit| limit_row(limit, off)).chain(inline_rows).collect())
@@ -118,8 +118,9 @@ fn limit_row(limit: &Limit, off: &[OffLimit]) -> Vec<String> {
         printable(&limit.rate),
         limit.capacity.to_string(),
         printable(&limit.accuracy) + &overshoot.unwrap_or_default(),
+        printable(&limit.on_partition),
         limit.overrides.len().to_string(),
-        printable(&limit.source) + &author.unwrap_or_default(),
+        printable(if limit.from_flag { "--limit" } else { &limit.source }) + &author.unwrap_or_default(),
     ]
 }
 

@@ -70,7 +70,7 @@ fn status_text(status: &Status) -> String {
     let uptime = format_millis(cluster.uptime_ms as f64);
     let mut parts = vec![
         format!("node {node}, {name}, {state}, up {uptime}, version {version}{}", store_text(cluster)),
-        members_text(&cluster.members),
+        members_text(cluster),
         limits_text(limits, &status.inline_limits, &status.off),
         keys_text("BUSIEST KEYS OF THIS NODE", granted),
         denied_text(denied),
@@ -116,13 +116,20 @@ fn store_text(cluster: &Cluster) -> String {
     }
 }
 
-fn members_text(members: &[Member]) -> String {
+fn members_text(cluster: &Cluster) -> String {
+    let members = &cluster.members;
     let header = ["NODE", "STATE", "ADDRESS", "ROUND TRIP", "LAST HEARD", "CLOCK OFFSET", "LOST"];
     let differing = members.iter().filter_map(differing_text).chain(members.iter().filter_map(older_text));
-    std::iter::once(table(&header, members.iter().map(member_row).collect()))
-        .chain(differing)
-        .collect::<Vec<_>>()
-        .join("\n")
+
+    let away = cluster.health.iter().flat_map(|health| &health.members_away);
+    let vanished = away.filter(|node| members.iter().all(|member| member.node != **node));
+    let rows = members.iter().map(member_row).chain(vanished.map(|node| vanished_row(node)));
+    std::iter::once(table(&header, rows.collect())).chain(differing).collect::<Vec<_>>().join("\n")
+}
+
+/// A node that has died or is cut off, and that the cluster has forgotten.
+fn vanished_row(node: &str) -> Vec<String> {
+    [node, "vanished", "-", "-", "-", "-", "-"].map(printable).into()
 }
 
 fn member_row(member: &Member) -> Vec<String> {
@@ -188,6 +195,7 @@ mod tests {
     fn a_status_shows_members_and_limits() {
         let status = json!({
             "cluster": {"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "version": "0.1.0",
+                "health": {"members_away": ["c", "d"]},
                 "members": [
                     {"node": "a", "self": true, "state": "alive", "address": null, "round_trip_ms": null,
                         "news_age_ms": null, "clock_offset_ms": null, "frames_lost": 0, "frames_sent": 0},
@@ -197,7 +205,8 @@ mod tests {
                     {"node": "c", "self": false, "state": "alive", "differing_limits": []},
                 ]},
             "limits": [{"name": "api", "algorithm": "token-bucket", "rate": "100/s", "capacity": 200,
-                "accuracy": "bounded", "max_overshoot": 0.05, "enforce": false, "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
+                "accuracy": "bounded", "max_overshoot": 0.05, "on_partition": "deny", "enforce": false,
+                "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
             "granted": [], "denied": [],
         });
 
@@ -205,10 +214,12 @@ mod tests {
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
         assert!(shown.contains("\nb has other settings for api, login\n") && !shown.contains("c has other"), "{shown}");
         assert!(shown.contains("\nb runs an older version: ") && !shown.contains("c runs an"), "{shown}");
+        assert_eq!(shown.matches("vanished").count(), 1, "{shown}");
         for line in [
             vec!["a (this)", "alive", "-", "-", "-", "-", "-"],
             vec!["b", "silent", "10.0.0.2:8471", "1.5 ms", "250 ms", "-2.0 ms", "1 of 90"],
-            vec!["api (dry run)", "token-bucket", "100/s", "200", "bounded 5%", "1", "api, by \\u{1b}alice"],
+            vec!["d", "vanished", "-", "-", "-", "-", "-"],
+            vec!["api (dry run)", "token-bucket", "100/s", "200", "bounded 5%", "deny", "1", "api, by \\u{1b}alice"],
         ] {
             let cells = |l: &str| l.split("  ").map(str::trim).filter(|c| !c.is_empty()).map(str::to_owned).collect();
             assert!(

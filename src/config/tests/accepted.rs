@@ -193,6 +193,7 @@ fn flags_win_over_the_file() {
         secret_file: Some("secret".into()),
         on_partition: Some(OnPartition::Deny),
         limits: parse_limits("api=100/s:200,on_partition=share,new=5/m").unwrap().limits,
+        limit_options: Vec::new(),
         limit_warnings: Vec::new(),
     };
 

@@ -5,6 +5,7 @@ mod any_text;
 mod rejected;
 mod rules;
 mod shipped;
+mod slips;
 
 use std::path::Path;
 

@@ -39,6 +39,10 @@ impl Configuration for DaemonControl {
         self.records.limits.changes()
     }
 
+    fn has_limit_flag(&self, name: &str) -> bool {
+        self.config.has_limit_flag(name)
+    }
+
     fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
         let new = limit_of_json(name, limit)?;
         if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && new.rule().is_concurrency() {

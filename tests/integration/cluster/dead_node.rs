@@ -51,6 +51,31 @@ async fn the_clusters_default_reaches_sent_limits_and_spares_exact_ones() {
 }
 
 #[tokio::test]
+async fn a_dead_seed_has_one_finding_and_stays_in_the_status() {
+    let mut daemons =
+        start_cluster_with(3, &Setup { cluster: "forget_after = '8s'".to_owned(), ..Setup::single(LIMITS) }).await;
+    let health = async |daemon: &Daemon| daemon.get("/v1/cluster").await["health"].take();
+    until("b has noted its peers", async || health(&daemons[1]).await["members_changed_ms"].as_u64() > Some(1500))
+        .await;
+
+    daemons[0].kill().await;
+    let survivor = &daemons[1];
+    let is_forgotten = async || {
+        let health = health(survivor).await;
+        health["seeds"][0]["state"] == "silent" && health["members_away"] == json!([daemons[0].name])
+    };
+    until("the seed is silent, and its node is forgotten", is_forgotten).await;
+
+    let findings = survivor.get("/v1/doctor").await["findings"].take();
+    let checks = findings.as_array().unwrap().iter().map(|finding| finding["check"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(checks.filter(|check| ["peers", "seeds"].contains(check))), ["peers"], "{findings}");
+
+    let status = survivor.command("status").await.good();
+    let is_vanished = |line: &str| line.split_whitespace().take(2).eq([daemons[0].name.as_str(), "vanished"]);
+    assert!(status.lines().any(is_vanished), "{status}");
+}
+
+#[tokio::test]
 async fn a_limit_that_is_set_goes_on_inheriting_until_it_chooses() {
     let daemons = start(2, "continue").await;
     for (options, expected) in [

@@ -11,6 +11,7 @@ mod messages;
 mod replay;
 mod run;
 mod simulate;
+mod slips;
 mod start;
 mod top;
 mod unstartable;

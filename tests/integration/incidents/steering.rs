@@ -11,12 +11,8 @@ async fn a_limit_that_is_off_denies_only_what_an_administrator_has_banned() {
     let mut daemon = start("data_dir = 'data'", &format!("{API}{more}{WEB}")).await;
     let check = |key: &str| json!({"limit": "api", "key": key});
     assert_eq!(allowed_of_five(&daemon, &check("abuser")).await, 3);
-    for command in [
-        "key set api own --rate 1/h",
-        "ban set api mallory --for 1h",
-        "ban set api 192.0.2.0/24 --for 1h",
-        "limit off api",
-    ] {
+    daemon.command("key set api own --rate 1/h").await.assert_fails(0, &["is now kept for only 1 hour"]);
+    for command in ["ban set api mallory --for 1h", "ban set api 192.0.2.0/24 --for 1h", "limit off api"] {
         daemon.command(command).await.good();
     }
 

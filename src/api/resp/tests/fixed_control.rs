@@ -80,6 +80,10 @@ impl Configuration for FixedControl {
         BTreeMap::new()
     }
 
+    fn has_limit_flag(&self, _name: &str) -> bool {
+        false
+    }
+
     fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
         Err("this node's limits are fixed".to_owned())
     }
