@@ -134,9 +134,14 @@ impl<'a> Searcher<'a> {
     }
 
     /// Whether the slice has too little share to refill a large request, which is granted or still waits.
+    ///
+    /// Never true while a small request waits. That may be part of a burst, whose other requests need the peers' tokens.
     fn lacks_share(&self, entry: &Entry, now: Now) -> bool {
         let Levels { own, total } = entry.levels(now);
         let need = entry.search().need();
+        if need > Amount::ZERO && need <= early::tenth(entry.rule()) {
+            return false;
+        }
 
         early::will_lose_refill(entry, Levels { own: own - need, total: total - need })
             && self.may_borrow_early(entry, now)

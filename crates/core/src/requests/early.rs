@@ -59,11 +59,15 @@ fn tolerated_loss(rule: &Rule, cost: u64) -> Amount {
 /// slice would still lack that much when the level is full.
 #[inline(never)]
 pub(super) fn will_lose_refill(entry: &Entry, levels: Levels) -> bool {
-    let whole = entry.rule().whole();
-    let level_lacks = whole - levels.total;
+    let level_lacks = entry.rule().whole() - levels.total;
     let slice_lacks = (entry.capacity() - levels.own).min(level_lacks);
 
-    slice_lacks - entry.slice().part_of(level_lacks) > part_of(whole, WHOLE / 10).max(Amount::TOKEN)
+    slice_lacks - entry.slice().part_of(level_lacks) > tenth(entry.rule())
+}
+
+/// A tenth of the capacity, and at least a token.
+pub(super) fn tenth(rule: &Rule) -> Amount {
+    part_of(rule.whole(), WHOLE / 10).max(Amount::TOKEN)
 }
 
 /// Whether borrowing early helps the key, in a cluster of that many `members` whose longest round trip is `trip`.

@@ -178,3 +178,18 @@ fn random_users_get_what_a_central_bucket_with_nine_tenths_of_the_limit_grants()
         }
     });
 }
+
+/// A node that collected share during such a burst would keep the last tokens in transit.
+#[test]
+fn bursts_of_the_whole_capacity_are_served_by_nodes_that_are_30_ms_apart() {
+    let text = "duration = '5s'\nstrategies = ['strict', 'bounded']\n[nodes]\ncount = 3\ngossip_interval = '20ms'\n\
+                [network]\nlatency = ['10ms', '19ms']\n[[limit]]\nrate = '28/s'\n\
+                [[workload]]\nkeys = 240\nnodes = 'zipf'\nrate = '1344/s'\nburst = 28\nburst_within = '0ms'";
+    let scenario = Scenario::parse("bursts", text, &|_| Err(String::new())).expect("a scenario");
+
+    for seed in 1..=3 {
+        for strategy in &scenario.strategies {
+            assert_eq!(run(&scenario, strategy, seed).violations, []);
+        }
+    }
+}
