@@ -7,8 +7,9 @@ use super::Cli;
 use crate::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 
 const PREFIX: &str = "SPILLGATE_";
-/// What follows the prefix in the variables of the clients, the hosted gateways and the file for Docker Compose.
-const OF_OTHERS: [&str; 7] = ["URL", "URLS", "TOKEN", "TIMEOUT", "UNAVAILABLE", "KEY_HEADER", "IMAGE"];
+/// What follows the prefix in the variables of the clients, their test helpers, the hosted gateways and the file for Docker Compose.
+const OF_OTHERS: [&str; 10] =
+    ["URL", "URLS", "TOKEN", "TIMEOUT", "UNAVAILABLE", "KEY_HEADER", "IMAGE", "TEST_URL", "TEST_TOKEN", "TEST_PROGRAM"];
 
 /// A warning for each such variable of this process. None has the value, which may be a secret.
 pub(super) fn warnings() -> Vec<String> {
