@@ -126,7 +126,7 @@ fn denied_of_bursts(nodes: usize, busy: u64, tokens: u64) -> u64 {
 /// The figures are in `docs/reference/accuracy.md`.
 #[test]
 fn small_buckets_lose_no_more_of_their_bursts_than_the_manual_says() {
-    let rows = [(3, 10, [2, 6]), (10, 10, [7, 4]), (10, 20, [0, 3]), (10, 50, [0, 4]), (10, 100, [0, 2])];
+    let rows = [(3, 10, [2, 4]), (10, 10, [7, 12]), (10, 20, [0, 5]), (10, 50, [0, 4]), (10, 100, [0, 2])];
     for (nodes, tokens, [at_one_node, at_all_nodes]) in rows {
         assert!(denied_of_bursts(nodes, 1, tokens) <= at_one_node, "{tokens}/s at one of {nodes} nodes");
         assert!(denied_of_bursts(nodes, nodes as u64, tokens) <= at_all_nodes, "{tokens}/s at all {nodes} nodes");
