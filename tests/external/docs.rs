@@ -111,6 +111,8 @@ async fn the_commands_that_the_pages_show_work() {
 
         let mut bash = Command::new("bash");
         bash.args(["-c", &with_ports(&script(&commands), &ports)]).current_dir(directory.path());
+        // the commands would warn of this variable of the tests
+        bash.env_remove("SPILLGATE_SEEDS");
         bash.env("SPILLGATE_ADDR", format!("http://127.0.0.1:{}", ports[0]));
         let bash = bash.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
         let group = bash.id().and_then(|id| Pid::from_raw(id.cast_signed())).unwrap();
