@@ -9,6 +9,9 @@ use socket2::SockRef;
 
 /// Where Linux lists the UDP sockets in this process's network namespace.
 const TABLES: [&str; 2] = ["/proc/self/net/udp", "/proc/self/net/udp6"];
+/// Linux returns a table page by page. If another socket closes between two pages, a line is skipped. So a table that lacks
+/// the socket is read again.
+const READS_MAX: usize = 8;
 /// Linux doubles the requested size of a buffer, and reports the doubled size.
 const REPORTED_TIMES: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
 
@@ -35,7 +38,9 @@ impl Port {
     /// report it.
     pub(crate) fn dropped(self) -> Option<u64> {
         let inode = self.inode?.to_string();
-        TABLES.iter().filter_map(|table| fs::read_to_string(table).ok()).find_map(|table| dropped(&table, &inode))
+        let read = || TABLES.iter().find_map(|table| dropped(&fs::read_to_string(table).ok()?, &inode));
+
+        (0..READS_MAX).find_map(|_| read())
     }
 }
 
@@ -60,6 +65,25 @@ mod tests {
             sender.send_to(&[0; 1000], socket.local_addr().unwrap()).unwrap();
         }
         assert_eq!(port.dropped().is_some_and(|dropped| dropped > 0), cfg!(target_os = "linux"));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_drop_count_is_found_while_other_sockets_close() {
+        let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
+        // their lines fill several pages
+        let sockets: Vec<_> = (0..70).map(|_| bind()).collect();
+        let ports: Vec<_> = sockets.iter().map(Port::of).collect();
+
+        let missed = std::thread::scope(|scope| {
+            let reader =
+                scope.spawn(|| ports.iter().cycle().take(2000).filter(|port| port.dropped().is_none()).count());
+            while !reader.is_finished() {
+                drop([(); 8].map(|()| bind()));
+            }
+            reader.join().unwrap()
+        });
+        assert_eq!(missed, 0);
     }
 
     #[test]
