@@ -62,7 +62,7 @@ const BACKLOG_TRIP_MAX: Nanos = Nanos::from_millis(4);
 
 /// Whether the limit has fewer than two tokens for each node. This includes more limits than `portion::is_small`, which
 /// requires fewer than one.
-fn is_small(rule: &Rule, members: usize) -> bool {
+pub fn is_small(rule: &Rule, members: usize) -> bool {
     rule.capacity() < 2 * members as u64
 }
 
@@ -133,6 +133,21 @@ pub fn to_keep(rule: &Rule, share: Share, level: Amount, demand: &Demand, member
     // or if less than half of the share could be returned.
     let keeps_all = return_after(rule, members) > RETURN_AFTER || rate == 0.0 || enough > share / 2;
     if keeps_all { share } else { enough }
+}
+
+/// Like [`to_keep`], for a bucket that borrows whenever its refill falls behind.
+///
+/// Such a bucket would soon ask for the same share again. So its tokens are no reason to return share, and neither is the
+/// decay of its demand between two requests. A large bucket also keeps its share through longer gaps.
+#[must_use]
+pub fn to_keep_for_refill(rule: &Rule, share: Share, demand: &Demand, now: Instant) -> Share {
+    let longest_gap = Nanos(rule.window().0 / 16).clamp(RETURN_AFTER, Nanos::SECOND);
+    if demand.quiet_for(now) >= longest_gap {
+        return 0;
+    }
+
+    let enough = enough(rule, share, Amount::ZERO, demand.last_rate());
+    if demand.rate(now) == 0.0 || enough > share / 2 { share } else { enough }
 }
 
 /// How long a key must be without requests before a node returns its borrowed share.

@@ -70,15 +70,20 @@ pub(super) fn tenth(rule: &Rule) -> Amount {
     part_of(rule.whole(), WHOLE / 10).max(Amount::TOKEN)
 }
 
+/// Whether the key may borrow early, and has not yet borrowed all there is.
+#[inline(never)]
+pub(super) fn is_worthwhile(entry: &Entry, members: usize, trip: Nanos, now: Instant) -> bool {
+    entry.slice().share() < WHOLE && applies(entry, members, trip, now)
+}
+
 /// Whether borrowing early helps the key, in a cluster of that many `members` whose longest round trip is `trip`.
 ///
 /// It does not help a key that has run out of tokens lately, because its peers' slices are not full. The next request under
 /// a small limit may arrive at another node. And a piece would leave behind what it has used under a parked window.
-#[inline(never)]
-pub(super) fn is_worthwhile(entry: &Entry, members: usize, trip: Nanos, now: Instant) -> bool {
+pub(super) fn applies(entry: &Entry, members: usize, trip: Nanos, now: Instant) -> bool {
     let rule = entry.rule();
     let is_plain_bucket = !rule.algorithm().windowed() && !is_small(rule.capacity(), members) && !entry.has_parked();
     let is_near = trip.times(TRIPS_PER_REFILL_MIN) <= rule.window();
 
-    is_plain_bucket && is_near && entry.slice().share() < WHOLE && entry.search().is_calm(rule, now)
+    is_plain_bucket && is_near && entry.search().is_calm(rule, now)
 }

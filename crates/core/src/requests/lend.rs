@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::early;
 use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy::{self, Ask, Giver};
@@ -119,7 +120,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     let share = entry.slice().share();
     let own = entry.slice().level(&rule, now);
     let total = entry.levels(now).total;
-    let kept = policy::to_keep(&rule, share, own, &entry.slice().demand, peers.membership().members(), now.at);
+    let kept = share_to_keep(peers, entry, own, now);
     let can_spare = kept < share && entry.search().is_idle() && !must_keep_share(entry, peers, now);
     let receiver = if can_spare { next } else { None };
     let Some(peer) = receiver else {
@@ -144,6 +145,20 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
         queue_piece(peers, peer, entry, KeyItem::Piece(piece), now);
     }
     true
+}
+
+/// How much of its share this node needs, if its slice holds `own` tokens.
+fn share_to_keep(peers: &Peers, entry: &Entry, own: Amount, now: Now) -> Share {
+    let rule = entry.rule();
+    let slice = entry.slice();
+    let members = peers.membership().members();
+
+    let is_fast_and_large = !rule.is_slow() && !policy::is_small(rule, members);
+    if is_fast_and_large && early::applies(entry, members, peers.longest_trip(peers.all()), now.at) {
+        policy::to_keep_for_refill(rule, slice.share(), &slice.demand, now.at)
+    } else {
+        policy::to_keep(rule, slice.share(), own, &slice.demand, members, now.at)
+    }
 }
 
 /// The response to a peer that asks for tokens. Requests that wait here have `claimed` that many.

@@ -126,9 +126,25 @@ fn denied_of_bursts(nodes: usize, busy: u64, tokens: u64) -> u64 {
 /// The figures are in `docs/reference/accuracy.md`.
 #[test]
 fn small_buckets_lose_no_more_of_their_bursts_than_the_manual_says() {
-    let rows = [(3, 10, [2, 4]), (10, 10, [7, 12]), (10, 20, [0, 5]), (10, 50, [0, 4]), (10, 100, [0, 2])];
+    let rows = [(3, 10, [0, 3]), (10, 10, [7, 12]), (10, 20, [0, 4]), (10, 50, [0, 2]), (10, 100, [0, 3])];
     for (nodes, tokens, [at_one_node, at_all_nodes]) in rows {
         assert!(denied_of_bursts(nodes, 1, tokens) <= at_one_node, "{tokens}/s at one of {nodes} nodes");
         assert!(denied_of_bursts(nodes, nodes as u64, tokens) <= at_all_nodes, "{tokens}/s at all {nodes} nodes");
     }
+}
+
+#[test]
+fn a_steady_user_borrows_each_share_once() {
+    let mut cluster = bucket(9, "20/s", 200);
+    let mut weight = 0.0;
+
+    // 80 % of the rate, with a gap of 300 ms in each second
+    for request in 0..640 {
+        assert!(cluster.request(0, "k", 1, 0).allowed);
+        cluster.run(if request % 16 == 0 { 300 * MS } else { 47 * MS });
+
+        let before = std::mem::replace(&mut weight, cluster.explain(0, "k").unwrap().weight);
+        assert!(weight >= before, "after request {request}, the node returns share that it needs");
+    }
+    assert!(weight > 0.7, "the node has only {weight} of the share");
 }
