@@ -9,13 +9,13 @@ use std::sync::Arc;
 use super::Node;
 use super::cluster::Cluster;
 use crate::cluster::wire::DecodeError;
-use crate::cluster::wire::saved::{self, KEYS_MAX, PartBuilder, SavedLease};
+use crate::cluster::wire::saved::{self, KEYS_MAX, PartBuilder, SavedKey, SavedLease};
 use crate::crdt::Lineage;
 use crate::crdt::lease_state::{LeaseId, REMEMBERED};
 use crate::gossip::replication::Replication;
 use crate::gossip::replication::metering::HiddenUsage;
 use crate::model::key::KeyHash;
-use crate::model::limit::{Rule, RuledKey};
+use crate::model::limit::{Origin, Rule, RuledKey};
 use crate::model::time::{Nanos, Now};
 use crate::requests::leases::Lease;
 use crate::table::Cursor;
@@ -79,10 +79,7 @@ impl SavedParts<'_> {
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         loop {
             let mut part = PartBuilder::new(now.wall);
-            let has_more =
-                self.node.table().save(&mut self.cursor, KEYS_MAX, self.with_metered, now, |key, rule, used, lapse| {
-                    part.add_key(key, rule, used, lapse)
-                });
+            let has_more = self.node.table().save(&mut self.cursor, &mut part, self.with_metered, now);
             if !has_more {
                 let next = self.next_leases(now).or_else(|| self.next_unsent(now));
                 return next.or_else(|| self.next_handovers(now)).or_else(|| self.next_members(now));
@@ -241,10 +238,14 @@ impl Node {
         let rules: Vec<_> =
             (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();
         let rule_at = |number: u16| rules.get(usize::from(number)).and_then(Option::as_ref);
-        for saved in &part.keys {
-            let key = |rule: &Rule| KeyHash::from_bytes(saved.key).count(rule.count_tag());
-            let restore = |rule: &Arc<Rule>| self.table().restore(key(rule), rule, saved, part.wall, now);
-            if rule_at(saved.rule).is_some_and(restore) {
+        let is_inline = |saved: &SavedKey| rule_at(saved.rule).is_some_and(|rule| rule.origin() == Origin::Inline);
+        for windows in part.keys.chunk_by(|one, next| one.key == next.key && is_inline(one)) {
+            let restore = |saved: &&SavedKey| {
+                let Some(rule) = rule_at(saved.rule) else { return false };
+                let key = KeyHash::from_bytes(saved.key).count(rule.count_tag());
+                self.table().restore(RuledKey { key, rule }, saved, windows.len() > 1, part.wall, now)
+            };
+            if windows.iter().filter(restore).count() > 0 {
                 restored.keys += 1;
             } else {
                 restored.dropped += 1;

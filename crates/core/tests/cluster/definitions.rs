@@ -187,6 +187,87 @@ fn peers_learn_of_a_long_window_that_a_short_one_always_follows() {
     assert_eq!(granted, 50);
 }
 
+/// Restarts all nodes in one of three ways: one by one without disks, together, or one by one after all have stopped.
+fn restart(cluster: &mut Cluster, way: u64) {
+    let nodes = cluster.up();
+    if way == 0 && nodes.len() > 1 {
+        for i in nodes {
+            cluster.leave(i);
+            cluster.start(i);
+            cluster.settle();
+        }
+        return;
+    }
+
+    let saved: Vec<_> = nodes.iter().map(|i| cluster.saved(*i)).collect();
+    nodes.iter().for_each(|i| cluster.crash(*i));
+    cluster.run(2 * SECOND);
+    if way == 1 {
+        return cluster.start_all(&saved);
+    }
+    for i in nodes {
+        cluster.start_from(i, &saved[i]);
+        cluster.settle();
+    }
+}
+
+#[test]
+fn random_restarts_keep_the_usage_under_each_window() {
+    use Algorithm::{ExpiringCounter, FixedWindow, SlidingWindow, TokenBucket};
+
+    spillgate_seeds::run(0..216, |seed| {
+        let day = definition([FixedWindow, SlidingWindow, TokenBucket, ExpiringCounter][seed as usize % 4], "60/d");
+        let second = definition([FixedWindow, SlidingWindow][seed as usize / 4 % 2], "20/s");
+        let nodes = 1 + seed as usize / 8 % 3;
+        let cluster = &mut cluster(nodes, seed);
+
+        let used = 1 + cluster.random.below(58);
+        assert!(is_granted(cluster, 0, &day, used));
+        for way in [seed / 24 % 3, seed / 72 % 3] {
+            cluster.run(3 * SECOND);
+            let node = cluster.random.below(nodes as u64) as usize;
+            // the short window begins with the usage of the long one
+            while !is_granted(cluster, node, &second, 1) {
+                cluster.run(SECOND);
+            }
+
+            let pause = SECOND / 2 + cluster.random.below(3 * SECOND);
+            cluster.run(pause);
+            restart(cluster, way);
+        }
+
+        let left = (0..100).filter(|n| is_granted(cluster, n % nodes, &day, 1)).count() as u64;
+        // peers ignore a grant of the short window whose report arrives after that window has ended
+        let ignored = if nodes > 1 { 2 } else { 0 };
+        assert!((58..=58 + ignored).contains(&(used + left)), "{used} and {left} under {:?}", day.algorithm());
+    });
+}
+
+#[test]
+fn a_restart_does_not_begin_a_short_window_with_the_usage_of_a_long_one() {
+    let [day, minute] = ["60/d", "20/m"].map(|rate| definition(Algorithm::FixedWindow, rate));
+    let cluster = &mut cluster(1, 0);
+    assert!(is_granted(cluster, 0, &minute, 1) && is_granted(cluster, 0, &day, 50));
+    cluster.run(120 * SECOND);
+
+    restart(cluster, 1);
+    assert!(is_granted(cluster, 0, &minute, 20));
+}
+
+#[test]
+fn a_snapshot_has_room_for_all_windows_of_many_keys() {
+    let rules: Vec<_> = (1..=8).rev().map(|days| definition(Algorithm::FixedWindow, &format!("8/{days}d"))).collect();
+    let keys: Vec<_> = (0..3000).map(|n| format!("k{n}")).collect();
+    let ask = |cluster: &mut Cluster, rule, key| {
+        cluster.ask(0, &Check { limit: LimitRef::Inline(rule), key, cost: 1, priority: "normal" }).allowed
+    };
+
+    let cluster = &mut cluster(1, 0);
+    assert!(keys.iter().all(|key| rules.iter().all(|rule| ask(cluster, rule, key))));
+    restart(cluster, 1);
+    assert!(keys.iter().all(|key| rules.iter().all(|rule| !ask(cluster, rule, key))));
+}
+
 #[test]
 fn a_bucket_after_a_long_window_soon_serves_at_all_nodes() {
     let [window, bucket] = [definition(Algorithm::FixedWindow, "1000/d"), definition(Algorithm::TokenBucket, "5/s")];

@@ -51,7 +51,7 @@ pub struct Part {
     pub replicas: Vec<(String, u64)>,
     /// The rules of the part's keys.
     pub rules: Vec<WireRule>,
-    /// The keys.
+    /// The keys. A key whose requests define several windows is listed once for each, with its latest window last.
     pub keys: Vec<SavedKey>,
 }
 

@@ -75,10 +75,16 @@ struct Brought<'a> {
 impl Replication {
     /// Adds an entry of the previous table, and counts the metered tokens that may get lost.
     pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous<'_>, now: Now) {
+        entry.follow_longest_window(now);
         let (key, rule) = table.localize(entry.key().key_hash(entry.rule().count_tag()), Arc::clone(entry.rule()), now);
         let has_usage = |own: &Entry| own.is_billed() && own.text().is_some();
         if of.is_usage_outdated && table.lock(key).entry(key).is_some_and(has_usage) {
             return;
+        }
+
+        // usage can only be compared under the same window
+        if let Some(own) = table.lock(key).find(key, now).filter(|own| !own.rule().has_same_parts(&rule)) {
+            own.follow_definition(&rule, now);
         }
 
         entry.roll(now);

@@ -68,6 +68,27 @@ impl Entry {
         self.cold_mut().granted_before = self.granted;
     }
 
+    /// Switches to the longest of the key's windows.
+    pub fn follow_longest_window(&mut self, now: Now) {
+        let longest = self.parked().iter().map(|parked| &parked.rule).max_by_key(|rule| rule.window());
+        if let Some(rule) = longest.filter(|rule| rule.window() > self.rule.window()).cloned() {
+            self.follow_definition(&rule, now);
+        }
+    }
+
+    /// The entry as it would be under each parked window, without cells.
+    ///
+    /// A snapshot and a copy of the table have these before the entry itself. The node that reads them switches its entry
+    /// to each rule in turn, and so parks the same windows.
+    pub fn under_parked_windows(&self, now: Now) -> impl Iterator<Item = Self> {
+        self.parked().iter().map(move |parked| {
+            let mut entry = self.clone();
+            entry.convert(Arc::clone(&parked.rule), now);
+            entry.retain_cells(|_| false);
+            entry
+        })
+    }
+
     fn parked(&self) -> &[Parked] {
         self.cold().filter(|_| self.flags.has(Flag::MoreGauges)).map_or(&[], |cold| &cold.parked)
     }
