@@ -273,7 +273,10 @@ impl Limiter {
             if self.clustered && taken > 0 {
                 let levels = shard.at(index, now).levels(now);
                 shard.grant(index, taken, Amount::tokens(taken), levels, self.summary.get(), now);
+            } else {
+                shard.at(index, now).note_granted(taken);
             }
+
             let entry = shard.at(index, now);
             let is_demand = attempt == Attempt::First && decision.reason != Some(Reason::TooLarge);
             if is_request && is_demand {

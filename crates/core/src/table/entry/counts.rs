@@ -94,6 +94,11 @@ impl Entry {
         Counted { granted: self.granted, refunded: self.cold().map_or(0, |cold| cold.refunded) }
     }
 
+    /// Adds to [`Self::granted`], and takes no tokens.
+    pub const fn note_granted(&mut self, tokens: u64) {
+        self.granted = self.granted.saturating_add(tokens);
+    }
+
     pub(super) fn add_refunded_alone(&mut self, tokens: u64) {
         if tokens > 0 && !self.flags.has(Flag::Clustered) {
             self.cold_mut().refunded = self.counted_alone().refunded.saturating_add(tokens);

@@ -189,7 +189,7 @@ impl Entry {
             let floor = is_covered.then(|| -overshoot_max(&self.rule, summary.members));
             self.apply_own(Use { part: self.part(), amount, floor }, timing, now);
         }
-        self.granted = self.granted.saturating_add(cost);
+        self.note_granted(cost);
         let before = u64::from(self.unreported);
         match u32::try_from(before + cost) {
             Ok(sum) => self.unreported = sum,

@@ -7,7 +7,7 @@ use crate::model::time::Now;
 impl Entry {
     /// Counts the grant of a lease for `cost` slots.
     pub fn grant_slots(&mut self, cost: u64, now: Now) {
-        self.granted = self.granted.saturating_add(cost);
+        self.note_granted(cost);
         // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
         let own = self.levels(now).own;
         self.slice.spend(&self.rule, now, own, Amount::tokens(cost));

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::view::ReplicaId;
+use crate::cluster::view::{ReplicaId, TopBy};
 use crate::model::decision::LimitRef;
 use crate::model::limit::{Algorithm, Limit, Limits, RuleSpec};
 use crate::model::pace::Pace;
@@ -90,6 +90,20 @@ fn send(node: &Node, count: &mut SharedCount, op: StoreOp, cost: u64, millis: u6
     let decision = node.limiter().carry_out_shared(&request, count, now).decision;
     node.limiter().adopt_shared(&request, count, *count != before, 0, now);
     decision
+}
+
+#[test]
+fn a_node_without_peers_lists_what_it_has_granted() {
+    let node = node(Algorithm::TokenBucket);
+    let now = Now::at(STEP.times(100_000));
+    let request = node.limiter().shared_request(&check(3), StoreOp::Check, now).unwrap().unwrap();
+
+    let mut count = SharedCount::default();
+    for _ in 0..5 {
+        let decision = send(&node, &mut count, StoreOp::Check, 3, 0);
+        node.limiter().note_shared(&request, &decision, Attempt::First, now);
+    }
+    assert_eq!(node.top(TopBy::Granted, 1)[0].granted, 9);
 }
 
 #[test]
