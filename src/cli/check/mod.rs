@@ -134,7 +134,8 @@ fn check_text(decision: &Decision) -> String {
         None => "never granted".to_owned(),
         Some(ms) => format!("retry in {}", format_millis(ms as f64)),
     };
-    format!("denied ({}), {retry}: {left}", reason.unwrap_or("another check denied"))
+    let cause = if reason == Some("partition") { "; a peer does not respond, see `spillgate status`" } else { "" };
+    format!("denied ({}), {retry}: {left}{cause}", reason.unwrap_or("another check denied"))
 }
 
 fn peek_text(decision: &Decision) -> String {
@@ -180,6 +181,8 @@ mod tests {
         assert_eq!(check_text(&response(true, Value::Null)), "allowed: 157 of 200 left, all of it again in 430 ms");
         let denied = check_text(&response(false, json!("unconfirmed")));
         assert_eq!(denied, "denied (unconfirmed), retry in 1.5 s: 157 of 200 left, all of it again in 430 ms");
+        let cut_off = check_text(&response(false, json!("partition")));
+        assert!(cut_off.ends_with("430 ms; a peer does not respond, see `spillgate status`"), "{cut_off}");
         let mut never = response(false, json!("too_large"));
         never["retry_after_ms"] = Value::Null;
         assert!(check_text(&never).starts_with("denied (too_large), never granted: 157"));

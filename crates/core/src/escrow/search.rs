@@ -83,6 +83,8 @@ pub struct Search {
     /// The larger of the totals that the last two failed searches have seen. One search misses the tokens in transit,
     /// but these have arrived by the next. `Amount::AMPLE` if either total is unknown.
     held: Amount,
+    /// The tokens that the responding peers held when the last search failed.
+    held_by_peers: Amount,
     /// When a search for a request last failed.
     failed: Option<Instant>,
     /// The earliest time of the next search.
@@ -113,6 +115,12 @@ impl Search {
     #[must_use]
     pub const fn held(&self) -> Amount {
         self.held
+    }
+
+    /// The tokens that the responding peers held in the last failed search.
+    #[must_use]
+    pub const fn held_by_peers(&self) -> Amount {
+        self.held_by_peers
     }
 
     /// The earliest time of the next search.
@@ -373,6 +381,8 @@ impl Search {
         if self.need > Amount::ZERO {
             self.failed = Some(now);
         }
+        self.held_by_peers = self.left;
+
         let seen = level.map_or(Amount::AMPLE, |level| level + self.left);
         self.held = self.seen.replace(seen).map_or(Amount::AMPLE, |before| before.max(seen));
         let lacks_tokens = level.is_some_and(|level| self.need > level.max(Amount::ZERO));

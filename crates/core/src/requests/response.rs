@@ -5,7 +5,7 @@ use super::decide::{needed, needed_level};
 use crate::cluster::summary::ClusterSummary;
 use crate::model::amount::Amount;
 use crate::model::decision::{Decision, Reason};
-use crate::model::limit::Rule;
+use crate::model::limit::{OnPartition, Rule};
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Levels};
 
@@ -149,6 +149,9 @@ impl Limiter {
                 let waited = entry.search().waited(now.at).unwrap_or_default();
                 summary.trip().max(waited)
             }
+            Some(Reason::Partition) if is_left_to_dead_member(entry, outcome.cost, now, summary) => {
+                self.at_most_until_forgotten(Nanos::MAX, outcome.reason, now)
+            }
             reason => {
                 let wait = self.wait_for(entry, outcome.cost, outcome.reserved, now, summary).max(Nanos(1));
                 self.at_most_until_forgotten(wait, reason, now)
@@ -204,6 +207,15 @@ impl Limiter {
         let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(allowed_by_level_in(entry, need, now, summary)) };
         own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
     }
+}
+
+/// Whether no refill can help a request for `cost` tokens while a member is dead. The other members would hold too few
+/// tokens even if they got back all that the key has used.
+fn is_left_to_dead_member(entry: &Entry, cost: u64, now: Now, summary: ClusterSummary) -> bool {
+    let within_reach = entry.capacity() + entry.search().held_by_peers() + entry.missing(now);
+    let lacks_share = entry.search().is_over(now.at) && within_reach < Amount::tokens(cost);
+
+    summary.has_dead && (lacks_share || entry.rule().on_partition(summary.on_partition) == OnPartition::Deny)
 }
 
 /// The time until the key's level no longer denies a request for `need` tokens.

@@ -1,7 +1,7 @@
 //! Tests that a dead machine or a broken link stops no other node.
 
 use spillgate_core::decision::{LimitRef, Reason};
-use spillgate_core::limit::{Accuracy, Algorithm, Limits};
+use spillgate_core::limit::{Accuracy, Algorithm, Limits, OnPartition, RuleSpec};
 use spillgate_core::time::Nanos;
 
 use crate::holders::wanted;
@@ -244,6 +244,46 @@ fn a_retry_after_a_partition_is_due_when_the_silent_member_is_forgotten() {
     assert!(denied.reason == Some(Reason::Partition) && denied.retry_after <= Nanos(10 * SECOND), "{denied:?}");
     cluster.run(denied.retry_after.0);
     assert!(cluster.request(0, "k", 800, 100 * MS).allowed);
+}
+
+/// Crashes a node, which the failure detectors of the others notice.
+fn kill_and_wait(cluster: &mut Cluster, i: usize, time: u64) {
+    let dead = cluster.node(i).replica().clone();
+    cluster.crash(i);
+    for j in cluster.up() {
+        cluster.call(j, |node, now, _| node.peer_dead(&dead, now));
+    }
+    cluster.run(time);
+}
+
+#[test]
+fn a_user_of_a_dead_node_is_told_when_its_tokens_are_back() {
+    for on_partition in [OnPartition::Share, OnPartition::Deny] {
+        let spec = RuleSpec { on_partition, ..limit(Algorithm::TokenBucket, "300/s", Accuracy::Strict) };
+        let mut cluster = patient(3, limits(spec));
+        for _ in 0..1000 {
+            cluster.request(2, "k", 1, 50 * MS);
+            cluster.run(4 * MS);
+        }
+        kill_and_wait(&mut cluster, 2, 13 * SECOND);
+
+        let denied = cluster.request(0, "k", 100, 50 * MS);
+        assert_eq!(denied.reason, Some(Reason::Partition));
+        assert!((46 * SECOND..48 * SECOND).contains(&denied.retry_after.0), "{on_partition:?}: {denied:?}");
+
+        cluster.run(denied.retry_after.0 + SECOND);
+        assert!(cluster.request(0, "k", 100, 100 * MS).allowed);
+    }
+}
+
+#[test]
+fn a_denial_beside_a_dead_node_waits_only_for_a_refill_that_helps() {
+    let mut cluster = patient(3, limits(limit(Algorithm::TokenBucket, "300/s", Accuracy::Strict)));
+    kill_and_wait(&mut cluster, 2, 13 * SECOND);
+    assert!(cluster.request(0, "k", 190, 50 * MS).allowed);
+
+    let denied = cluster.request(0, "k", 100, 50 * MS);
+    assert!(denied.reason == Some(Reason::Partition) && denied.retry_after < Nanos::SECOND, "{denied:?}");
 }
 
 #[test]
