@@ -163,7 +163,7 @@ impl Join {
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
                 let is_alone = self.driver.node().summary().members <= 1;
                 if !is_discovering && (others == SeedReach::Missing || others != SeedReach::None && is_alone) {
-                    self.driver.node().metering().await_members(self.driver.now());
+                    self.driver.node().metering().await_members();
                 }
                 self.driver.set_discovering(is_discovering);
             }

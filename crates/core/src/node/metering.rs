@@ -93,12 +93,11 @@ impl Metering<'_> {
     /// Tells a joining node that some of its seeds have not responded. Those nodes may have newer saved usage.
     ///
     /// If this node begins a cluster, that cluster folds no cells for a day, so that the newer usage can still be
-    /// merged. If the node is alone, no period of its saved table becomes final for `forget_after`.
+    /// merged. And no period becomes final for `forget_after`.
     #[doc(hidden)]
-    pub fn await_members(&self, now: Now) {
+    pub fn await_members(&self) {
         if self.0.limits().iter().any(|(_, limit)| limit.rule().is_metered()) {
-            let cluster = &mut *self.0.lock();
-            cluster.replication.await_members(&cluster.peers, now);
+            self.0.lock().replication.note_missing_seeds();
         }
     }
 

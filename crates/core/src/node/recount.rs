@@ -47,7 +47,8 @@ impl Cluster {
 
         let waits_to_leave = self.is_leaving && !self.peers.membership().has_left();
         if waits_to_leave && self.may_leave(now.at) {
-            self.peers.membership_mut().leave(now.at);
+            let has_undelivered = self.replication.has_undelivered(&self.peers, now.at);
+            self.peers.membership_mut().leave(has_undelivered, now.at);
         }
         self.peers.tell(now.at);
     }

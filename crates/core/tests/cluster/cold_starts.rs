@@ -36,7 +36,7 @@ fn begin_alone(cluster: &mut Cluster, i: usize, saved: &Snapshot) {
     cluster.isolate(i);
     cluster.boot(i, saved);
     cluster.call(i, |node, now, output| {
-        node.metering().await_members(now);
+        node.metering().await_members();
         node.set_discovering(false, now, output);
     });
     cluster.run(SECOND);
@@ -113,6 +113,52 @@ fn a_node_that_starts_isolated_marks_no_usage_final_and_merges_it_later() {
     cluster.heal();
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 65, true)]);
+}
+
+#[test]
+fn a_node_that_starts_beside_a_new_one_marks_no_usage_final_without_its_former_peer() {
+    let cluster = &mut Cluster::new(3, limits(monthly(23)));
+    cluster.start_all(&vec![Snapshot::default(); 2]);
+    charge(cluster, 0, 5);
+    let first = cluster.saved(0);
+    cluster.crash(0);
+    charge(cluster, 1, 60);
+    cluster.run(100 * MS);
+    let second = cluster.saved(1);
+    cluster.crash(1);
+
+    cluster.run(3 * SECOND);
+    cluster.boot(0, &first);
+    cluster.start(2);
+    cluster.call(0, |node, now, output| node.set_discovering(false, now, output));
+    cluster.run(2 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 5, false)]);
+
+    cluster.start_from(1, &second);
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 65, true)]);
+}
+
+#[test]
+fn a_node_that_leaves_behind_a_broken_link_brings_its_usage_back() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(59)));
+    charge(cluster, 2, 5);
+    cluster.run(100 * MS);
+    cluster.cut(0, 2);
+    cluster.cut(2, 0);
+    charge(cluster, 2, 60);
+    cluster.run(500 * MS);
+
+    // the only peer that has these tokens leaves before it can pass them on
+    let saved = cluster.saved(2);
+    cluster.begin_leaving(2);
+    cluster.leave(1);
+    cluster.run(3 * SECOND);
+
+    cluster.heal();
+    cluster.start_from(2, &saved);
+    cluster.run(3 * SECOND);
+    assert_eq!(billed(cluster, "k"), 65);
 }
 
 /// Three nodes that have stopped one after another, and their disks. The last two have 4000 tokens in no cell. With the

@@ -79,7 +79,7 @@ fn a_node_whose_seeds_do_not_respond_waits_before_a_period_is_final() {
     cluster.run(3 * SECOND);
     cluster.boot(0, &first);
     cluster.call(0, |node, now, output| {
-        node.metering().await_members(now);
+        node.metering().await_members();
         node.set_discovering(false, now, output);
     });
     cluster.run(SECOND);

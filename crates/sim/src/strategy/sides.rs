@@ -36,11 +36,13 @@ pub(super) struct Sides {
     apart: BTreeSet<(Endpoint, Endpoint)>,
     /// How often a node has taken its first share before a node that it counts as a member had heard of it.
     too_early: usize,
+    /// The runs that some node has ended for their silence.
+    timed_out: Vec<(Arc<str>, u64)>,
 }
 
 impl Sides {
     pub fn new(nodes: usize) -> Self {
-        Self { all: vec![None; nodes], apart: BTreeSet::new(), too_early: 0 }
+        Self { all: vec![None; nodes], apart: BTreeSet::new(), too_early: 0, timed_out: Vec::new() }
     }
 
     /// Whether the node's membership is still what was last [`set`](Self::set).
@@ -81,6 +83,10 @@ impl Sides {
         }
     }
 
+    pub fn note_timed_out(&mut self, runs: &mut Vec<(Arc<str>, u64)>) {
+        self.timed_out.append(runs);
+    }
+
     pub fn too_early(&self) -> usize {
         self.too_early
     }
@@ -102,8 +108,12 @@ impl Sides {
             }
         }
         let granting = || self.all.iter().flatten().filter(|side| side.may_grant());
+        // a node that leaves beside a silent member lists itself as silent, and tells the others so
+        let has_told =
+            |side: &Side| side.has_forgotten(side) && !self.timed_out.contains(&(Arc::clone(&side.name), side.run));
         let is_stranded = |side: &Side| {
-            !side.may_grant() && side.cluster.is_some() && granting().all(|other| other.has_forgotten(side))
+            let is_forgotten = granting().all(|other| other.has_forgotten(side)) && !has_told(side);
+            !side.may_grant() && side.cluster.is_some() && is_forgotten
         };
         first.len() + usize::from(!first.is_empty() && self.all.iter().flatten().any(is_stranded))
     }

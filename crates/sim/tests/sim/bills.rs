@@ -98,6 +98,12 @@ fn random_actions_in_faults_leave_each_token_in_one_row() {
     spillgate_seeds::run(0..60, |seed| assert_eq!(violations(&run_swarm(ALL, 5, &[seed])), [""; 0]));
 }
 
+#[test]
+fn random_faults_without_a_change_of_period_leave_each_token_in_one_row() {
+    let actions = format!("{PLAIN}, 'top-up'");
+    spillgate_seeds::run(0..20, |seed| assert_eq!(violations(&run_swarm(&actions, 5, &[seed])), [""; 0]));
+}
+
 /// Runs these seeds of a scenario in the project.
 fn run_file(path: &str, seeds: &[u64]) -> Vec<RunResult> {
     let scenario = Scenario::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("it can be read");

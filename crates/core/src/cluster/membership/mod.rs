@@ -322,10 +322,10 @@ impl Membership {
 
     /// Ends this node's run.
     ///
-    /// If the node is still joining and has saved counts that the cluster lacks, the run is listed as
-    /// [`RunState::Silent`]. The node may then bring those counts later, like one that has crashed.
-    pub fn leave(&mut self, now: Instant) {
-        let has_counts_to_bring = self.phase == Phase::Joining && self.own.saved > 0;
+    /// The run is listed as [`RunState::Silent`] if the node `has_undelivered` reports, or is still joining and has saved
+    /// counts that the cluster lacks. The node may then bring those counts later, like one that has crashed.
+    pub fn leave(&mut self, has_undelivered: bool, now: Instant) {
+        let has_counts_to_bring = has_undelivered || self.phase == Phase::Joining && self.own.saved > 0;
         let state = if has_counts_to_bring { RunState::Silent } else { RunState::Ended };
         self.phase = Phase::Left;
         self.slices = Slices::None;

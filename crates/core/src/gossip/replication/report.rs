@@ -133,6 +133,13 @@ impl Replication {
         }
     }
 
+    /// Whether a member that does not respond may lack some of this run's reports. The members that have them may stop
+    /// before they can pass them on.
+    pub fn has_undelivered(&self, peers: &Peers, now: Instant) -> bool {
+        let has_silent_member = peers.live_members(now).count() + 1 < peers.membership().members();
+        has_silent_member && self.runs.stable(self.own) < self.runs.complete(self.own)
+    }
+
     /// Notes the last report that all members have confirmed, and how long they took.
     fn note_confirmed(&mut self, peers: &Peers, now: Instant) {
         let members = peers.all().filter(|peer| peers.member(*peer).is_some());

@@ -10,11 +10,18 @@ use crate::billing::UsageRow;
 use crate::checker::tally::{Tally, Unit};
 use crate::scenario::{Endpoint, Scenario};
 
+/// A row at the time when it was first listed as final.
+struct FinalRow {
+    used: u64,
+    /// The bits of `used` that stand for grants which a forgotten node may still add or refund.
+    open: u64,
+}
+
 pub(super) struct Agreement {
     /// The last rows of each customer that had to be complete, with their time and their node.
     last: BTreeMap<u32, (Nanos, Endpoint, Vec<UsageRow>)>,
-    /// The usage that a node has called final, by customer and period.
-    finals: BTreeMap<(u32, u64, u64), u64>,
+    /// The rows that a node has called final, by customer and period.
+    finals: BTreeMap<(u32, u64, u64), FinalRow>,
     pub same: Tally,
     pub finality: Tally,
 }
@@ -30,21 +37,23 @@ impl Agreement {
     }
 
     /// Checks the rows of one customer. `is_complete` says whether the node must have heard of all that the customer
-    /// has done.
+    /// has done. For `open`, see [`FinalRow::open`].
     pub fn check(
         &mut self,
         knowledge: &Knowledge<'_>,
         list: List<'_>,
         (customer, rows): (u32, &[&UsageRow]),
         is_complete: bool,
+        open: u64,
     ) -> Result<(), String> {
         let is_reliable = !knowledge.has_evicted && !knowledge.has_clock_jumps;
         for row in rows.iter().filter(|row| row.is_final) {
             // the counts of a node that the others have ended for its silence are added even to final rows
             if self.finality.should_check(list.at, is_reliable && !knowledge.state.may_part(list.at), 0.0) {
-                let billed = *self.finals.entry((customer, row.starts, row.ends)).or_insert(row.used);
-                if billed != row.used {
-                    return Err(format!("{} tokens as final, where {billed} were final before", row.used));
+                let listed = FinalRow { used: row.used, open };
+                let first = self.finals.entry((customer, row.starts, row.ends)).or_insert(listed);
+                if (first.used ^ row.used) & !first.open != 0 {
+                    return Err(format!("{} tokens as final, where {} were final before", row.used, first.used));
                 }
             }
         }

@@ -25,6 +25,8 @@ pub(super) struct Knowledge<'s> {
     pub shortest_period: u64,
     /// When each running process has started.
     started: BTreeMap<Endpoint, Nanos>,
+    /// When the process of each node has ended, unless another one runs.
+    stopped: BTreeMap<Endpoint, Nanos>,
     /// When each node has last written to its disk.
     saved: BTreeMap<Endpoint, Nanos>,
     /// When the administrator has last changed something.
@@ -52,6 +54,7 @@ impl<'s> Knowledge<'s> {
             is_slow: shortest >= 60,
             shortest_period: Nanos::from_secs(shortest).0,
             started: BTreeMap::new(),
+            stopped: BTreeMap::new(),
             saved: BTreeMap::new(),
             changed: None,
             first_changed: 0,
@@ -67,8 +70,14 @@ impl<'s> Knowledge<'s> {
             Observation::Fault { at, fault } => {
                 self.troubled = at;
                 match fault {
-                    Fault::Up(node) => _ = self.started.insert(node, at),
-                    Fault::Crashed(node) | Fault::Gone(node) => _ = self.started.remove(&node),
+                    Fault::Up(node) => {
+                        self.stopped.remove(&node);
+                        self.started.insert(node, at);
+                    }
+                    Fault::Crashed(node) | Fault::Gone(node) => {
+                        self.started.remove(&node);
+                        self.stopped.insert(node, at);
+                    }
                     _ => {}
                 }
             }
@@ -122,6 +131,15 @@ impl<'s> Knowledge<'s> {
         } else {
             posting.may_be_lost = true;
         }
+    }
+
+    /// Whether the posting may be only on the disk of a node that has been down for `forget_after`. Rows become final
+    /// without it, and get it if that node returns.
+    pub fn may_be_on_forgotten_disk(&self, posting: &Posting, at: Nanos) -> bool {
+        let forget_after = self.state.scenario.nodes.forget_after;
+        let is_forgotten = |node| self.stopped.get(node).is_some_and(|stopped| at.since(*stopped) >= forget_after);
+
+        posting.on_disks.iter().any(is_forgotten) || posting.may_be_lost && is_forgotten(&posting.node)
     }
 
     /// Whether the node of `list` must have counted the posting.

@@ -20,7 +20,7 @@ use self::resets::Resets;
 use self::stored::Stored;
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
-use crate::billing::{BillingEvent, UsageRow};
+use crate::billing::{BillingEvent, UsageRow, cost_of};
 use crate::cluster::WALL_AT_START;
 use crate::observe::{Fault, Observation};
 use crate::scenario::{BILLED_LIMIT, Billing, Endpoint, Scenario};
@@ -130,7 +130,8 @@ impl<'s> Bills<'s> {
             let checked = self.check_grants(list, customer, &rows).and_then(|()| {
                 let is_kept = |row: &&UsageRow| self.kept_until(row) > self.listed.1 + Nanos::SECOND.0;
                 let rows: Vec<&UsageRow> = rows.iter().copied().filter(is_kept).collect();
-                self.agreement.check(&self.knowledge, list, (customer, &rows), is_complete)
+                let open = self.on_forgotten_disks(customer, list.at);
+                self.agreement.check(&self.knowledge, list, (customer, &rows), is_complete, open)
             });
             if let Err(what) = checked {
                 let what = format!("{} lists {what}: {}", self.scenario.nodes.name(list.node), describe(&rows));
@@ -145,6 +146,12 @@ impl<'s> Bills<'s> {
 
     fn of(&self, customer: u32) -> impl Iterator<Item = &Grant> {
         self.grants.range((customer, 0)..(customer + 1, 0)).map(|(_, grant)| grant)
+    }
+
+    /// The sum of the customer's grants that a forgotten node may still add or refund.
+    fn on_forgotten_disks(&self, customer: u32, at: Nanos) -> u64 {
+        let is_open = |grant: &Grant| grant.postings().any(|one| self.knowledge.may_be_on_forgotten_disk(one, at));
+        (0..).zip(self.of(customer)).filter(|(_, grant)| is_open(grant)).map(|(number, _)| cost_of(number)).sum()
     }
 
     /// When a row's time is up.

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::events::{EndCause, Event};
 use spillgate_core::internals::store::{StoreOp, StoreQuery};
 use spillgate_core::limit::{Accuracy, Limits};
 use spillgate_core::node::{Attempt, Knowledge, Node, Outbox};
@@ -130,6 +131,8 @@ struct Out {
     messages: Vec<(Option<ReplicaId>, Topic, Vec<u8>)>,
     carries_records: bool,
     responses: Vec<(u64, Vec<Decision>)>,
+    /// The runs that the node has ended for their silence: the name of each one's node, and its number.
+    timed_out: Vec<(Arc<str>, u64)>,
 }
 
 impl Outbox for Out {
@@ -144,6 +147,14 @@ impl Outbox for Out {
 
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
         self.responses.push((ticket, decisions));
+    }
+
+    fn note_event(&mut self, event: Event) {
+        if let Event::Ended(run, cause) = event
+            && !matches!(cause, EndCause::Gone | EndCause::EndedByPeer { .. })
+        {
+            self.timed_out.push((run.node, run.number));
+        }
     }
 }
 
@@ -375,6 +386,7 @@ impl Spillgate {
         let mut out = Out { carries_records: records::has_any(world.scenario()), ..Out::default() };
         process.standing.note(process.node.summary(), world.stage().scenario_time());
         call(&process.node, time(world, at, &process.node), &mut out);
+        self.sides.note_timed_out(&mut out.timed_out);
         // first, because the responses may come from slices of the new side, or from a piece that has just arrived
         self.tell_side(world, at);
         if !out.responses.is_empty() {

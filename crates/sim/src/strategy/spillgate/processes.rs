@@ -116,7 +116,7 @@ impl Spillgate {
         let meeting = !is_over && (misses_seeds || process.node.summary().members < 2);
         self.call(world, node, |node, now, out| {
             if is_over && (misses_seeds || node.summary().members < 2) {
-                node.metering().await_members(now);
+                node.metering().await_members();
             }
             node.set_discovering(meeting, now, out);
         });

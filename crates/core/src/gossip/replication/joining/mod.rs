@@ -112,11 +112,6 @@ impl Replication {
         self.unsent.push(UnsentPart::new(saved, part, now));
     }
 
-    /// Whether the node is joining, and has a previous table.
-    pub(super) fn has_previous_table(&self) -> bool {
-        self.joining.as_ref().is_some_and(|joining| joining.saved > 0)
-    }
-
     /// Whether the previous table has reports that the copy of the cluster's table lacks. Always false before a copy
     /// has begun.
     pub fn brings_reports(&self) -> bool {
@@ -240,6 +235,9 @@ impl Replication {
             // node.
             peers.membership_mut().note_absent(&RunId { node: "".into(), number: 0 }, now.at);
         }
+
+        let disks = if joining.misses_seeds { usize::MAX } else { joining.last_members.len() };
+        self.await_members(disks, peers, now);
 
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }

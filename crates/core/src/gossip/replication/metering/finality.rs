@@ -27,9 +27,11 @@ pub(crate) struct Finality {
     moved: u64,
     /// This node has the counts of all members up to this time.
     complete: u64,
-    /// No further period becomes final before this instant, because nodes that have not started yet may have more
-    /// counts.
+    /// If this node has begun its cluster, the instant until which it waits for nodes that have not started yet. They may
+    /// have more counts on their disks.
     awaits_members_until: Instant,
+    /// That wait ends sooner once this many members have brought a disk.
+    awaited_disks: usize,
 }
 
 impl Replication {
@@ -44,15 +46,16 @@ impl Replication {
     }
 
     /// Notes that some seeds of this joining node have not responded.
-    ///
-    /// If the node is alone and has a saved table, no period becomes final for `forget_after`.
-    pub fn await_members(&mut self, peers: &Peers, now: Now) {
-        if self.has_previous_table() && peers.membership().members() == 1 {
-            self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after);
-        }
+    pub const fn note_missing_seeds(&mut self) {
         if let Some(joining) = &mut self.joining {
             joining.misses_seeds = true;
         }
+    }
+
+    /// Notes that this node begins a cluster. Until that many `disks` are back, no period becomes final for `forget_after`.
+    pub(in crate::gossip::replication) fn await_members(&mut self, disks: usize, peers: &Peers, now: Now) {
+        self.finality.awaited_disks = disks;
+        self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after);
     }
 
     /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
@@ -75,11 +78,12 @@ impl Replication {
 
     /// Advances both rounds, and tells the peers of any progress. All counts must just have been reported.
     pub(crate) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
-        let Finality { wanted, reported, moved, complete, awaits_members_until } = &mut self.finality;
+        let Finality { wanted, reported, moved, complete, awaits_members_until, awaited_disks } = &mut self.finality;
+        let disks = || 1 + peers.live_members(now.at).filter(|(_, member)| member.status.saved > 0).count();
+        let awaits_members = now.at < *awaits_members_until && disks() < *awaited_disks;
         // A node that has stepped out still counts charges, and reports them only when it is a member again.
-        let may_lack_counts = now.at < *awaits_members_until
-            || peers.membership().may_be_smaller_side(now.at)
-            || peers.hears_node_outside(now.at);
+        let may_lack_counts =
+            awaits_members || peers.membership().may_be_smaller_side(now.at) || peers.hears_node_outside(now.at);
         if may_lack_counts {
             return;
         }
