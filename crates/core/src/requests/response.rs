@@ -9,6 +9,11 @@ use crate::model::limit::{OnPartition, Rule};
 use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Levels};
 
+/// A member that has been silent for a shorter time may only have stalled, or be restarting.
+const STALL_MAX: Nanos = Nanos::from_secs(5);
+/// After a longer silence, a dead member is expected to stay away for at least this long.
+const OUTAGE_EXPECTED: Nanos = Nanos::from_secs(60);
+
 /// What a request has asked for, and why it was denied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
@@ -142,6 +147,7 @@ impl Limiter {
     /// The time until a retry can succeed, never zero.
     #[inline(never)]
     fn retry_after(&self, entry: &Entry, outcome: Outcome, now: Now, summary: ClusterSummary) -> Nanos {
+        let silent = now.at.since(self.summary.heard_all());
         match outcome.reason {
             Some(Reason::TooLarge) => Nanos::MAX,
             Some(Reason::Unconfirmed | Reason::Unavailable) => {
@@ -149,8 +155,10 @@ impl Limiter {
                 let waited = entry.search().waited(now.at).unwrap_or_default();
                 summary.trip().max(waited)
             }
-            Some(Reason::Partition) if is_left_to_dead_member(entry, outcome.cost, now, summary) => {
-                self.at_most_until_forgotten(Nanos::MAX, outcome.reason, now)
+            Some(Reason::Partition)
+                if silent >= STALL_MAX && is_left_to_dead_member(entry, outcome.cost, now, summary) =>
+            {
+                self.at_most_until_forgotten(silent.max(OUTAGE_EXPECTED), outcome.reason, now)
             }
             reason => {
                 let wait = self.wait_for(entry, outcome.cost, outcome.reserved, now, summary).max(Nanos(1));

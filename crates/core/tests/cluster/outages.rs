@@ -265,8 +265,11 @@ fn a_user_of_a_dead_node_is_told_when_its_tokens_are_back() {
             cluster.request(2, "k", 1, 50 * MS);
             cluster.run(4 * MS);
         }
-        kill_and_wait(&mut cluster, 2, 13 * SECOND);
+        kill_and_wait(&mut cluster, 2, 3 * SECOND);
+        let early = cluster.request(0, "k", 100, 50 * MS);
+        assert!(early.retry_after.0 < 4 * SECOND, "the node may only have stalled: {early:?}");
 
+        cluster.run(10 * SECOND);
         let denied = cluster.request(0, "k", 100, 50 * MS);
         assert_eq!(denied.reason, Some(Reason::Partition));
         assert!((46 * SECOND..48 * SECOND).contains(&denied.retry_after.0), "{on_partition:?}: {denied:?}");
