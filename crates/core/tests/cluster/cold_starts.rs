@@ -5,7 +5,7 @@ use spillgate_core::limit::{Limits, RuleSpec};
 use spillgate_core::metering::{Age, Import};
 
 use crate::metering::{billed, monthly, rows};
-use crate::network::{Cluster, MS, SECOND, Snapshot, limits};
+use crate::network::{Cluster, FORGET, MS, SECOND, Snapshot, limits};
 
 /// Three nodes, and a fourth machine that has never run.
 fn three_of_four(limits: Limits) -> Cluster {
@@ -137,6 +137,28 @@ fn a_node_that_starts_beside_a_new_one_marks_no_usage_final_without_its_former_p
     cluster.start_from(1, &second);
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 65, true)]);
+}
+
+#[test]
+fn the_wait_for_a_former_member_outlasts_the_node_that_has_begun_the_cluster() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(23)));
+    charge(cluster, 0, 5);
+    cluster.run(100 * MS);
+    let saved = [0, 1].map(|i| cluster.saved(i));
+    (0..3).for_each(|i| cluster.crash(i));
+    cluster.run(3 * SECOND);
+
+    for stopping in [0, 1] {
+        cluster.start_all(&saved);
+        cluster.leave(stopping);
+        cluster.start(stopping);
+        cluster.run(2 * SECOND);
+        assert_eq!(rows(cluster, "k"), [(Age::Previous, 5, false)]);
+
+        cluster.run(FORGET);
+        assert_eq!(rows(cluster, "k"), [(Age::Previous, 5, true)]);
+        (0..2).for_each(|i| cluster.crash(i));
+    }
 }
 
 #[test]

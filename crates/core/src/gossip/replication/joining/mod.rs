@@ -141,6 +141,12 @@ impl Replication {
             self.joining = Some(joining);
             return None;
         };
+
+        if joining.misses_seeds {
+            self.await_members(usize::MAX, peers, now);
+        } else if joining.saved < self.lineage.cluster {
+            self.await_members(joining.last_members.len(), peers, now);
+        }
         if let Some(runs) = joining.metered.and_then(|metered| metered.comparable) {
             self.await_runs(runs.into_iter(), peers, now);
         }
@@ -235,9 +241,6 @@ impl Replication {
             // node.
             peers.membership_mut().note_absent(&RunId { node: "".into(), number: 0 }, now.at);
         }
-
-        let disks = if joining.misses_seeds { usize::MAX } else { joining.last_members.len() };
-        self.await_members(disks, peers, now);
 
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }

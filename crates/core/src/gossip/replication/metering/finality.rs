@@ -13,7 +13,7 @@ use crate::cluster::wire::Item;
 use crate::gossip::peers::{Flow, PeerIndex, Peers};
 use crate::gossip::replication::Replication;
 use crate::model::algorithm::CLOCK_TOLERANCE;
-use crate::model::time::{Instant, Now, WallNanos};
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 use crate::table::Entry;
 
 /// How far the two rounds have come. The times are wall-clock times, and cover the periods that have ended by then.
@@ -27,8 +27,8 @@ pub(crate) struct Finality {
     moved: u64,
     /// This node has the counts of all members up to this time.
     complete: u64,
-    /// If this node has begun its cluster, the instant until which it waits for nodes that have not started yet. They may
-    /// have more counts on their disks.
+    /// In a new cluster, the instant until which this node waits for nodes that have not started yet. They may have more
+    /// counts on their disks.
     awaits_members_until: Instant,
     /// That wait ends sooner once this many members have brought a disk.
     awaited_disks: usize,
@@ -52,10 +52,13 @@ impl Replication {
         }
     }
 
-    /// Notes that this node begins a cluster. Until that many `disks` are back, no period becomes final for `forget_after`.
+    /// Notes that this node has its cluster's table. No period becomes final until that many `disks` are back, or the
+    /// cluster is as old as `forget_after`.
     pub(in crate::gossip::replication) fn await_members(&mut self, disks: usize, peers: &Peers, now: Now) {
         self.finality.awaited_disks = disks;
-        self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after);
+
+        let age = Nanos(now.wall).since(Nanos(self.lineage.cluster));
+        self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after.since(age));
     }
 
     /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
