@@ -106,7 +106,8 @@ fn store_text(cluster: &Cluster) -> String {
         .unwrap_or_default();
     let [address, when, state, mode] =
         [&redis.address, &redis.mode, redis.state.as_str(), &cluster.mode].map(printable);
-    let line = format!("\nredis {address} ({when}) is {state}{error}; mode now {mode}");
+    let delay = if redis.waits_longer { " but slow, so checks wait longer for it during a flood" } else { "" };
+    let line = format!("\nredis {address} ({when}) is {state}{delay}{error}; mode now {mode}");
     match redis.mode.as_str() {
         "always" if cluster.cluster.is_none() && cluster.mode == "degraded" => {
             format!("{line}\nuntil Redis is back, each node grants each limit in full, whatever its accuracy")

@@ -183,7 +183,8 @@ async fn slow_down(daemon: &Daemon, delay: &watch::Sender<Duration>) {
     delay.send_replace(LATE);
     until("doctor reports the longer wait", async || {
         let said = daemon.command("doctor").await;
-        said.code == 1 && said.out.contains("is slow during a flood")
+        let status = daemon.command("status").await;
+        said.code == 1 && said.out.contains("is slow during a flood") && status.out.contains("is up but slow")
     })
     .await;
 }
