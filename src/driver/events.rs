@@ -19,7 +19,9 @@ fn log_end(peer: &ReplicaId, cause: EndCause) {
         EndCause::Silence => "forget_after has passed",
         EndCause::TooFewShares => "fewer than half of the members could use a share until the next recount",
         EndCause::OverdueRecount => "a recount has been due for forget_after",
-        EndCause::EndedByPeer { .. } => "another node has ended this membership, and logs why",
+        EndCause::EndedByPeer { .. } => {
+            "it has stopped or stepped out during a fault, or another node has ended it and logs why"
+        }
         EndCause::Gone => "it has left or restarted",
         EndCause::UnknownToOtherSide => "this node joins a cluster that does not know it",
     };
