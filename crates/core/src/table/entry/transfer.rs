@@ -22,7 +22,8 @@ impl Entry {
     /// Copies the key's level, cells and last reset for a joining node. This node must have reported all its own grants
     /// and refunds.
     pub fn copy(&self, now: Now) -> Copied {
-        debug_assert!(self.pending().next().is_none());
+        // an announcement may be pending, but it has no tokens, and the copy has the key's name and moves too
+        debug_assert!(self.pending().all(|pending| pending.counted == Counted::default()));
         let mut level = Reading::of(&self.level, &self.rule, now);
         if let Some(used) = level.uses.first_mut() {
             // The level includes tokens of ended stays. Those stays are copied separately, so leave their tokens out
