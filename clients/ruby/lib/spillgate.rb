@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require_relative "spillgate/address_key"
 require_relative "spillgate/client"
 require_relative "spillgate/version"
 
@@ -20,5 +21,9 @@ module Spillgate
     def client
       @client || @mutex.synchronize { @client ||= Client.new }
     end
+
+    # Returns the key for a client's address. For IPv6 that is the /64, because one client has all of it.
+    # A value that is no address counts as its text.
+    def address_key(address) = AddressKey.of(address.to_s)
   end
 end

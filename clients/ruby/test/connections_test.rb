@@ -104,6 +104,14 @@ class ConnectionsTest < Minitest::Test
     end
   end
 
+  def test_the_count_of_uncounted_requests_names_a_rejected_certificate
+    _, url, = secure_node
+
+    allowed(client_of(url), "ann", 1)
+
+    assert_match(/did not decide them: 1 \(#{url}: .*certificate verify failed/, @log.string)
+  end
+
   def test_a_handshake_that_hangs_costs_no_request
     node, url, = secure_node
     node.hang

@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require "minitest/mock"
 require_relative "helper"
 
 class FailoverTest < Minitest::Test
@@ -120,8 +121,33 @@ class FailoverTest < Minitest::Test
     assert_equal 2, logged("\n")
     await_return(client, node.start)
 
-    counts = @log.string.scan(/requests that passed uncounted, because spillgate did not decide them: (\d+)$/)
-    assert_equal %w[1 49], counts.flatten
+    assert_equal %w[1 49], uncounted(@log.string)
+  end
+
+  def test_the_count_comes_out_after_a_minute_without_a_further_request
+    first = unstarted
+    second = unstarted
+    client = client_of(first, second)
+    allowed(client, "ann", 1)
+
+    clock = Process.method(:clock_gettime)
+    Process.stub(:clock_gettime, ->(id) { clock.call(id) + 58 }) do
+      allowed(client, "ann", 44)
+      wait_until("the log has all requests") { uncounted(@log.string).sum(&:to_i) == 45 }
+    end
+
+    assert_match(/: \d+ \(#{first.url}: Connection refused.*; #{second.url}: Connection refused.*\)$/, @log.string.lines.last)
+  end
+
+  def test_each_process_reports_its_own_count_when_it_ends
+    output = run_ruby(<<~RUBY)
+      client = Spillgate::Client.new(urls: "#{unstarted.url}")
+      45.times { client.check("api", "ann") }
+      Process.wait(fork { 7.times { client.check("api", "ann") } })
+      Process.wait(fork {})
+    RUBY
+
+    assert_equal %w[1 7 44], uncounted(output)
   end
 
   def test_a_later_node_that_rejects_the_token_is_skipped
@@ -143,6 +169,8 @@ class FailoverTest < Minitest::Test
   end
 
   private
+
+  def uncounted(log) = log.scan(/requests that passed uncounted, because spillgate did not decide them: (\d+) \(/).flatten
 
   def await_return(client, node)
     wait_until("the client returns") { allowed(client, "probe", 1) && logged("spillgate is back at #{node.url}\n") == 1 }

@@ -80,6 +80,9 @@ module Helper
     assert_predicate Process.wait2(child).last, :success?
   end
 
+  # Runs a script in a process of its own, and returns its output.
+  def run_ruby(script) = IO.popen([RbConfig.ruby, "-W0", "-rspillgate", "-e", script], err: %i[child out], &:read)
+
   private
 
   def handle(socket)

@@ -82,8 +82,4 @@ class OptionsTest < Minitest::Test
     assert_equal 3, allowed(client_of(unstarted, started, logger:), "ann", 4)
     assert_equal 4, allowed(client_of(unstarted, logger:), "ann", 4)
   end
-
-  private
-
-  def run_ruby(script) = IO.popen([RbConfig.ruby, "-W0", "-rspillgate", "-e", script], err: %i[child out], &:read)
 end

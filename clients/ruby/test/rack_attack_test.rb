@@ -90,6 +90,18 @@ class RackAttackTest < Minitest::Test
     assert_raises_with(ArgumentError, "must be like") { Rack::Attack.new(nil) }
   end
 
+  def test_unknown_internals_fail_the_require
+    {
+      "Throttle#matched_by?" => "Rack::Attack::Throttle.remove_method(:matched_by?)",
+      "Throttle#limit_for" => "Rack::Attack::Throttle.remove_method(:limit_for)",
+      "Cache#reset_count" => "Rack::Attack::Cache.remove_method(:reset_count)",
+      "Throttle#matched_by?, " => "Rack::Attack.send(:remove_const, :Throttle)"
+    }.each do |missing, change|
+      output = run_ruby("require 'rack/attack'; #{change}; require 'spillgate/rack_attack'")
+      assert_includes output, "does not work with Rack::Attack #{Rack::Attack::VERSION}, which lacks #{missing}"
+    end
+  end
+
   private
 
   def throttle(**options) = Rack::Attack.throttle("api", limit: 3, **options) { "ann" }

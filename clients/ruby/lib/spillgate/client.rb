@@ -94,7 +94,7 @@ module Spillgate
     end
 
     def by_policy(error)
-      @log.undecided
+      @log.undecided(error.message.delete_prefix("spillgate is unavailable: "))
       raise error if @policy == :error
 
       decision({ allowed: @policy == :allow, reason: "unavailable" })

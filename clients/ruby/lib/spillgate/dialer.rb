@@ -23,9 +23,9 @@ module Spillgate
     def base_path = unix? ? "" : @uri.path
 
     def open(deadline)
-      return Addrinfo.unix(@uri.path).connect(timeout: deadline.next_wait) if unix?
+      return connect(Addrinfo.unix(@uri.path), deadline) if unix?
 
-      socket = connect(look_up(deadline), deadline)
+      socket = connect_to_any(look_up(deadline), deadline)
       socket.setsockopt(:TCP, :NODELAY, true)
       secure? ? shake_hands(socket, deadline) : socket
     end
@@ -62,14 +62,22 @@ module Spillgate
       end
 
       begun.pop
-      thread.join(deadline.next_wait) or raise TimedOut
+      deadline.wait { |seconds| thread.join(seconds) }
       thread.value.is_a?(Array) ? thread.value : raise(thread.value)
     end
 
-    def connect(targets, deadline)
-      targets.first.connect(timeout: deadline.next_wait)
-    rescue SystemCallError
-      targets.one? ? raise : connect(targets.drop(1), deadline)
+    def connect_to_any(targets, deadline)
+      connect(targets.first, deadline)
+    rescue SystemCallError, TimedOut
+      targets.one? ? raise : connect_to_any(targets.drop(1), deadline)
+    end
+
+    def connect(target, deadline)
+      socket = Socket.new(target.afamily, :STREAM)
+      connected = deadline.when_ready(socket) { socket.connect_nonblock(target, exception: false) }
+      socket
+    ensure
+      socket&.close unless connected
     end
 
     def shake_hands(socket, deadline)

@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require_relative "clock"
 require_relative "connection"
 require_relative "deadline"
 require_relative "errors"
@@ -8,11 +9,10 @@ require_relative "response"
 module Spillgate
   # Sends HTTP requests to one address, over connections that it keeps open.
   class Endpoint
-    # Ruby 3.1 has no IO::TimeoutError.
-    TIMEOUTS = [TimedOut, Errno::ETIMEDOUT, (IO::TimeoutError if defined?(IO::TimeoutError))].compact.freeze
-
     # The address for messages. It has no access token.
     attr_reader :name
+    # When the last response was read.
+    attr_reader :responded_at
 
     def initialize(name, dialer, token)
       @name = name
@@ -23,12 +23,14 @@ module Spillgate
 
       @mutex = Mutex.new
       @idle = []
+      @responded_at = -Float::INFINITY
     end
 
-    # Returns a response with a status below 500, or raises a Failure.
-    def request(method, path, body, timeout)
+    # Returns a response with a status below 500, or raises a Failure. Calls the block for each 100 ms of silence.
+    def request(method, path, body, timeout, &)
       text = "#{method} #{@dialer.base_path}#{path} HTTP/1.1\r\n#{@headers}content-length: #{body.bytesize}\r\n\r\n"
-      response = exchange(text.b << body.b, timeout)
+      response = exchange(text.b << body.b, timeout, &)
+      @responded_at = Clock.now
       raise Failure.new(response.problem, may_have_counted: response.may_have_counted?) if response.status >= 500
 
       response
@@ -41,14 +43,14 @@ module Spillgate
 
     private
 
-    def exchange(text, timeout)
-      deadline = Deadline.new(timeout)
+    def exchange(text, timeout, &)
+      deadline = Deadline.new(timeout, &)
       connection = idle_connection || Connection.new(@dialer.open(deadline))
 
       response = Response.new(name, *connection.exchange(text, deadline))
       with_idle { |idle| idle.push(connection) }
       response
-    rescue *TIMEOUTS
+    rescue TimedOut, Errno::ETIMEDOUT
       raise Failure.new("no response within #{timeout} s", may_have_counted: !connection.nil?, timed_out: true)
     rescue *Connection::ERRORS => e
       raise Failure.new(e.message, may_have_counted: !connection.nil?)

@@ -13,10 +13,10 @@ module Spillgate
     # Returns a response with status 200.
     def post(path, body)
       rejection = nil
-      cause = "no node responds"
+      causes = []
 
       each_candidate do |node|
-        response = node.post(path, body)
+        response = node.post(path, body, watched: !@nodes.one?)
         return response if response.status == 200
 
         rejection = "spillgate rejected the request at #{node.name}: #{response.problem}"
@@ -24,28 +24,31 @@ module Spillgate
 
         @log.skipped(node.name, rejection)
       rescue Failure => e
-        cause = e.message
+        causes << "#{node.name}: #{e.message}"
         break if e.may_have_counted?
       end
 
       # A wrong access token is no outage, because it must not switch the limits off.
       raise Rejected, rejection if rejection
 
-      raise Unavailable, "spillgate is unavailable: #{cause}"
+      raise Unavailable, "spillgate is unavailable: #{causes.empty? ? "no node responds" : causes.join("; ")}"
     end
 
     private
 
+    # A suspicion may be false, so it changes only the order.
     # Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
     def each_candidate
+      suspects = []
       down = []
       @nodes.each do |node|
         state = node.probed_state
         yield node if state == :up
+        suspects << node if state == :suspect
         down << node if state == :down
       end
 
-      down.each { |node| yield node unless node.probed_state == :silent }
+      (suspects + down).each { |node| yield node unless node.probed_state == :silent }
     end
   end
 

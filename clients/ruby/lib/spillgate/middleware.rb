@@ -7,11 +7,15 @@ module Spillgate
   # A Rack middleware that counts each request under a limit.
   class Middleware
     # `key_of` gets a Rack::Request, and returns its key or SKIP.
-    def initialize(app, limit, key_of, client: Spillgate.client)
+    # `on_denial` gets the request and its decision, and returns a response of Rack.
+    def initialize(app, limit, key_of, client: Spillgate.client, on_denial: nil)
+      raise ArgumentError, "on_denial must respond to call" unless on_denial.nil? || on_denial.respond_to?(:call)
+
       @app = app
       @limit = limit
       @key_of = key_of
       @client = client
+      @on_denial = on_denial || method(:too_many_requests)
     end
 
     def call(env)
@@ -20,18 +24,19 @@ module Spillgate
       return @app.call(env) if SKIP.equal?(key)
 
       decision = @client.check(@limit, key)
-      return denial(request, decision) unless decision.allowed?
-
-      sleep(decision.delay_ms / 1000.0) if decision.delay_ms.positive?
-
-      status, headers, body = @app.call(env)
+      status, headers, body = decision.allowed? ? pass(env, decision) : @on_denial.call(request, decision)
       [status, add_missing(headers, decision.headers), body]
     end
 
     private
 
-    def denial(request, decision)
-      [429, { "content-type" => "text/plain", **decision.headers }, request.head? ? [] : ["Too Many Requests\n"]]
+    def pass(env, decision)
+      sleep(decision.delay_ms / 1000.0) if decision.delay_ms.positive?
+      @app.call(env)
+    end
+
+    def too_many_requests(request, _decision)
+      [429, { "content-type" => "text/plain" }, request.head? ? [] : ["Too Many Requests\n"]]
     end
 
     # The headers of an inner limit stay. Under Rack 2, their names may have capitals.

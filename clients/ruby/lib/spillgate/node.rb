@@ -2,11 +2,13 @@
 
 require_relative "clock"
 require_relative "errors"
+require_relative "hang_watch"
 
 module Spillgate
   # An endpoint with a circuit breaker. After a failure, only its /readyz brings it back.
   #
   # The state is :up, :down if the node fails quickly, or :silent if it lets requests time out.
+  # A node that is up, but seems to hang, shows as :suspect.
   class Node
     PROBE_INTERVAL = 1
     # how long a call waits for /readyz
@@ -19,12 +21,13 @@ module Spillgate
 
       @mutex = Mutex.new
       @state = :up
+      @watch = HangWatch.new(endpoint)
     end
 
     def name = @endpoint.name
 
-    def post(path, body)
-      @endpoint.request("POST", path, body, @timeout)
+    def post(path, body, watched:)
+      @endpoint.request("POST", path, body, @timeout) { @watch.note_silence if watched }
     rescue Failure => e
       leave(e) unless only_slow?(e)
       raise
@@ -33,7 +36,7 @@ module Spillgate
     # Returns the state. If a probe is due, it first starts one, and waits a moment for that.
     def probed_state
       start_probe&.join(PROBE_WAIT) unless @state == :up
-      @state
+      @state == :up && @watch.suspects? ? :suspect : @state
     end
 
     private

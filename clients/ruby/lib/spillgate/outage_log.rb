@@ -23,16 +23,17 @@ module Spillgate
 
     def back(address)
       synchronize do
-        report if @unreported.positive?
+        report
         write("spillgate is back at #{address}")
       end
     end
 
     # Counts a check that no node has decided.
-    def undecided
+    def undecided(cause)
       synchronize do
         @unreported += 1
-        report if due?(:undecided)
+        @cause = cause
+        report_when_due
       end
     end
 
@@ -59,8 +60,32 @@ module Spillgate
 
     def due?(topic) = Clock.now - @written_at[topic] >= INTERVAL
 
+    # The count must come out even if no further request does, or if the process ends first.
+    def report_when_due
+      return report if due?(:undecided)
+
+      @exit_handler ||= at_exit { synchronize { report } }
+      return if @timer&.alive?
+
+      seconds = @written_at[:undecided] + INTERVAL - Clock.now
+      @timer = Thread.new { report_after([seconds, 0].max) }
+    rescue ThreadError
+      nil # the next request tries again
+    end
+
+    def report_after(seconds)
+      sleep(seconds)
+
+      synchronize do
+        @timer = nil
+        report_when_due if @unreported.positive?
+      end
+    end
+
     def report
-      write("requests that #{@outcome}, because spillgate did not decide them: #{@unreported}")
+      return if @unreported.zero?
+
+      write("requests that #{@outcome}, because spillgate did not decide them: #{@unreported} (#{@cause})")
       @unreported = 0
       @written_at[:undecided] = Clock.now
     end

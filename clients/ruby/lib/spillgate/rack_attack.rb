@@ -3,6 +3,7 @@
 require "rack/attack"
 require_relative "../spillgate"
 require_relative "rack_attack/counter"
+require_relative "rack_attack/internals"
 
 module Spillgate
   # Lets spillgate decide the throttles of Rack::Attack.
@@ -62,6 +63,7 @@ module Spillgate
       end
     end
 
+    Internals.check
     Rack::Attack::Throttle.prepend(Throttle)
     Rack::Attack::Cache.prepend(Cache)
     Rack::Attack.prepend(Start)
