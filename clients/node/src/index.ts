@@ -9,6 +9,7 @@ import type {
   SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
 } from './types.js';
 
+export { addressKey } from './address.js';
 export { LeaseLost, Refused, SpillgateError } from './errors.js';
 export type { Lease } from './lease.js';
 export type * from './types.js';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Client } from 'spillgate';
+import { addressKey, Client } from 'spillgate';
 import { daemonWith, warnings } from './daemon.mjs';
 
 const PLANS = '[[limit]]\nname = "api"\nrate = "100/month"\nplan = [{ name = "gold", rate = "900/month" }]';
@@ -11,6 +11,22 @@ async function all(items) {
   for await (const item of items) found.push(item);
   return found;
 }
+
+test('spells the key of an address as the gateways do', () => {
+  for (const [key, ...addresses] of [
+    ['192.0.2.7', '192.0.2.7', '::ffff:192.0.2.7', '::FFFF:c000:207', '64:ff9b::192.0.2.7'],
+    ['2001:db8:1:2::/64', '2001:db8:1:2:3:4:5:6', '2001:0DB8:1:2::'],
+    ['2001:db8::/64', '2001:db8::1', '2001:db8::ffff:192.0.2.7'],
+    ['0:0:5:6::/64', '::5:6:7:0:0:0'],
+    ['::/64', '::1', '::'],
+    ['fe80::/64', 'fe80::1%eth0'],
+    ['64:ff9b:1::c000:207', '64:ff9b:1::192.0.2.7'],
+    ['unix:', 'unix:'],
+    ['', '', null, undefined],
+  ]) {
+    for (const address of addresses) assert.equal(addressKey(address), key, address);
+  }
+});
 
 test('names the plan', async (t) => {
   const client = await start(t);

@@ -6,9 +6,9 @@ import shlex
 import subprocess
 from types import SimpleNamespace
 
-import flask_limiter
+import flask_limiter.util
 import pytest
-import slowapi
+import slowapi.util
 from conftest import CONFIG, blocks, run_code
 from fastapi import FastAPI, Request
 from fastapi.testclient import TestClient
@@ -33,16 +33,17 @@ def node(configured, monkeypatch):
 
 def with_flask():
     app = Flask("app")
-    names = {"app": app, "Limiter": flask_limiter.Limiter, "get_remote_address": lambda: "ann"}
+    names = {"app": app, "Limiter": flask_limiter.Limiter, "get_remote_address": flask_limiter.util.get_remote_address}
     names = run_code(code("slowapi and Flask-Limiter", 1) + code("Logins"), **names)
     app.post("/")(names["limiter"].limit("5/hour")(lambda: "ok"))
-    return app.test_client(), names
+    return lambda path, address: app.test_client().post(path, environ_base={"REMOTE_ADDR": address}).status_code
 
 
 def with_slowapi():
     app = FastAPI()
     login = code("Logins").replace("app=app, ", "").replace("login()", "login(request: Request)")
-    names = {"app": app, "Limiter": slowapi.Limiter, "get_remote_address": lambda: "ann", "Request": Request}
+    names = {"app": app, "Limiter": slowapi.Limiter, "Request": Request}
+    names["get_remote_address"] = slowapi.util.get_remote_address
     names = run_code(code("slowapi and Flask-Limiter") + login, **names)
     app.state.limiter = names["limiter"]
     app.add_middleware(SlowAPIMiddleware)
@@ -52,16 +53,17 @@ def with_slowapi():
     def index(request: Request):
         return "ok"
 
-    return TestClient(app), names
+    return lambda path, address: TestClient(app, client=(address, 4711)).post(path).status_code
 
 
 @pytest.mark.parametrize("make", [with_flask, with_slowapi])
-def test_a_limiter_and_a_second_one_for_logins(node, make):
-    web, _names = make()
+def test_a_limiter_and_a_second_one_for_logins_count_an_ipv6_network(node, make):
+    post = make()
     for path in ["/", "/login"]:
-        assert [web.post(path).status_code for _ in range(6)] == [200] * 5 + [429]
+        assert [post(path, f"2001:db8::{n}") for n in range(6)] == [200] * 5 + [429]
+        assert post(path, "2001:db8:0:1::1") == 200
     node.die()
-    assert [web.post(path).status_code for path in ["/", "/login"]] == [200, 200]
+    assert [post(path, "2001:db8::1") for path in ["/", "/login"]] == [200, 200]
 
 
 def test_the_readme_limits_each_user(node):
@@ -85,11 +87,11 @@ def test_the_package_limits(node, run):
 def test_the_throttle_for_logins(node, django_client):
     django_client(node.url)
     throttle = run_code(code("Logins", 1))["LoginThrottle"]
-    request = SimpleNamespace(user=None, META={"REMOTE_ADDR": "192.0.2.1"}, headers={})
+    requests = [SimpleNamespace(user=None, META={"REMOTE_ADDR": f"2001:db8::{n}"}, headers={}) for n in range(6)]
 
-    assert [throttle().allow_request(request, None) for _ in range(6)] == [True] * 5 + [False]
+    assert [throttle().allow_request(request, None) for request in requests] == [True] * 5 + [False]
     node.die()
-    assert throttle().allow_request(request, None)
+    assert throttle().allow_request(requests[0], None)
 
 
 def test_a_check_and_leases_without_a_framework(node):

@@ -3,6 +3,7 @@
 from .aio import AsyncClient
 from .aio_lease import AsyncLease
 from .client import Client
+from .client_address import address_key
 from .lease import Lease
 from .types import (
     Ban,
@@ -64,4 +65,5 @@ __all__ = [
     "UsageQuery",
     "UsageRaised",
     "UsageRow",
+    "address_key",
 ]

@@ -7,6 +7,7 @@ from django.conf import settings
 from rest_framework import throttling
 
 from .client import Client
+from .client_address import address_key
 from .outage import log
 from .types import Accuracy
 from .windows import closed, is_switched_off, window
@@ -49,6 +50,11 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     accuracy: Accuracy = "bounded"
     """A subclass for logins sets `strict`."""
     retry_after_ms: int | None = None
+
+    def get_ident(self, request: Any) -> str | None:
+        """Return the client's address, or its network for IPv6."""
+        address: str | None = super().get_ident(request)
+        return address and address_key(address)
 
     def allow_request(self, request: Any, view: Any) -> bool:
         if self.rate is None:
