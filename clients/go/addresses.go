@@ -23,7 +23,7 @@ var (
 )
 
 // newNodes returns the nodes in order of preference.
-func newNodes(options Options, log *outageLog) ([]*node, error) {
+func newNodes(options Options, log *outageLog, life *lifetime) ([]*node, error) {
 	several := split(os.Getenv("SPILLGATE_URLS"))
 	single := split(os.Getenv("SPILLGATE_URL"))
 
@@ -56,7 +56,7 @@ func newNodes(options Options, log *outageLog) ([]*node, error) {
 		if err != nil {
 			return nil, err
 		}
-		nodes[index] = &node{endpoint: server, timeout: options.Timeout, log: log}
+		nodes[index] = &node{endpoint: server, timeout: options.Timeout, log: log, life: life}
 	}
 	return nodes, nil
 }
@@ -117,6 +117,7 @@ func newEndpoint(address string, options Options) (endpoint, error) {
 	transport := &http.Transport{
 		DialContext:         dialer.DialContext,
 		TLSClientConfig:     options.TLS,
+		TLSHandshakeTimeout: dialer.Timeout,
 		MaxIdleConnsPerHost: 100,
 		IdleConnTimeout:     10 * time.Minute,
 	}

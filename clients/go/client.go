@@ -1,19 +1,17 @@
 // Package spillgate is a client and a net/http middleware for the rate limiter spillgate.
 //
-// The calls take no context. If a visitor could cancel a check by hanging up, the request would pass uncounted.
-// Options.Timeout bounds each call instead.
+// Options.Timeout bounds each call. A call whose context ends first returns the context's error. That is no outage,
+// so Options.Unavailable does not apply, and a visitor can't pass uncounted by hanging up.
 package spillgate
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 )
-
-// ErrUnavailable is wrapped by the error of a call that no node has decided. Any other error means that a node has
-// rejected the call, for example because the limit is unknown or the access token is wrong.
-var ErrUnavailable = errors.New("spillgate is unavailable")
 
 // Client asks the nodes of spillgate. It is safe for concurrent use. Share one, so that it can reuse its connections.
 type Client struct {
@@ -21,6 +19,7 @@ type Client struct {
 	prefix      string
 	unavailable Policy
 	log         *outageLog
+	life        *lifetime
 }
 
 // New checks the options and returns a client. It does not connect yet.
@@ -30,20 +29,38 @@ func New(options Options) (*Client, error) {
 		return nil, err
 	}
 
-	log := &outageLog{logger: options.Logger, policy: options.Unavailable}
-	nodes, err := newNodes(options, log)
+	log := &outageLog{logger: options.Logger, policy: options.Unavailable, interval: logInterval}
+	life := newLifetime()
+	nodes, err := newNodes(options, log, life)
 	if err != nil {
 		return nil, err
 	}
 
-	return &Client{nodes: nodes, prefix: validPrefix(options.Prefix), unavailable: options.Unavailable, log: log}, nil
+	prefix := validPrefix(options.Prefix)
+	return &Client{nodes: nodes, prefix: prefix, unavailable: options.Unavailable, log: log, life: life}, nil
+}
+
+// Close waits for the calls under way, closes the connections, and logs the undecided checks that are not logged yet.
+// Later calls fail with ErrClosed. The result is always nil.
+func (c *Client) Close() error {
+	c.life.end()
+	for _, one := range c.nodes {
+		one.transport.CloseIdleConnections()
+	}
+	c.log.close()
+	return nil
 }
 
 // Check takes the request's cost from its key, if the key has enough tokens.
 // If no node decides, Options.Unavailable does.
 func (c *Client) Check(request Request) (Decision, error) {
+	return c.CheckContext(context.Background(), request)
+}
+
+// CheckContext is Check with a context.
+func (c *Client) CheckContext(ctx context.Context, request Request) (Decision, error) {
 	var decision Decision
-	header, err := c.call("/v1/check", request.body(c.prefix), &decision)
+	header, err := c.call(ctx, "/v1/check", request.body(c.prefix), &decision)
 	if c.policyDecides(err) {
 		return c.unavailable.decision(), nil
 	}
@@ -59,13 +76,18 @@ func (c *Client) Check(request Request) (Decision, error) {
 
 // Checks decides several checks in one call. If no node decides, Options.Unavailable does.
 func (c *Client) Checks(mode Mode, requests ...Request) (Decisions, error) {
+	return c.ChecksContext(context.Background(), mode, requests...)
+}
+
+// ChecksContext is Checks with a context.
+func (c *Client) ChecksContext(ctx context.Context, mode Mode, requests ...Request) (Decisions, error) {
 	checks := make([]requestBody, len(requests))
 	for index, request := range requests {
 		checks[index] = request.body(c.prefix)
 	}
 
 	var decisions Decisions
-	_, err := c.call("/v1/checks", map[string]any{"mode": mode, "checks": checks}, &decisions)
+	_, err := c.call(ctx, "/v1/checks", map[string]any{"mode": mode, "checks": checks}, &decisions)
 	if !c.policyDecides(err) {
 		return decisions, err
 	}
@@ -79,46 +101,64 @@ func (c *Client) Checks(mode Mode, requests ...Request) (Decisions, error) {
 
 // Charge takes the request's cost from its key, even if that overdraws the key.
 func (c *Client) Charge(request Request) (Decision, error) {
+	return c.ChargeContext(context.Background(), request)
+}
+
+// ChargeContext is Charge with a context.
+func (c *Client) ChargeContext(ctx context.Context, request Request) (Decision, error) {
 	var decision Decision
 	request.Priority = ""
-	_, err := c.call("/v1/charge", request.body(c.prefix), &decision)
+	_, err := c.call(ctx, "/v1/charge", request.body(c.prefix), &decision)
 	return decision, err
 }
 
 // Refund gives the request's cost back to its key.
 func (c *Client) Refund(request Request) (Refunded, error) {
+	return c.RefundContext(context.Background(), request)
+}
+
+// RefundContext is Refund with a context.
+func (c *Client) RefundContext(ctx context.Context, request Request) (Refunded, error) {
 	var refunded Refunded
 	request.Priority = ""
-	_, err := c.call("/v1/refund", request.body(c.prefix), &refunded)
+	_, err := c.call(ctx, "/v1/refund", request.body(c.prefix), &refunded)
 	return refunded, err
 }
 
 // Reset gives the request's key all its tokens back, and lifts its ban.
 func (c *Client) Reset(request Request) (Refunded, error) {
+	return c.ResetContext(context.Background(), request)
+}
+
+// ResetContext is Reset with a context.
+func (c *Client) ResetContext(ctx context.Context, request Request) (Refunded, error) {
 	var refunded Refunded
 	request = Request{Limit: request.Limit, Definition: request.Definition, Key: request.Key}
-	_, err := c.call("/v1/reset", request.body(c.prefix), &refunded)
+	_, err := c.call(ctx, "/v1/reset", request.body(c.prefix), &refunded)
 	return refunded, err
 }
 
-// policyDecides reports whether Options.Unavailable replaces this error of a check. It counts each undecided check.
+// policyDecides reports whether Options.Unavailable replaces this error of a check.
 func (c *Client) policyDecides(err error) bool {
-	if !errors.Is(err, ErrUnavailable) {
-		return false
-	}
-
-	c.log.undecided()
-	return c.unavailable != Fail
+	return errors.Is(err, ErrUnavailable) && c.unavailable != Fail
 }
 
 // call sends a request to a node, and reads the response into result.
-func (c *Client) call(path string, request, result any) (http.Header, error) {
+func (c *Client) call(ctx context.Context, path string, request, result any) (http.Header, error) {
+	if !c.life.enter() {
+		return nil, ErrClosed
+	}
+	defer c.life.exit()
+
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
 	}
 
-	response, err := firstResponse(c.nodes, path, body)
+	response, err := firstResponse(ctx, c.nodes, path, body)
+	if errors.Is(err, ErrUnavailable) && strings.HasPrefix(path, "/v1/check") {
+		c.log.undecided(err)
+	}
 	if err != nil {
 		return nil, err
 	}

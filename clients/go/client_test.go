@@ -1,14 +1,13 @@
 package spillgate_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	spillgate "github.com/spillgate/spillgate/clients/go"
 )
@@ -72,13 +71,62 @@ func TestAHashReplacesKeysAndPrefixesThatTheNodeWouldReject(t *testing.T) {
 	}
 }
 
+func TestAllAddressesOfAClientHaveOneKey(t *testing.T) {
+	for key, addresses := range map[string][]string{
+		"192.0.2.7":           {"192.0.2.7:4711", " 192.0.2.7 ", "[::ffff:192.0.2.7]:80", "::ffff:c000:207", "64:ff9b::c000:207"},
+		"2001:db8:1:2::/64":   {"2001:db8:1:2:3:4:5:6", "2001:db8:1:2:3:4:5:6:80", "[2001:db8:1:2::9]:80", `"[2001:DB8:1:2::1]"`},
+		"2001:db8::/64":       {"2001:0db8::1:80"},
+		"2001:0:0:1::/64":     {"2001::1:0:0:0:1"},
+		"fe80::/64":           {"fe80::1%eth0", "[fe80::1%eth0]:80"},
+		"::/64":               {"[::1]:80", "::192.0.2.7"},
+		"64:ff9b:1::c000:207": {"64:ff9b:1::192.0.2.7", "[64:ff9b:1::c000:207%eth0]:80"},
+		"64:ff9b:0:1::/64":    {"64:ff9b:0:1::c000:207"},
+		"localhost:80":        nil,
+		"@":                   nil,
+		"":                    nil,
+	} {
+		for _, address := range append(addresses, key) {
+			equal(t, spillgate.AddressKey(address), key)
+		}
+	}
+}
+
+func TestNoCallIsSentWithACancelledContext(t *testing.T) {
+	node := unstarted(t).start("")
+	client, lines := newClient(t, spillgate.Options{}, node)
+	allowed(client, "ann", 2)
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+
+	errs := make([]error, 5)
+	_, errs[0] = client.ResetContext(ctx, api("ann"))
+	_, errs[1] = client.RefundContext(ctx, api("ann"))
+	_, errs[2] = client.ChargeContext(ctx, api("ann"))
+	_, errs[3] = client.CheckContext(ctx, api("ann"))
+	_, errs[4] = client.ChecksContext(ctx, spillgate.All, api("ann"))
+
+	for _, err := range errs {
+		equal(t, err, context.Canceled)
+	}
+	equal(t, node.used("ann"), 2)
+	equal(t, lines.count("\n"), 0)
+}
+
 func TestARejectionIsNoOutage(t *testing.T) {
-	client, _ := newClient(t, spillgate.Options{}, unstarted(t).start(""))
+	node := unstarted(t).start("")
+	client, _ := newClient(t, spillgate.Options{}, node)
 
 	decision, err := client.Check(spillgate.Request{Limit: "apj", Key: "ann"})
 
 	failsWith(t, err, `unknown limit "apj"`)
 	equal(t, errors.Is(err, spillgate.ErrUnavailable) || decision.Allowed, false)
+
+	var rejected *spillgate.RejectedError
+	if !errors.As(err, &rejected) {
+		t.Fatalf("got a %T", err)
+	}
+	equal(t, []any{rejected.Address, rejected.Status}, []any{node.url, 404})
+	equal(t, strings.HasPrefix(rejected.Detail, "unknown limit"), true)
 }
 
 func TestTheResponseOfAnotherServerIsNoDecision(t *testing.T) {
@@ -140,15 +188,4 @@ func TestWrongOptionsAreExplained(t *testing.T) {
 		_, err := spillgate.New(options)
 		failsWith(t, err, text)
 	}
-}
-
-func TestTheMiddlewareWaitsForItsTurnUnderALeakyBucket(t *testing.T) {
-	client, _ := newClient(t, spillgate.Options{}, unstarted(t).start(""))
-	begun := time.Now()
-
-	for turn := 0; turn < 3; turn++ {
-		equal(t, client.Admit(httptest.NewRecorder(), spillgate.Request{Limit: "paced", Key: "ann"}), true)
-	}
-
-	equal(t, time.Since(begun) >= 390*time.Millisecond, true)
 }

@@ -7,6 +7,9 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,6 +37,12 @@ plan = [{ name = "gold", rate = "30/365d" }]
 name = "paced"
 rate = "5/s"
 burst = 100
+algorithm = "leaky-bucket"
+
+[[limit]]
+name = "hourly"
+rate = "1/h"
+burst = 2
 algorithm = "leaky-bucket"
 `
 )
@@ -101,6 +110,8 @@ func (d *daemon) drain(method string) {
 // used returns how many tokens a key has used at this node, under the limit `api`.
 func (d *daemon) used(key string) int64 {
 	client, _ := newClient(d.t, spillgate.Options{}, d)
+	defer client.Close()
+
 	decision := must(client.Check(spillgate.Request{Limit: "api", Key: key, Cost: spillgate.Tokens(0)}))
 	equal(d.t, decision.Capacity, 3)
 	return decision.Capacity - decision.Remaining
@@ -120,6 +131,22 @@ func serveRaw(t *testing.T, response string) string {
 		}
 	}()
 	return "http://" + listener.Addr().String()
+}
+
+// holding returns the URL of a proxy to the daemon. It never responds at these paths, and ends with the test.
+func (d *daemon) holding(paths ...string) string {
+	routes := http.NewServeMux()
+	routes.Handle("/", httputil.NewSingleHostReverseProxy(must(url.Parse(d.url))))
+	for _, path := range paths {
+		routes.HandleFunc(path, func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		})
+	}
+
+	proxy := httptest.NewServer(routes)
+	d.t.Cleanup(proxy.Close)
+	return proxy.URL
 }
 
 type logged struct {
@@ -150,7 +177,14 @@ func newClient(t *testing.T, options spillgate.Options, daemons ...*daemon) (*sp
 
 	lines := &logged{}
 	options.Logger = log.New(lines, "", 0)
-	return must(spillgate.New(options)), lines
+	client := must(spillgate.New(options))
+	t.Cleanup(func() {
+		client.Close()
+		if t.Failed() {
+			t.Logf("the client's log: %q", lines.text.String())
+		}
+	})
+	return client, lines
 }
 
 func api(key string) spillgate.Request {

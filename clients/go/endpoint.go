@@ -36,14 +36,14 @@ type failure struct {
 	timedOut       bool
 }
 
-func (e endpoint) send(method, path string, body []byte, timeout time.Duration) (response, *failure) {
+func (e endpoint) send(ctx context.Context, method, path string, body []byte, timeout time.Duration) (response, *failure) {
 	var wasConnected atomic.Bool
 	trace := &httptrace.ClientTrace{
 		// The transport only asks for a second connection if it has written nothing to the first.
 		GetConn: func(string) { wasConnected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) },
 	}
-	ctx, cancel := withTimeout(httptrace.WithClientTrace(context.Background(), trace), timeout)
+	ctx, cancel := withTimeout(httptrace.WithClientTrace(ctx, trace), timeout)
 	defer cancel()
 
 	got, err := e.exchange(ctx, method, path, body)
@@ -56,7 +56,7 @@ func (e endpoint) send(method, path string, body []byte, timeout time.Duration) 
 
 	if got.status >= http.StatusInternalServerError {
 		detail, taken := got.problem()
-		return got, &failure{cause: detail, mayHaveCounted: taken}
+		return got, &failure{cause: fmt.Errorf("status %d: %s", got.status, detail), mayHaveCounted: taken}
 	}
 	return got, nil
 }
@@ -82,13 +82,13 @@ func (e endpoint) exchange(ctx context.Context, method, path string, body []byte
 }
 
 // problem describes a response with an error, and says whether the request may have taken tokens.
-func (r response) problem() (detail error, taken bool) {
+func (r response) problem() (detail string, taken bool) {
 	problem := struct {
 		Detail string
 		Taken  bool
 	}{Taken: true}
 	if json.Unmarshal(r.body, &problem) != nil || problem.Detail == "" {
-		return fmt.Errorf("status %d: %.200q", r.status, r.body), true
+		return fmt.Sprintf("%.200q", r.body), true
 	}
-	return fmt.Errorf("status %d: %s", r.status, problem.Detail), problem.Taken
+	return problem.Detail, problem.Taken
 }

@@ -1,34 +1,30 @@
 package spillgate
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"net/http"
+	"strings"
+	"time"
 )
 
 // firstResponse sends a request to the first node that takes it, and returns a response with status 200.
-//
-// Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
-func firstResponse(nodes []*node, path string, body []byte) (response, error) {
+func firstResponse(ctx context.Context, nodes []*node, path string, body []byte) (response, error) {
 	var rejection error
-	cause := errors.New("no node responds")
+	var causes []string
 
-	queue := append([]*node(nil), nodes...)
-	for index := 0; index < len(queue); index++ {
-		next := queue[index]
-		state := next.probedState()
-		if state == down && index < len(nodes) {
-			queue = append(queue, next)
-			continue
+	unasked := append([]*node(nil), nodes...)
+	for {
+		index := preferred(ctx, unasked)
+		if index < 0 || ctx.Err() != nil {
+			break
 		}
-		if state == silent {
-			continue
-		}
+		next := unasked[index]
+		unasked = append(unasked[:index], unasked[index+1:]...)
 
-		got, failed := next.send(http.MethodPost, path, body, next.timeout)
+		got, failed := next.ask(ctx, path, body)
 		if failed != nil {
-			next.leave(failed)
-			cause = failed.cause
+			causes = append(causes, fmt.Sprintf("%s: %v", next.name, failed.cause))
 			if failed.mayHaveCounted {
 				break
 			}
@@ -39,7 +35,7 @@ func firstResponse(nodes []*node, path string, body []byte) (response, error) {
 		}
 
 		detail, _ := got.problem()
-		rejection = fmt.Errorf("spillgate rejected the request at %s: %w", next.name, detail)
+		rejection = &RejectedError{Address: next.name, Status: got.status, Detail: detail}
 		if got.status != http.StatusUnauthorized || next == nodes[0] {
 			break
 		}
@@ -50,5 +46,31 @@ func firstResponse(nodes []*node, path string, body []byte) (response, error) {
 	if rejection != nil {
 		return response{}, rejection
 	}
-	return response{}, fmt.Errorf("%w: %v", ErrUnavailable, cause)
+	if ctx.Err() != nil {
+		return response{}, ctx.Err()
+	}
+
+	for _, skipped := range unasked {
+		if cause := skipped.whyLeft(); cause != nil {
+			causes = append(causes, fmt.Sprintf("%s: %v", skipped.name, cause))
+		}
+	}
+	return response{}, fmt.Errorf("%w: %s", ErrUnavailable, strings.Join(causes, "; "))
+}
+
+// preferred returns the index of the first node in the best state, or -1 if all are silent.
+//
+// Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
+func preferred(ctx context.Context, nodes []*node) int {
+	bestIndex, best := -1, silent
+	for index := 0; index < len(nodes) && best != up; index++ {
+		if best == suspected {
+			// The suspicion may be false. So calls only move to a node that is known to respond.
+			nodes[index].suspect(ctx, time.Now().Add(-probeInterval))
+		}
+		if state := nodes[index].probedState(ctx); state < best {
+			bestIndex, best = index, state
+		}
+	}
+	return bestIndex
 }

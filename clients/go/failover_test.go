@@ -1,17 +1,10 @@
 package spillgate_test
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
-	"runtime"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	spillgate "github.com/spillgate/spillgate/clients/go"
 )
@@ -47,71 +40,6 @@ func TestADrainingNodeCostsNoRequest(t *testing.T) {
 
 	first.drain(http.MethodDelete)
 	awaitReturn(t, client, lines, first)
-}
-
-func TestAHangCostsOnlyTheRequestsUnderWay(t *testing.T) {
-	first := unstarted(t).start("")
-	second := unstarted(t).start("")
-	client, lines := newClient(t, spillgate.Options{Timeout: time.Second}, first, second)
-
-	first.hang()
-	equal(t, must(client.Check(api("late"))).Reason, "unavailable")
-	equal(t, second.used("late"), 0)
-
-	var callers sync.WaitGroup
-	for caller := 0; caller < 8; caller++ {
-		callers.Add(1)
-		go func() {
-			defer callers.Done()
-			allowed(client, "ann", 5)
-		}()
-	}
-	callers.Wait()
-	equal(t, second.used("ann"), 3)
-
-	first.resume()
-	awaitReturn(t, client, lines, first)
-	equal(t, first.used("ann"), 0)
-}
-
-func TestOneSlowCheckDoesNotSwitchOtherKeysOff(t *testing.T) {
-	node := unstarted(t).start("")
-	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(node.url)))
-	released := make(chan struct{})
-	slowBatches := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/checks" {
-			<-released
-			return
-		}
-		proxy.ServeHTTP(w, r)
-	}))
-	defer slowBatches.Close()
-	defer close(released)
-
-	// On a busy machine, /readyz can miss its short timeout.
-	until(t, "a client stays with the node", func() bool {
-		client, lines := newClient(t, spillgate.Options{URLs: []string{slowBatches.URL}, Timeout: time.Second / 4})
-		equal(t, must(client.Checks(spillgate.All, api("slow"))).Results[0].Reason, "unavailable")
-		return allowed(client, "ann", 4) <= 3 && lines.count("is unavailable at") == 0
-	})
-}
-
-func TestABusyApplicationKeepsItsLimits(t *testing.T) {
-	client, lines := newClient(t, spillgate.Options{Timeout: time.Second / 10}, unstarted(t).start(""))
-
-	// Each goroutine computes for at least 10 ms at a time, so a turn on the processor takes longer than the timeout.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	var isOver atomic.Bool
-	defer isOver.Store(true)
-	for worker := 0; worker < 15; worker++ {
-		go func() {
-			for !isOver.Load() {
-			}
-		}()
-	}
-
-	equal(t, allowed(client, "ann", 5), 3)
-	equal(t, lines.count("\n"), 0)
 }
 
 func TestARequestThatMayHaveCountedIsNotSentAgain(t *testing.T) {
@@ -154,18 +82,6 @@ func TestThePolicyDecidesChecksDuringAnOutage(t *testing.T) {
 	}
 }
 
-func TestTheLogCountsTheRequestsThatPassUncounted(t *testing.T) {
-	node := unstarted(t)
-	client, lines := newClient(t, spillgate.Options{}, node)
-
-	allowed(client, "ann", 50)
-	equal(t, lines.count("\n"), 2)
-	awaitReturn(t, client, lines, node.start(""))
-
-	summary := "requests that passed uncounted, because spillgate did not decide them: "
-	equal(t, []int{lines.count(summary + "1\n"), lines.count(summary + "49\n")}, []int{1, 1})
-}
-
 func TestALaterNodeThatRejectsTheTokenIsSkipped(t *testing.T) {
 	stale := unstarted(t).start("not-" + token)
 	last := unstarted(t).start(token)
@@ -188,16 +104,4 @@ func TestAFirstNodeThatRejectsTheTokenFailsTheCall(t *testing.T) {
 	_, err := client.Check(api("ann"))
 
 	failsWith(t, err, "status 401")
-}
-
-func TestAVisitorWhoHangsUpIsCounted(t *testing.T) {
-	node := unstarted(t).start("")
-	client, _ := newClient(t, spillgate.Options{}, node)
-	handler := client.Middleware("api", func(*http.Request) string { return "ann" })(http.NotFoundHandler())
-	gone, hangUp := context.WithCancel(context.Background())
-	hangUp()
-
-	handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil).WithContext(gone))
-
-	equal(t, node.used("ann"), 1)
 }

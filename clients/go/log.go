@@ -10,12 +10,15 @@ const logInterval = time.Minute
 
 // outageLog reports an outage in a few lines, however many requests it affects.
 type outageLog struct {
-	logger *log.Logger
-	policy Policy
+	logger   *log.Logger
+	policy   Policy
+	interval time.Duration
 
 	mutex      sync.Mutex
 	unreported int
-	reportedAt time.Time
+	cause      error
+	// pause runs from a report to the next one, so that the count comes out without a further request.
+	pause *time.Timer
 }
 
 func (l *outageLog) left(address string, cause error) {
@@ -25,25 +28,47 @@ func (l *outageLog) left(address string, cause error) {
 func (l *outageLog) back(address string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.unreported > 0 {
-		l.report()
-	}
+	l.report()
 	l.logger.Printf("spillgate is back at %s", address)
 }
 
 // undecided counts a check that no node has decided.
-func (l *outageLog) undecided() {
+func (l *outageLog) undecided(cause error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	l.unreported++
-	if time.Since(l.reportedAt) >= logInterval {
+	l.cause = cause
+	if l.pause == nil {
 		l.report()
+		l.pause = time.AfterFunc(l.interval, l.endPause)
+	}
+}
+
+func (l *outageLog) endPause() {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.pause = nil
+	if l.unreported > 0 {
+		l.report()
+		l.pause = time.AfterFunc(l.interval, l.endPause)
+	}
+}
+
+func (l *outageLog) close() {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.report()
+	if l.pause != nil {
+		l.pause.Stop()
 	}
 }
 
 func (l *outageLog) report() {
+	if l.unreported == 0 {
+		return
+	}
+
 	outcome := map[Policy]string{Allow: "passed uncounted", Deny: "were denied", Fail: "failed"}[l.policy]
-	l.logger.Printf("requests that %s, because spillgate did not decide them: %d", outcome, l.unreported)
+	l.logger.Printf("requests that %s, because spillgate did not decide them: %d (%v)", outcome, l.unreported, l.cause)
 	l.unreported = 0
-	l.reportedAt = time.Now()
 }

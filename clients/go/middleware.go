@@ -16,20 +16,35 @@ var Skip = func() string {
 	return string(random)
 }()
 
+// Denial writes the status and the body of a denied request's response. The decision's headers are already set.
+type Denial func(http.ResponseWriter, *http.Request, Decision)
+
 // Middleware returns a middleware that counts each request under a configured limit, by the key that keyOf returns.
 func (c *Client) Middleware(limit string, keyOf func(*http.Request) string) func(http.Handler) http.Handler {
+	return c.MiddlewareWith(limit, keyOf, nil)
+}
+
+// MiddlewareWith is Middleware with your own response to a denial.
+func (c *Client) MiddlewareWith(limit string, keyOf func(*http.Request) string, deny Denial) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if c.Admit(w, Request{Limit: limit, Key: keyOf(r)}) {
+			if c.AdmitWith(w, r, Request{Limit: limit, Key: keyOf(r)}, deny) {
 				next.ServeHTTP(w, r)
 			}
 		})
 	}
 }
 
-// Admit makes a check, sets its headers, and reports whether the HTTP request may proceed. If not, it has responded:
-// with status 429 after a denial, or with 500 after an error. Under a leaky bucket, it waits for the request's turn.
+// Admit is AdmitWith without the HTTP request. So it does not notice a visitor who leaves during a delay.
 func (c *Client) Admit(w http.ResponseWriter, request Request) bool {
+	return c.AdmitWith(w, &http.Request{}, request, nil)
+}
+
+// AdmitWith makes a check, sets its headers, and reports whether the HTTP request may proceed. If not, it has responded:
+// through deny after a denial, or with status 429 if deny is nil, or with 500 after an error.
+//
+// The context of r can't cancel the check. But under a leaky bucket, it ends the wait for the request's turn with 503.
+func (c *Client) AdmitWith(w http.ResponseWriter, r *http.Request, request Request, deny Denial) bool {
 	if request.Key == Skip {
 		return true
 	}
@@ -47,10 +62,20 @@ func (c *Client) Admit(w http.ResponseWriter, request Request) bool {
 		w.Header()[name] = values
 	}
 	if !decision.Allowed {
-		http.Error(w, "Too Many Requests", http.StatusTooManyRequests)
+		if deny == nil {
+			http.Error(w, "Too Many Requests", http.StatusTooManyRequests)
+		} else {
+			deny(w, r, decision)
+		}
 		return false
 	}
 
-	time.Sleep(time.Duration(decision.DelayMs) * time.Millisecond)
+	if decision.DelayMs > 0 {
+		sleep(r.Context(), time.Duration(decision.DelayMs)*time.Millisecond)
+		if r.Context().Err() != nil {
+			http.Error(w, "Service Unavailable", http.StatusServiceUnavailable)
+			return false
+		}
+	}
 	return true
 }

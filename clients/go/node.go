@@ -1,6 +1,7 @@
 package spillgate
 
 import (
+	"context"
 	"net/http"
 	"sync"
 	"time"
@@ -10,15 +11,21 @@ const (
 	probeInterval = time.Second
 	// probeWait is how long a call waits for /readyz.
 	probeWait = 100 * time.Millisecond
+	// A node is suspected if it is quiet for quietTime after a call, and then for suspicionWait after a probe.
+	quietTime     = 100 * time.Millisecond
+	suspicionWait = 50 * time.Millisecond
 )
 
+// state is what the client knows of a node. Calls prefer the lowest.
 type state int
 
 const (
 	up state = iota
+	// suspected is a node that may hang. Any response ends the suspicion.
+	suspected
 	// down is a node that fails quickly, for example because it refuses connections or drains.
 	down
-	// silent is a node that lets requests time out.
+	// silent is a node that lets requests time out. Only this state keeps all calls away.
 	silent
 )
 
@@ -27,68 +34,153 @@ type node struct {
 	endpoint
 	timeout time.Duration
 	log     *outageLog
+	life    *lifetime
 
-	mutex      sync.Mutex
-	state      state
-	isProbing  bool
+	mutex sync.Mutex
+	state state
+	cause error
+	// heardAt is when a request last ended without a timeout.
+	heardAt time.Time
+	// probed is closed when the running probe ends. It is nil between probes.
+	probed     chan struct{}
 	probeAt    time.Time
 	rejectedAt time.Time
 }
 
-// probedState returns the node's state. If a probe is due, it first starts one, and waits a moment for that.
-func (n *node) probedState() state {
+// ask sends a call, and learns the node's state from it.
+func (n *node) ask(ctx context.Context, path string, body []byte) (response, *failure) {
+	begun := time.Now()
+	watch := time.AfterFunc(quietTime, func() { n.suspect(n.life.ctx, begun) })
+
+	got, failed := n.send(ctx, http.MethodPost, path, body, n.timeout)
+	if failed != nil && failed.timedOut {
+		n.awaitProbe(ctx, begun, probeWait)
+	}
+	if failed != nil && ctx.Err() != nil {
+		// The watch goes on. Otherwise callers with short deadlines would stay with a node that hangs.
+		return got, failed
+	}
+	watch.Stop()
+
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
-	if n.state == up || n.isProbing || time.Now().Before(n.probeAt) {
-		return n.state
-	}
+	n.note(failed, begun)
+	return got, failed
+}
 
-	n.isProbing = true
-	done := make(chan struct{})
-	go n.probe(done)
+// suspect makes calls prefer other nodes, unless this one has responded since that time, or does so to a probe.
+func (n *node) suspect(ctx context.Context, since time.Time) {
+	n.awaitProbe(ctx, since, suspicionWait)
 
-	n.mutex.Unlock()
-	select {
-	case <-done:
-	case <-time.After(probeWait):
-	}
 	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	if n.state == up && n.heardAt.Before(since) && ctx.Err() == nil {
+		n.state = suspected
+	}
+}
+
+// probedState returns the node's state. If a probe is due, it first starts one, and waits a moment for that.
+func (n *node) probedState(ctx context.Context) state {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	if now := time.Now(); n.state != up && n.probed == nil && now.After(n.probeAt) {
+		n.probeAt = now.Add(probeInterval)
+		n.mutex.Unlock()
+		n.awaitProbe(ctx, now, probeWait)
+		n.mutex.Lock()
+	}
 	return n.state
 }
 
-// probe may take the whole timeout, so that a distant node can come back too.
-func (n *node) probe(done chan<- struct{}) {
-	defer close(done)
-	_, failed := n.send(http.MethodGet, "/readyz", nil, n.timeout)
-
+// awaitProbe waits for a probe, unless the node has responded since that time. All callers share one probe.
+func (n *node) awaitProbe(ctx context.Context, since time.Time, wait time.Duration) {
 	n.mutex.Lock()
-	defer n.mutex.Unlock()
-	n.isProbing = false
-	n.probeAt = time.Now().Add(probeInterval)
-	n.state = stateAfter(failed)
-	if failed == nil {
-		n.log.back(n.name)
+	isQuiet := n.heardAt.Before(since)
+	if isQuiet && n.probed == nil && n.life.enter() {
+		n.probed = make(chan struct{})
+		go n.probe()
+	}
+	probed := n.probed
+	n.mutex.Unlock()
+	if !isQuiet || probed == nil {
+		return
+	}
+
+	ctx, cancel := withTimeout(ctx, wait)
+	defer cancel()
+	select {
+	case <-probed:
+	case <-ctx.Done():
 	}
 }
 
-// leave opens the circuit breaker, unless the node was only slow with this request. Otherwise one key that waits for
-// far peers would let all other keys pass uncounted.
-func (n *node) leave(failed *failure) {
-	if failed.timedOut {
-		if _, notReady := n.send(http.MethodGet, "/readyz", nil, probeWait); notReady == nil {
-			return
-		}
+// probe may take the whole timeout, so that a distant node can come back too.
+func (n *node) probe() {
+	defer n.life.exit()
+	timeout := n.timeout
+	if timeout < probeWait {
+		timeout = probeWait
 	}
+	begun := time.Now()
+	_, failed := n.send(n.life.ctx, http.MethodGet, "/readyz", nil, timeout)
 
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
-	if n.state == up {
-		n.log.left(n.name, failed.cause)
+	close(n.probed)
+	n.probed = nil
+	n.probeAt = time.Now().Add(probeInterval)
+	if n.life.ctx.Err() != nil {
+		return
+	}
+
+	if n.state < down && failed != nil && !failed.timedOut {
+		// That shows no hang. A node that is cut off from some peers is not ready, but still decides checks.
+		failed = nil
+	}
+	if n.state >= down && failed == nil {
+		n.state = up
+		n.cause = nil
+		n.log.back(n.name)
+	}
+	n.note(failed, begun)
+}
+
+// note takes the outcome of a request. The caller holds the mutex.
+//
+// A timeout does not count if the node has responded to anything else meanwhile. Otherwise one key that waits for far
+// peers would let all other keys pass uncounted.
+func (n *node) note(failed *failure, begun time.Time) {
+	switch {
+	case failed == nil:
+		n.heardAt = time.Now()
+		if n.state == suspected {
+			n.state = up
+		}
+	case !failed.timedOut:
+		n.heardAt = time.Now()
+		n.leave(down, failed.cause)
+	case n.heardAt.Before(begun):
+		n.leave(silent, failed.cause)
+	}
+}
+
+// leave opens the circuit breaker. The caller holds the mutex.
+func (n *node) leave(next state, cause error) {
+	if n.state < down {
+		n.log.left(n.name, cause)
 		n.probeAt = time.Now().Add(probeInterval)
 		// If the node's machine is gone, nothing else closes these.
 		n.transport.CloseIdleConnections()
 	}
-	n.state = stateAfter(failed)
+	n.state = next
+	n.cause = cause
+}
+
+// whyLeft returns the node's last failure, or nil if the node is in use.
+func (n *node) whyLeft() error {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	return n.cause
 }
 
 // reportRejection logs that the node rejects the access token, at most once a minute.
@@ -98,16 +190,5 @@ func (n *node) reportRejection(rejection error) {
 	if time.Since(n.rejectedAt) >= logInterval {
 		n.rejectedAt = time.Now()
 		n.log.logger.Printf("%v; the next address is asked instead", rejection)
-	}
-}
-
-func stateAfter(failed *failure) state {
-	switch {
-	case failed == nil:
-		return up
-	case failed.timedOut:
-		return silent
-	default:
-		return down
 	}
 }

@@ -19,7 +19,7 @@ func withTimeout(parent context.Context, timeout time.Duration) (context.Context
 		defer cancel()
 		for slice := 1; slice < slices && ctx.Err() == nil; slice++ {
 			runtime.Gosched()
-			time.Sleep(timeout / slices)
+			sleep(ctx, timeout/slices)
 		}
 	})
 
@@ -27,4 +27,11 @@ func withTimeout(parent context.Context, timeout time.Duration) (context.Context
 		timer.Stop()
 		cancel()
 	}
+}
+
+// sleep returns after the duration, or when the context ends.
+func sleep(ctx context.Context, duration time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, duration)
+	defer cancel()
+	<-ctx.Done()
 }

@@ -4,7 +4,6 @@ package main
 import (
 	"fmt"
 	"log"
-	"net"
 	"net/http"
 	"os"
 
@@ -15,8 +14,7 @@ import (
 )
 
 func clientAddress(r *http.Request) string {
-	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	return host
+	return spillgate.AddressKey(r.RemoteAddr)
 }
 
 func hello(w http.ResponseWriter, _ *http.Request) {
@@ -40,7 +38,7 @@ func withEcho(client *spillgate.Client) http.Handler {
 func withGin(client *spillgate.Client) http.Handler {
 	router := gin.New()
 	router.Use(func(c *gin.Context) {
-		if !client.Admit(c.Writer, spillgate.Request{Limit: "api", Key: clientAddress(c.Request)}) {
+		if !client.AdmitWith(c.Writer, c.Request, spillgate.Request{Limit: "api", Key: clientAddress(c.Request)}, nil) {
 			c.Abort()
 		}
 	})

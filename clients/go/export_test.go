@@ -1,0 +1,13 @@
+package spillgate
+
+import "time"
+
+func (c *Client) SetLogInterval(interval time.Duration) {
+	c.log.interval = interval
+}
+
+func (c *Client) SuspectsFirstNode() bool {
+	c.nodes[0].mutex.Lock()
+	defer c.nodes[0].mutex.Unlock()
+	return c.nodes[0].state == suspected
+}
