@@ -44,7 +44,8 @@ final class Client
         $endpoints = Addresses::endpoints($url, $token, $tls);
         $memory = new Memory([array_column($endpoints, 'name'), $tls, $timeout, $unavailable->value]);
         $this->log = new OutageLog($memory, $logger, $unavailable);
-        $this->nodes = new Failover(array_map(fn ($one) => new Node($one, $timeout, $memory, $this->log), $endpoints));
+        $nodes = array_map(fn ($endpoint) => new Node($endpoint, $timeout, $memory, $this->log), $endpoints);
+        $this->nodes = new Failover($nodes, $this->log);
 
         $isValidPrefix = strlen($prefix) <= self::LONGEST_PREFIX && preg_match('//u', $prefix);
         $this->prefix = $isValidPrefix ? $prefix : hash('sha256', $prefix);
@@ -111,7 +112,7 @@ final class Client
 
     private function decideByPolicy(UnavailableException $outage): Decision
     {
-        $this->log->undecided();
+        $this->log->undecided(str_replace('spillgate is unavailable: ', '', $outage->getMessage()));
         if ($this->unavailable === Policy::Fail) {
             throw $outage;
         }

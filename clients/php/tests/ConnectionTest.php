@@ -96,7 +96,8 @@ final class ConnectionTest extends TestCase
 
         self::assertNull($this->client([$url], tls: $tls)->check('api', 'ann')->reason);
         self::assertSame('unavailable', $this->client([$url])->check('api', 'ann')->reason);
-        self::assertSame(1, $this->log->count('certificate verify failed'));
+        self::assertMatchesRegularExpression('/is unavailable at .*certificate verify failed/', $this->log->text);
+        self::assertMatchesRegularExpression('/did not decide them: 1 .*certificate verify failed/', $this->log->text);
     }
 
     public function testANodeWithTlsThatHangsIsLeft(): void
@@ -121,30 +122,5 @@ final class ConnectionTest extends TestCase
         $response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" . implode($chunks) . "0\r\n\r\n";
 
         self::assertSame(0, self::allowed($this->client([(new Server())->mock($response, 'keep')]), 'ann', 3));
-    }
-
-    /** Returns for each a server, its lines for [http], its address, and the client's option `tls`. */
-    private static function transports(): array
-    {
-        [$plain, $secure] = [new Server(), new Server()];
-        [$certificate, $key] = [Server::file(''), Server::file('')];
-        $socket = Server::file('') . '.sock';
-        exec('openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node'
-            . " -addext subjectAltName=IP:127.0.0.1 -out $certificate -keyout $key 2>&1");
-
-        $tls = "tls = { cert = '$certificate', key = '$key' }";
-        return [
-            'tcp' => [$plain, '', $plain->url, null],
-            'unix' => [new Server(), "unix = '$socket'", "unix:$socket", null],
-            'tls' => [$secure, $tls, "https://$secure->address", ['cafile' => $certificate]],
-        ];
-    }
-
-    private static function start(Server $node, string $more, string $url): void
-    {
-        $node->start(more: $more);
-        if (str_starts_with($url, 'unix:')) {
-            self::until('the socket listens', fn () => @stream_socket_client('unix://' . substr($url, 5)));
-        }
     }
 }

@@ -91,9 +91,28 @@ final class FailoverTest extends TestCase
         $node->start();
         self::assertSame(3, self::allowed($client, 'ann', 5));
 
-        $this->awaitReturn($client, $node);
         $summary = 'requests that passed uncounted, because spillgate did not decide them:';
-        self::assertSame([1, 1], [$this->log->count("$summary 1\n"), $this->log->count("$summary 49\n")]);
+        self::assertSame(1, $this->log->count("$summary 1 (Connection refused)\n"));
+        self::assertSame(1, $this->log->count("$summary 49\n"));
+        $this->awaitReturn($client, $node);
+
+        $node->kill();
+        self::allowed($client, 'ann', 7);
+        $node->start();
+        self::until('the node is back', fn () => $client->check('api', 'ann') && $this->log->count('back') > 1);
+        self::assertSame(1, $this->log->count("$summary 7\n"));
+    }
+
+    public function testTheLogHasTheSumAlsoIfAnotherNodeTakesOver(): void
+    {
+        $second = new Server();
+        $client = $this->client([new Server(), $second]);
+        self::allowed($client, 'ann', 45);
+
+        $second->start();
+        $client->check('api', 'ann');
+
+        self::assertSame(1, $this->log->count("did not decide them: 44\n"));
     }
 
     public function testThePolicyDecidesOnlyChecks(): void

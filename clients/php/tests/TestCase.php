@@ -37,6 +37,7 @@ abstract class TestCase extends \PHPUnit\Framework\TestCase
     protected function tearDown(): void
     {
         restore_error_handler();
+        array_map(fn (Worker $worker) => $worker->kill(), Worker::$all);
         array_map(fn (Server $server) => $server->kill(), Server::$all);
         array_map('putenv', ['SPILLGATE_URLS', 'SPILLGATE_URL', 'SPILLGATE_TOKEN']);
     }
@@ -51,6 +52,31 @@ abstract class TestCase extends \PHPUnit\Framework\TestCase
     protected static function daemon(string $token = '', string $more = ''): Server
     {
         return (new Server())->start($token, $more);
+    }
+
+    /** Returns for each a server, its lines for [http], its address, and the client's option `tls`. */
+    protected static function transports(): array
+    {
+        [$plain, $secure] = [new Server(), new Server()];
+        [$certificate, $key] = [Server::file(''), Server::file('')];
+        $socket = Server::file('') . '.sock';
+        exec('openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node'
+            . " -addext subjectAltName=IP:127.0.0.1 -out $certificate -keyout $key 2>&1");
+
+        $tls = "tls = { cert = '$certificate', key = '$key' }";
+        return [
+            'tcp' => [$plain, '', $plain->url, null],
+            'unix' => [new Server(), "unix = '$socket'", "unix:$socket", null],
+            'tls' => [$secure, $tls, "https://$secure->address", ['cafile' => $certificate]],
+        ];
+    }
+
+    protected static function start(Server $node, string $more, string $url): void
+    {
+        $node->start(more: $more);
+        if (str_starts_with($url, 'unix:')) {
+            self::until('the socket listens', fn () => @stream_socket_client('unix://' . substr($url, 5)));
+        }
     }
 
     /** Makes checks for a key, and returns how many are allowed. */
@@ -71,15 +97,9 @@ abstract class TestCase extends \PHPUnit\Framework\TestCase
         self::fail("no error with $text");
     }
 
-    /** Runs code in a process of its own, in which warnings are exceptions. Returns its output. */
+    /** Runs code in a worker, and returns its output. */
     protected static function php(string $code, string ...$settings): string
     {
-        $start = 'set_error_handler(fn ($level, $message) => throw new ErrorException($message));'
-            . 'require getenv("APPLICATIONS") . "/php/vendor/autoload.php";';
-        $process = proc_open([PHP_BINARY, '-n', ...$settings, '-r', $start . $code], [1 => ['pipe', 'w']], $pipes);
-
-        $output = stream_get_contents($pipes[1]);
-        proc_close($process);
-        return $output;
+        return (new Worker($code, ...$settings))->output();
     }
 }

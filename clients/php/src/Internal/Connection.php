@@ -9,6 +9,8 @@ namespace Spillgate\Internal;
  *
  * A fatal error can end that request at any point, and its response must never be read as the next one's. So the
  * socket itself says whether it is idle. The mark is its chunk size, which persists, and which unbuffered reads ignore.
+ *
+ * The process's own lack of CPU time is no timeout. So it waits in slices, and none counts for more than its length.
  */
 final class Connection
 {
@@ -16,21 +18,31 @@ final class Connection
     private const FRESH = 8192;
     private const BUSY = 8191;
 
+    private const SLICE = 0.1;
+    private const SHORTEST_SLICE = 0.001;
+    /** A few short slices follow the timeout. They find a response that has arrived while the process did not run. */
+    private const GRACE = 0.005;
+
     /** @var resource|false */
     private mixed $stream = false;
-    private readonly float $deadline;
+    private float $secondsLeft;
     private readonly int $idleMark;
     private string $buffer = '';
     private array $warnings = [];
     private bool $hasWritten = false;
 
+    /**
+     * @param ?int $epoch Connections from another epoch are not used again. With null, the socket is not persistent.
+     * @param ?\Closure(): void $onSilence Is called once, if a whole slice passes without a response.
+     */
     public function __construct(
         private readonly string $socket,
         private readonly array $context,
         private readonly float $timeout,
-        int $epoch,
+        private readonly ?int $epoch,
+        private ?\Closure $onSilence = null,
     ) {
-        $this->deadline = hrtime(true) / 1e9 + $timeout;
+        $this->secondsLeft = $timeout;
         $this->idleMark = self::FRESH + 1 + (crc32(getmypid() . ":$epoch") & 0xfffffff);
     }
 
@@ -44,7 +56,7 @@ final class Connection
             $this->open();
             $this->write($request);
             $response = $read();
-            $isReusable = $response->keepsConnection && $this->buffer === '';
+            $isReusable = $this->epoch !== null && $response->keepsConnection && $this->buffer === '';
             return $response;
         } finally {
             if ($isReusable) {
@@ -60,7 +72,7 @@ final class Connection
     public function readUntil(string $delimiter): string
     {
         while (!str_contains($this->buffer, $delimiter)) {
-            $this->receive();
+            $this->receiveMore();
         }
 
         [$text, $this->buffer] = explode($delimiter, $this->buffer, 2);
@@ -70,7 +82,7 @@ final class Connection
     public function read(int $length): string
     {
         while (strlen($this->buffer) < $length) {
-            $this->receive();
+            $this->receiveMore();
         }
 
         $text = substr($this->buffer, 0, $length);
@@ -81,34 +93,31 @@ final class Connection
     /** Reads until the server closes the connection. */
     public function readRest(): string
     {
-        $this->limitWait();
-        $rest = $this->buffer . stream_get_contents($this->stream, 65536);
-        if ($this->secondsLeft() < 0.001) {
-            $this->fail('timeout');
-        }
-        return $rest;
+        do {
+            $isOpen = $this->receive();
+        } while ($isOpen && strlen($this->buffer) < 65536);
+        return $this->buffer;
     }
 
     public function fail(string $cause): never
     {
-        // PHP rounds a timeout down to milliseconds
-        if ($this->secondsLeft() < 0.001) {
-            throw new Failure("no response within $this->timeout s", $this->hasWritten, timedOut: true);
-        }
         throw new Failure($cause, $this->hasWritten);
+    }
+
+    private function timeOut(): never
+    {
+        throw new Failure("no response within $this->timeout s", $this->hasWritten, timedOut: true);
     }
 
     private function open(): void
     {
-        // PHP finds a persistent socket by this text, and ignores the path. It replaces one that the node has closed.
-        $path = str_starts_with($this->socket, 'unix:') ? '' : '/' . md5(serialize([getmypid(), $this->context]));
-        $flags = STREAM_CLIENT_CONNECT | STREAM_CLIENT_PERSISTENT;
-        $context = stream_context_create($this->context);
-
-        $this->stream = stream_socket_client($this->socket . $path, $code, $cause, $this->timeout, $flags, $context);
-        if (!$this->stream) {
-            // only a warning has the cause of a failed handshake
-            $this->fail($cause ?: strtr($this->warnings[0] ?? 'the connection failed', "\n", ' '));
+        // PHP can't go on with a handshake after a slice. So a second one gets the whole timeout.
+        if ($this->timeout > self::SLICE && !$this->connect(self::SLICE)) {
+            $this->reportSilence();
+            $this->secondsLeft = $this->timeout;
+        }
+        if (!$this->stream && !$this->connect($this->timeout)) {
+            $this->timeOut();
         }
 
         $mark = stream_set_chunk_size($this->stream, self::BUSY);
@@ -116,8 +125,32 @@ final class Connection
             stream_set_read_buffer($this->stream, 0);
         } elseif ($mark !== $this->idleMark || $this->hasInput()) {
             fclose($this->stream);
+            $this->stream = false;
             $this->open();
         }
+    }
+
+    /** Returns false after a timeout. */
+    private function connect(float $seconds): bool
+    {
+        // PHP finds a persistent socket by this text, and ignores the path. It replaces one that the node has closed.
+        $path = str_starts_with($this->socket, 'unix:') ? '' : '/' . md5(serialize([getmypid(), $this->context]));
+        $flags = STREAM_CLIENT_CONNECT | ($this->epoch === null ? 0 : STREAM_CLIENT_PERSISTENT);
+        $context = stream_context_create($this->context);
+        $this->warnings = [];
+
+        $begun = hrtime(true);
+        $this->stream = stream_socket_client($this->socket . $path, $code, $cause, $seconds, $flags, $context);
+        $waited = $this->spend($begun, $seconds);
+
+        // PHP rounds a timeout down to milliseconds
+        if (!$this->stream && $waited < $seconds - 0.001) {
+            // only a warning has the cause of a failed handshake
+            $this->fail($cause ?: strtr($this->warnings[0] ?? 'the connection failed', "\n", ' '));
+        }
+        // the node may not be the one that was slow
+        $this->secondsLeft = max($this->secondsLeft, min($this->timeout, self::SLICE));
+        return (bool) $this->stream;
     }
 
     /** A proxy may send a response of its own before it closes an idle connection. */
@@ -129,35 +162,59 @@ final class Connection
 
     private function write(#[\SensitiveParameter] string $request): void
     {
-        $this->limitWait();
+        stream_set_timeout($this->stream, 0, (int) ($this->secondsLeft * 1e6));
         // a node does not act on a part of a request
         $this->hasWritten = fwrite($this->stream, $request) === strlen($request);
         if (!$this->hasWritten) {
+            $this->hasTimedOut() ? $this->timeOut() : $this->fail('the connection was closed');
+        }
+    }
+
+    private function receiveMore(): void
+    {
+        if (!$this->receive()) {
             $this->fail('the connection was closed');
         }
     }
 
-    private function receive(): void
+    /** Returns false if the server has closed the connection. */
+    private function receive(): bool
     {
-        $this->limitWait();
-        $bytes = (string) fread($this->stream, 8192);
-        if ($bytes === '') {
-            $this->fail('the connection was closed');
+        while ($this->secondsLeft > -self::GRACE) {
+            $slice = max(min($this->secondsLeft, self::SLICE), self::SHORTEST_SLICE);
+            stream_set_timeout($this->stream, 0, (int) ($slice * 1e6));
+
+            $begun = hrtime(true);
+            $bytes = (string) fread($this->stream, 8192);
+            $this->spend($begun, $slice);
+
+            if ($bytes !== '' || !$this->hasTimedOut()) {
+                $this->buffer .= $bytes;
+                return $bytes !== '';
+            }
+            $this->reportSilence();
         }
-        $this->buffer .= $bytes;
+        $this->timeOut();
     }
 
-    private function limitWait(): void
+    private function reportSilence(): void
     {
-        $microseconds = (int) ($this->secondsLeft() * 1e6);
-        if ($microseconds <= 0) {
-            $this->fail('timeout');
-        }
-        stream_set_timeout($this->stream, 0, $microseconds);
+        $begun = hrtime(true);
+        $this->onSilence?->__invoke();
+        $this->onSilence = null;
+        $this->spend($begun, max(min($this->secondsLeft, self::SLICE), 0));
     }
 
-    private function secondsLeft(): float
+    private function hasTimedOut(): bool
     {
-        return $this->deadline - hrtime(true) / 1e9;
+        return stream_get_meta_data($this->stream)['timed_out'];
+    }
+
+    /** Takes the time since a moment from the timeout, but no more than was planned. Returns the seconds taken. */
+    private function spend(int|float $begun, float $planned): float
+    {
+        $seconds = min((hrtime(true) - $begun) / 1e9, $planned);
+        $this->secondsLeft -= $seconds;
+        return $seconds;
     }
 }

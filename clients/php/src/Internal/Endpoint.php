@@ -44,16 +44,23 @@ final class Endpoint
     }
 
     /**
-     * @param int $epoch Connections from another epoch are not used again.
+     * Connection explains the last parameters.
+     *
      * @throws Failure if there is no response, or one with a status of 500 or more
      */
-    public function send(string $method, string $path, string $body, float $timeout, int $epoch): Response
-    {
+    public function send(
+        string $method,
+        string $path,
+        string $body,
+        float $timeout,
+        ?int $epoch,
+        ?\Closure $onSilence = null,
+    ): Response {
         $request = "$method $this->basePath$path HTTP/1.1\r\nHost: $this->host\r\n"
             . ($this->token === '' ? '' : "Authorization: Bearer $this->token\r\n")
             . "Content-Type: application/json\r\nContent-Length: " . strlen($body) . "\r\n\r\n$body";
 
-        $connection = new Connection($this->socket, $this->context, $timeout, $epoch);
+        $connection = new Connection($this->socket, $this->context, $timeout, $epoch, $onSilence);
         $response = $connection->exchange($request, fn () => new Response($this->name, $connection));
 
         if ($response->status >= 500) {

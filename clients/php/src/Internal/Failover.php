@@ -10,7 +10,7 @@ use Spillgate\{RejectedException, UnavailableException};
 final class Failover
 {
     /** @param non-empty-list<Node> $nodes */
-    public function __construct(private readonly array $nodes)
+    public function __construct(private readonly array $nodes, private readonly OutageLog $log)
     {
     }
 
@@ -18,20 +18,21 @@ final class Failover
     public function post(string $path, array $request): Response
     {
         $body = json_encode($request, JSON_THROW_ON_ERROR);
-        $cause = 'no node responds';
+        $causes = [];
         $rejection = null;
 
         foreach ($this->candidates() as $node) {
             try {
-                $response = $node->post($path, $body);
+                $response = $node->post($path, $body, $this->hasSuccessor($node));
             } catch (Failure $failure) {
-                $cause = $failure->getMessage();
+                $causes[] = $failure->getMessage();
                 if ($failure->mayHaveCounted) {
                     break;
                 }
                 continue;
             }
             if ($response->status === 200) {
+                $this->log->decided();
                 return $response;
             }
 
@@ -46,25 +47,37 @@ final class Failover
         if ($rejection !== null) {
             throw new RejectedException($rejection);
         }
+        $cause = implode('; ', array_unique($causes)) ?: 'no node responds';
         throw new UnavailableException("spillgate is unavailable: $cause");
     }
 
-    /** Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does. */
+    /**
+     * Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
+     * Suspected nodes come before them, and are never left out, because a suspicion can be false.
+     */
     private function candidates(): \Generator
     {
+        $suspected = [];
         $down = [];
-        foreach ($this->nodes as $index => $node) {
-            if ($index < count($this->nodes) - 1) {
+        foreach ($this->nodes as $node) {
+            if ($this->hasSuccessor($node)) {
                 $node->probeIfUnknown();
             }
 
             $state = $node->probedState();
-            if ($state === Node::UP) {
+            if ($state === Node::UP && $this->hasSuccessor($node) && $node->isSuspected()) {
+                $suspected[] = $node;
+            } elseif ($state === Node::UP) {
                 yield $node;
             } elseif ($state !== Node::SILENT) {
                 $down[] = $node;
             }
         }
-        yield from $down;
+        yield from [...$suspected, ...$down];
+    }
+
+    private function hasSuccessor(Node $node): bool
+    {
+        return $node !== $this->nodes[count($this->nodes) - 1];
     }
 }

@@ -19,6 +19,7 @@ final class Node
     private const LONG_PROBE_EVERY = 5;
 
     public readonly string $name;
+    private bool $hasRaisedSuspicion = false;
 
     public function __construct(
         private readonly Endpoint $endpoint,
@@ -69,11 +70,22 @@ final class Node
         return $next;
     }
 
-    /** @throws Failure */
-    public function post(string $path, string $body): Response
+    /** Whether a call waits for the node, which has also failed a probe. Only that call's end shows a hang for sure. */
+    public function isSuspected(): bool
     {
+        // the call's worker may have been killed
+        return microtime(true) * 1000 < $this->memory->get("suspected $this->name");
+    }
+
+    /**
+     * @param bool $hasSuccessor Whether other calls have a later address to take, should this one find a hang.
+     * @throws Failure
+     */
+    public function post(string $path, string $body, bool $hasSuccessor): Response
+    {
+        $onSilence = $hasSuccessor ? $this->suspectUnlessReady(...) : null;
         try {
-            return $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch());
+            return $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch(), $onSilence);
         } catch (Failure $failure) {
             // Otherwise one key that waits for far peers would let all other keys pass uncounted.
             $wasOnlySlow = $failure->timedOut && $this->probe(self::PROBE_WAIT) === null;
@@ -81,12 +93,29 @@ final class Node
                 $this->leave($failure);
             }
             throw $failure;
+        } finally {
+            if ($this->hasRaisedSuspicion) {
+                $this->hasRaisedSuspicion = false;
+                $this->memory->update("suspected $this->name", fn () => 0);
+            }
         }
     }
 
     public function reportRejection(string $rejection): void
     {
         $this->log->rarely("rejected $this->name", "$rejection; the next address is asked instead");
+    }
+
+    private function suspectUnlessReady(): void
+    {
+        try {
+            // the persistent socket is busy with the call
+            $this->endpoint->send('GET', '/readyz', '', self::PROBE_WAIT, epoch: null);
+        } catch (Failure) {
+            $until = (int) ((microtime(true) + $this->timeout + 2 * self::PROBE_WAIT) * 1000);
+            $this->memory->update("suspected $this->name", fn () => $until);
+            $this->hasRaisedSuspicion = true;
+        }
     }
 
     private function leave(Failure $failure): void

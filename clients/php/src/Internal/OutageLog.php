@@ -31,10 +31,18 @@ final class OutageLog
     }
 
     /** Counts a check that no node has decided. */
-    public function undecided(): void
+    public function undecided(string $cause): void
     {
         $this->memory->update('unreported', fn ($count) => $count + 1);
         if ($this->memory->claim('reported', self::INTERVAL_MS)) {
+            $this->report(" ($cause)");
+        }
+    }
+
+    /** PHP has no timer. So a call that succeeds reports the rest, also if the node that has failed never returns. */
+    public function decided(): void
+    {
+        if ($this->memory->get('unreported') > 0 && $this->memory->claim('recovered', self::INTERVAL_MS)) {
             $this->report();
         }
     }
@@ -47,7 +55,7 @@ final class OutageLog
         }
     }
 
-    private function report(): void
+    private function report(string $suffix = ''): void
     {
         $count = $this->memory->update('unreported', fn () => 0);
         $outcome = match ($this->policy) {
@@ -56,7 +64,7 @@ final class OutageLog
             Policy::Fail => 'failed',
         };
         if ($count > 0) {
-            $this->write('error', "requests that $outcome, because spillgate did not decide them: $count");
+            $this->write('error', "requests that $outcome, because spillgate did not decide them: $count$suffix");
         }
     }
 
