@@ -36,10 +36,13 @@ $hello = new Handler(fn () => match ($path) {
     '/login' => new Response(401),
     default => new Response(200, [], "Hello\n"),
 });
-$api = new RateLimit($client, $responses, 'api', fn () => $path === '/health' ? Key::Skip : $_GET['key'] ?? null);
+$keyInQuery = fn () => $path === '/health' ? Key::Skip : $_GET['key'] ?? null;
+$api = new RateLimit($client, $responses, 'api', getenv('KEY') === 'address' ? null : $keyInQuery);
 $limited = new Handler(fn ($request) => $api->process($request, $hello));
 $daily = new RateLimit($client, $responses, 'daily');
 
+// the test stands for a proxy
+$_SERVER['REMOTE_ADDR'] = $_SERVER['HTTP_X_FORWARDED_FOR'] ?? $_SERVER['REMOTE_ADDR'];
 $request = new ServerRequest('GET', $path, serverParams: $_SERVER);
 $response = $path === '/stacked' ? $daily->process($request, $limited) : $limited->handle($request);
 
