@@ -3,12 +3,14 @@
 import hashlib
 import json
 import shlex
+import shutil
+import subprocess
 import unittest
 from contextlib import ExitStack
 from dataclasses import replace
 
 import in_php
-from application import Application, on_page
+from application import ROOT, Application, on_page
 from frameworks import PASSWORD, Framework, get, statuses
 from servers import TOKEN, daemon, request, until
 from test_packages import logged
@@ -16,6 +18,8 @@ from test_packages import logged
 LARAVEL = in_php.laravel("laravel-throttles.php")
 OLD_SETTINGS = "'url' => env('SPILLGATE_URL'), 'token' => env('SPILLGATE_TOKEN'),"
 LOST_RESET = "RateLimiter::clear has not reset the count of throttle: "
+SIGNED_IN = {"x-token": "yes"}
+KEEP_OWN_LIMITER = '<env name="SPILLGATE_THROTTLE" value="laravel"/>'
 
 
 def ask(app, path, body=None):
@@ -25,6 +29,14 @@ def ask(app, path, body=None):
 
 def with_settings(lines):
     return {"'spillgate' => [": f"'spillgate' => [{lines}"}
+
+
+def from_addresses(app, path, pattern, count, key="someone", headers=None):
+    """The statuses of requests that each come from another address."""
+    return [
+        get(app, path, key, {"x-forwarded-for": pattern.format(number), **(headers or {})}).status
+        for number in range(1, count + 1)
+    ]
 
 
 class Laravel(Framework, unittest.TestCase):
@@ -156,3 +168,57 @@ class Laravel(Framework, unittest.TestCase):
 
             for key in ("127.0.0.1", "42"):
                 self.assertFalse(ask(app, "/v1/check", {"limit": "api", "key": key})["allowed"])
+
+    def test_a_limit_of_spillgate_counts_an_ipv6_network_once(self):
+        app = self.single
+        for path in ("/by-address", "/by-user"):
+            with self.subTest(path), daemon(app.daemon_ports, "api=2/h", TOKEN, ("--limit", "daily=9/d")):
+                self.assertEqual(from_addresses(app, path, "2001:db8::{}", 3), [200, 200, 429])
+                self.assertFalse(ask(app, "/v1/check", {"limit": "api", "key": "2001:db8::/64"})["allowed"])
+
+    def test_a_limit_by_user_runs_after_auth_and_one_by_address_stays_before_it(self):
+        app = self.single
+        for path in ("/plain/private", "/bindings/private"):
+            with self.subTest(path), daemon(app.daemon_ports, "api=2/h", TOKEN, ("--limit", "daily=4/d")):
+                for user in ("ann", "bob"):
+                    self.assertEqual(from_addresses(app, path, "192.0.2.{}", 3, user, SIGNED_IN), [200, 200, 429])
+                self.assertEqual(statuses(app, path, 5), [401] * 4 + [418])
+
+    def test_other_limits_keep_their_place_after_auth(self):
+        app = self.single
+        with daemon(app.daemon_ports, "api=2/h", TOKEN):
+            self.assertEqual(statuses(app, "/after-auth", 3), [401] * 3)
+            for user in ("ann", "bob"):
+                self.assertEqual(statuses(app, "/team", 3, user, SIGNED_IN), [200, 200, 429])
+
+    def test_a_subclass_writes_the_response_to_a_denial(self):
+        with daemon(self.single.daemon_ports, "api=1/h", TOKEN):
+            allowed, denied = (get(self.single, "/own-denial") for _ in range(2))
+
+        self.assertEqual((allowed.status, denied.status), (200, 418))
+        self.assertEqual(json.loads(denied.body), {"path": "own-denial", "reason": "over_limit"})
+        self.assertTrue(denied.headers["retry-after"])
+
+
+class TestsOfAnApplication(unittest.TestCase):
+    def phpunit(self, line, *arguments):
+        """Runs laravel-tests.php with this line in phpunit.xml. Returns the output."""
+        settings = f'<phpunit><php><env name="CACHE_DRIVER" value="array"/>{line}</php></phpunit>'
+        files = {"phpunit.xml": settings, "ApplicationTest.php": in_php.source("laravel-tests.php")}
+        app = Application(replace(in_php.STORE, files=in_php.STORE.files | files), self.enterContext(ExitStack()))
+
+        extensions = [f"-dextension={name}" for name in ("dom", "tokenizer", "xml", "xmlwriter")]
+        folders = f"{ROOT}/target/laravel/usr/share/php:{ROOT}/target/mockery/usr/share/php:/usr/share/php"
+        php = ["php", "-n", *in_php.LARAVEL_SETTINGS, *extensions, f"-dinclude_path={folders}"]
+        command = [*php, shutil.which("phpunit"), *arguments, "ApplicationTest.php"]
+        return subprocess.run(command, cwd=app.directory, env=app.environment(), capture_output=True, text=True).stdout
+
+    def test_one_line_keeps_laravels_own_limiter(self):
+        self.assertIn("OK (7 tests", self.phpunit(on_page("php", KEEP_OWN_LIMITER)))
+
+    def test_the_facade_can_be_mocked_without_that_line(self):
+        self.assertIn("OK (2 tests", self.phpunit("", "--filter", "Mocked"))
+
+    def test_another_value_is_an_error(self):
+        output = self.phpunit(KEEP_OWN_LIMITER.replace("laravel", "false"))
+        self.assertIn('SPILLGATE_THROTTLE must be "spillgate" or "laravel"', output)

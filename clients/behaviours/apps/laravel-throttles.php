@@ -3,9 +3,11 @@
 use Illuminate\Cache\RateLimiting\Limit;
 use Illuminate\Http\Request;
 use Illuminate\Queue\Middleware\ThrottlesExceptions;
-use Illuminate\Routing\Middleware\{ThrottleRequests, ThrottleRequestsWithRedis};
+use Illuminate\Routing\Middleware\{SubstituteBindings, ThrottleRequests, ThrottleRequestsWithRedis};
 use Illuminate\Support\Facades\{RateLimiter, Route};
+use Spillgate\Decision;
 use Spillgate\Laravel\RateLimit;
+use Symfony\Component\HttpFoundation\Response;
 
 RateLimiter::for('conditional', fn ($request) => $request->is('conditional') ? Limit::perHour(3)->by($request->key) : Limit::none());
 RateLimiter::for('login', fn ($request) => Limit::perHour(3)->by($request->key));
@@ -68,6 +70,34 @@ class UnlessHealth extends RateLimit
     }
 }
 Route::get('subclass', $hello)->middleware(UnlessHealth::class);
+
+class WithJson extends RateLimit
+{
+    protected function denial(Request $request, Decision $decision): Response
+    {
+        return response()->json(['path' => $request->path(), 'reason' => $decision->reason], 418);
+    }
+}
+Route::get('own-denial', $hello)->middleware(WithJson::class);
+
+class ByTeam extends RateLimit
+{
+    protected function key(Request $request, string $by): mixed
+    {
+        return "team-of-{$request->user()?->id}";
+    }
+}
+
+// Laravel moves `auth` before SubstituteBindings, which its groups `api` and `web` have.
+Route::middlewareGroup('plain', []);
+Route::middlewareGroup('bindings', [SubstituteBindings::class]);
+foreach (['plain', 'bindings'] as $group) {
+    Route::prefix($group)->middleware([$group, RateLimit::class . ':api,user', WithJson::class . ':daily'])->group(function () use ($hello) {
+        Route::get('private', $hello)->middleware('auth:api');
+    });
+}
+Route::get('after-auth', $hello)->middleware(['auth:api', RateLimit::class]);
+Route::get('team', $hello)->middleware(['bindings', ByTeam::class, 'auth:api']);
 
 // Debian's Laravel has no Limit::after(). This is the limit that Laravel 12 makes of it, with unhashed keys.
 Route::get('failures', function (Request $request) {

@@ -1,11 +1,12 @@
 <?php // A Laravel application that discovers the installed package. Its routes are in routes.php.
 
-use Illuminate\Auth\GenericUser;
+use Illuminate\Auth\{GenericUser, Middleware\Authenticate};
+use Illuminate\Contracts\Http\Kernel as HttpKernel;
 use Illuminate\Foundation\{Application, Bootstrap, Exceptions\Handler, Http\Kernel};
 use Illuminate\Http\Request;
 use Illuminate\Routing\Middleware\ThrottleRequests;
 
-require 'Illuminate/autoload.php';
+require_once 'Illuminate/autoload.php';
 require __DIR__ . '/vendor/autoload.php';
 
 $app = new Application(__DIR__);
@@ -20,8 +21,12 @@ $settings = $app->configurationIsCached() ? require $app->getCachedConfigPath() 
         Illuminate\Filesystem\FilesystemServiceProvider::class,
         Illuminate\View\ViewServiceProvider::class,
     ]],
-    'auth' => ['defaults' => ['guard' => 'header'], 'guards' => ['header' => ['driver' => 'header']]],
-    'cache' => ['default' => 'file', 'prefix' => 'shop', 'stores' => ['file' => ['driver' => 'file', 'path' => __DIR__ . '/cache']]],
+    'auth' => ['defaults' => ['guard' => 'header'], 'guards' => ['header' => ['driver' => 'header'], 'api' => ['driver' => 'token-header']]],
+    'cache' => [
+        'default' => env('CACHE_DRIVER', 'file'),
+        'prefix' => 'shop',
+        'stores' => ['array' => ['driver' => 'array'], 'file' => ['driver' => 'file', 'path' => __DIR__ . '/cache']],
+    ],
     'logging' => ['default' => 'log', 'channels' => ['log' => ['driver' => 'errorlog']]],
     'view' => ['paths' => []],
     'services' => ['spillgate' => [
@@ -35,9 +40,12 @@ $app->instance('config', new Illuminate\Config\Repository($settings));
 
 $app->booted(function () {
     auth()->viaRequest('header', fn ($request) => $request->hasHeader('X-User') ? new GenericUser(['id' => 42]) : null);
+    auth()->viaRequest('token-header', fn ($request) => $request->hasHeader('X-Token') ? new GenericUser(['id' => $request->key]) : null);
     require __DIR__ . '/routes.php';
 });
 
+// the test stands for a proxy
+$_SERVER['REMOTE_ADDR'] = $_SERVER['HTTP_X_FORWARDED_FOR'] ?? $_SERVER['REMOTE_ADDR'] ?? null;
 $request = Request::capture();
 $request->headers->set('Accept', 'application/json');
 $app->instance('request', $request);
@@ -48,13 +56,18 @@ $app->bootstrapWith([
     Bootstrap\BootProviders::class,
 ]);
 
+$app->singleton(HttpKernel::class, fn () => new class ($app, $app['router']) extends Kernel {
+    protected $routeMiddleware = ['auth' => Authenticate::class, 'throttle' => ThrottleRequests::class];
+});
+
+if (class_exists(PHPUnit\Framework\TestCase::class, autoload: false)) {
+    return $app;
+}
+
 // On the command line, it does what `artisan config:cache` does.
 if (PHP_SAPI === 'cli') {
     file_put_contents($app->getCachedConfigPath(), '<?php return ' . var_export(config()->all(), true) . ';');
     exit;
 }
 
-$kernel = new class ($app, $app['router']) extends Kernel {
-    protected $routeMiddleware = ['throttle' => ThrottleRequests::class];
-};
-$kernel->handle($request)->send();
+$app->make(HttpKernel::class)->handle($request)->send();

@@ -7,8 +7,12 @@ namespace Spillgate\Laravel;
 use Illuminate\Cache\RateLimiter;
 use Spillgate\Internal\{Memory, OutageLog};
 
-/** Passes the application's resets on to spillgate. The inherited methods still count in the cache. */
-final class Limiter extends RateLimiter
+/**
+ * Passes the application's resets on to spillgate. The inherited methods still count in the cache.
+ *
+ * It is not final, because `RateLimiter::shouldReceive` makes a subclass.
+ */
+class Limiter extends RateLimiter
 {
     public function __construct(RateLimiter $original)
     {

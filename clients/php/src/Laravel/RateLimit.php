@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Spillgate\Laravel;
 
 use Illuminate\Http\Request;
-use Spillgate\{Client, Key};
+use Spillgate\{Client, Decision, Key};
 use Symfony\Component\HttpFoundation\Response;
 
 /** A middleware that counts each request under a limit that spillgate defines. */
@@ -25,7 +25,7 @@ class RateLimit
         $decision = $this->client->check($limit, (string) $key);
         $decision->awaitTurn();
 
-        $response = $decision->allowed ? $next($request) : response('Too Many Requests', 429);
+        $response = $decision->allowed ? $next($request) : $this->denial($request, $decision);
         // an inner limit may have set its own
         $response->headers->add(array_filter(
             $decision->headers,
@@ -39,8 +39,14 @@ class RateLimit
     protected function key(Request $request, string $by): mixed
     {
         return match ($by) {
-            'address' => $request->ip(),
-            'user' => $request->user()?->getAuthIdentifier() ?? $request->ip(),
+            'address' => Key::ofAddress((string) $request->ip()),
+            'user' => $request->user()?->getAuthIdentifier() ?? Key::ofAddress((string) $request->ip()),
         };
+    }
+
+    /** A subclass can return another response. It gets the limit's headers afterwards. */
+    protected function denial(Request $request, Decision $decision): Response
+    {
+        return response('Too Many Requests', 429);
     }
 }

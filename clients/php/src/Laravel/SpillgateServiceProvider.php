@@ -20,6 +20,16 @@ final class SpillgateServiceProvider extends ServiceProvider
         }
         $this->app->singleton(Client::class, fn () => self::client(config('services.spillgate') ?? []));
 
+        // late, because other listeners may add middleware
+        $this->app->booted(fn () => $this->app['router']->matched(MiddlewareOrder::arrange(...)));
+
+        if (Throttle::isEnabled()) {
+            $this->replaceThrottle();
+        }
+    }
+
+    private function replaceThrottle(): void
+    {
         $this->app->extend(RateLimiter::class, fn (RateLimiter $original) => new Limiter($original));
         Facade::clearResolvedInstance(RateLimiter::class);
 

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Spillgate\Laravel;
 
 use Illuminate\Routing\Middleware\ThrottleRequests;
+use Mockery\MockInterface;
 use Spillgate\Decision;
 
 /**
@@ -18,7 +19,17 @@ class Throttle extends ThrottleRequests
 {
     private ?string $limiterName = null;
     private string $keyPrefix = '';
-    private int $retryAfter = 1;
+    private ?int $retryAfter = null;
+
+    /** @internal An application's tests can keep Laravel's own limiter. */
+    public static function isEnabled(): bool
+    {
+        return match (env('SPILLGATE_THROTTLE')) {
+            null, 'spillgate' => true,
+            'laravel' => false,
+            default => throw new \InvalidArgumentException('SPILLGATE_THROTTLE must be "spillgate" or "laravel"'),
+        };
+    }
 
     public function handle($request, \Closure $next, $maxAttempts = 60, $decayMinutes = 1, $prefix = '')
     {
@@ -36,6 +47,10 @@ class Throttle extends ThrottleRequests
 
     protected function handleRequest($request, \Closure $next, array $limits)
     {
+        if ($this->limiter instanceof MockInterface || !self::isEnabled()) {
+            return parent::handleRequest($request, $next, $limits);
+        }
+
         $counts = new Counts($this->limiter, $this->limiterName, $this->keyPrefix);
 
         // under Limit::after(), the response says whether the request counts
@@ -56,7 +71,7 @@ class Throttle extends ThrottleRequests
 
     protected function getTimeUntilNextRetry($key)
     {
-        return $this->retryAfter;
+        return $this->retryAfter ?? parent::getTimeUntilNextRetry($key);
     }
 
     /**
