@@ -20,16 +20,22 @@ import javax.net.ssl.TrustManagerFactory;
 
 /** The filters of an application with the jar. packages.py says what it does. */
 public class KeyedLimits implements ServletContextListener {
+    private final Spillgate client = client();
+
     @Override
     public void contextInitialized(ServletContextEvent event) {
-        Spillgate client = client();
         ServletContext context = event.getServletContext();
         var dispatches = EnumSet.allOf(DispatcherType.class);
 
         context.addFilter("daily", new SpillgateFilter(client, "daily", request -> "all"))
-                .addMappingForUrlPatterns(dispatches, true, "/stacked");
+                .addMappingForUrlPatterns(dispatches, false, "/stacked");
         context.addFilter("api", new SpillgateFilter(client, "api", KeyedLimits::keyOf))
-                .addMappingForUrlPatterns(dispatches, true, "/*");
+                .addMappingForUrlPatterns(dispatches, false, "/*");
+    }
+
+    @Override
+    public void contextDestroyed(ServletContextEvent event) {
+        client.close();
     }
 
     private static String keyOf(HttpServletRequest request) {

@@ -11,7 +11,6 @@ import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
-import javax.net.ssl.SSLContext;
 
 /** Finds the addresses and their access tokens in the options and in the environment. */
 final class Addresses {
@@ -19,10 +18,13 @@ final class Addresses {
     // An access token may have slashes, so URI can't find it.
     private static final Pattern WITH_TOKEN = Pattern.compile("(\\w+://|)(?:[^:]*:)?(.*)@(.*)");
 
+    /** The name is the address without its access token. */
+    record Address(String name, String token) {}
+
     private Addresses() {}
 
     /** Returns the nodes in order of preference. */
-    static List<Endpoint> endpoints(String urls, String token, SSLContext tls, Map<String, String> environment) {
+    static List<Address> find(String urls, String token, boolean hasTls, Map<String, String> environment) {
         List<String> several = split(environment.getOrDefault("SPILLGATE_URLS", ""));
         List<String> single = split(environment.getOrDefault("SPILLGATE_URL", ""));
         List<String> local = List.of("http://127.0.0.1:8470");
@@ -32,14 +34,14 @@ final class Addresses {
         String sharedToken = token.isEmpty() ? tokenIn(addresses) : token;
         String defaultToken = sharedToken.isEmpty() ? environment.getOrDefault("SPILLGATE_TOKEN", "") : sharedToken;
 
-        var endpoints = new ArrayList<Endpoint>();
+        var found = new ArrayList<Address>();
         for (String address : addresses) {
             boolean isDefault = several.contains(address) || single.contains(address) || local.contains(address);
             String name = WITH_TOKEN.matcher(address).replaceFirst("$1$3");
-            validate(name, tls != null);
-            endpoints.add(new Endpoint(name, firstToken(isDefault ? defaultToken : sharedToken), tls));
+            validate(name, hasTls);
+            found.add(new Address(name, firstToken(isDefault ? defaultToken : sharedToken)));
         }
-        return endpoints;
+        return found;
     }
 
     private static List<String> split(String list) {
@@ -77,7 +79,7 @@ final class Addresses {
     private static void validate(String name, boolean hasTls) {
         String subject = "spillgate: the address \"" + name + "\" ";
         if (name.startsWith("unix:")) {
-            throw new IllegalArgumentException(subject + "is a Unix socket, which Java's HTTP client can't use");
+            throw new IllegalArgumentException(subject + "is a Unix socket, which the client for Java can't use");
         }
         if (!isWeb(name)) {
             throw new IllegalArgumentException(subject + "must be like http://host:port, with no _ in the host");

@@ -1,93 +1,113 @@
 package io.github.spillgate;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.io.IOException;
+import java.net.SocketTimeoutException;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpRequest.BodyPublisher;
-import java.net.http.HttpRequest.BodyPublishers;
-import java.net.http.HttpResponse.BodySubscriber;
-import java.net.http.HttpResponse.BodySubscribers;
-import java.net.http.HttpTimeoutException;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.BooleanSupplier;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSocketFactory;
 
-/** The connections to one address. */
+/** Sends requests to one address. */
 final class Endpoint {
     /** The address without its access token. */
     final String name;
-    private final String token;
-    private final HttpClient.Builder settings;
-    private volatile HttpClient http;
+    final IdleConnections idle;
+    private final URI address;
+    private final String headers;
+    private final SSLSocketFactory tls;
+    private final Background background;
 
-    Endpoint(String name, String token, SSLContext tls) {
-        this.name = name;
-        this.token = token;
+    Endpoint(Addresses.Address given, SSLContext context, Background background) {
+        this.background = background;
+        idle = new IdleConnections(background);
+        name = given.name();
+        address = URI.create(URI.create(name).toASCIIString());
 
-        // Nothing blocks while a response is read, so a pool would only add a switch of threads to each call.
-        settings = HttpClient.newBuilder().executor(Runnable::run);
-        settings.version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY);
-        if (tls != null) {
-            settings.sslContext(tls);
+        String authorization = given.token().isEmpty() ? "" : "Authorization: Bearer " + given.token() + "\r\n";
+        headers = "Host: " + address.getRawAuthority() + "\r\n" + authorization + "Content-Type: application/json\r\n";
+
+        if (context != null) {
+            tls = context.getSocketFactory();
+        } else {
+            tls = name.startsWith("https:") ? (SSLSocketFactory) SSLSocketFactory.getDefault() : null;
         }
-        http = settings.build();
     }
 
-    /** An HttpClient can't close its idle connections. The garbage collector closes those of the old one. */
-    void dropConnections() {
-        http = settings.build();
-    }
-
-    Response post(String path, byte[] body, Duration timeout, Runnable onConnected)
+    Response post(String path, byte[] body, Duration timeout, Runnable onConnected, Runnable onSlow)
             throws Failure, InterruptedException {
-        // An exception may not show that a handshake has failed. But the body is read only after one has succeeded.
-        var wasRead = new AtomicBoolean();
-        BodyPublisher watched = BodyPublishers.fromPublisher(reader -> {
-            wasRead.set(true);
-            onConnected.run();
-            BodyPublishers.ofByteArray(body).subscribe(reader);
-        }, body.length);
+        Connection connection = idle.takeOrCreate();
+        Response response = send(connection, request("POST", path, body), timeout, onConnected, onSlow);
 
-        var request = HttpRequest.newBuilder(URI.create(name + path)).header("Content-Type", "application/json");
-        return send(request.POST(watched), timeout, wasRead::get);
-    }
-
-    void requireReady(Duration timeout) throws Failure, InterruptedException {
-        send(HttpRequest.newBuilder(URI.create(name + "/readyz")), timeout, () -> false);
-    }
-
-    private Response send(HttpRequest.Builder request, Duration timeout, BooleanSupplier mayBeWritten)
-            throws Failure, InterruptedException {
-        if (!token.isEmpty()) {
-            request.header("Authorization", "Bearer " + token);
-        }
-
-        long deadline = System.nanoTime() + timeout.toNanos();
-        Response response;
-        try {
-            // sendAsync would depend on the common pool, which the application can keep busy.
-            var got = http.send(request.timeout(timeout).build(), head -> bodyUntil(deadline));
-            response = new Response(name, got.statusCode(), got.headers(), got.body());
-        } catch (IOException error) {
-            boolean timedOut = error instanceof HttpTimeoutException || error.getCause() instanceof TimeoutException;
-            String cause = timedOut ? "no response within " + timeout.toMillis() + " ms" : error.toString();
-            throw new Failure(cause, mayBeWritten.getAsBoolean(), timedOut);
-        }
-
-        if (response.status() >= 500) {
-            throw new Failure(response.problem(), response.mayHaveCounted(), false);
+        if ("close".equalsIgnoreCase(response.headers().get("Connection"))) {
+            connection.close();
+        } else {
+            idle.keep(connection);
         }
         return response;
     }
 
-    /** The timeout of a request ends when the headers arrive. */
-    private static BodySubscriber<byte[]> bodyUntil(long deadline) {
-        BodySubscriber<byte[]> body = BodySubscribers.ofByteArray();
-        body.getBody().toCompletableFuture().orTimeout(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
-        return body;
+    /** Its connection is not kept, because a node serves checks more slowly on one that has asked for /readyz. */
+    void requireReady(Duration timeout, Runnable onSlow) throws Failure, InterruptedException {
+        var connection = new Connection();
+        send(connection, request("GET", "/readyz", new byte[0]), timeout, () -> {}, onSlow);
+        connection.close();
+    }
+
+    private byte[] request(String method, String path, byte[] body) {
+        String first = method + " " + address.getRawPath() + path + " HTTP/1.1\r\n";
+        byte[] head = (first + headers + "Content-Length: " + body.length + "\r\n\r\n").getBytes(UTF_8);
+        return ByteBuffer.allocate(head.length + body.length).put(head).put(body).array();
+    }
+
+    /** Closes the connection after a failure. */
+    private Response send(Connection connection, byte[] request, Duration timeout, Runnable onConnected,
+            Runnable onSlow) throws Failure, InterruptedException {
+        boolean mayBeWritten = false;
+        try {
+            connection.openIfNew(address, tls, new Patience(timeout, onSlow));
+            onConnected.run();
+            mayBeWritten = true;
+            write(connection, request, timeout);
+
+            Response response = new ResponseReader(connection, new Patience(timeout, onSlow)).response(name);
+            if (response.status() >= 500) {
+                connection.close();
+                throw new Failure(response.problem(), null, response.mayHaveCounted());
+            }
+            return response;
+        } catch (IOException | IllegalArgumentException error) {
+            connection.close();
+            if (Thread.interrupted()) {
+                throw new InterruptedException();
+            }
+
+            boolean timedOut = error instanceof SocketTimeoutException;
+            String problem = timedOut ? "no response within " + timeout.toMillis() + " ms" : error.toString();
+            throw new Failure(problem, error, mayBeWritten);
+        }
+    }
+
+    /** A socket has no timeout for writing, and a large batch may not fit into its buffer. */
+    private void write(Connection connection, byte[] request, Duration timeout) throws IOException {
+        if (request.length <= 8192) {
+            connection.write(request);
+            return;
+        }
+
+        var alarm = background.after(timeout, connection::close);
+        try {
+            connection.write(request);
+        } catch (IOException error) {
+            // Otherwise, the node may have rejected the request before its end. Then there is a response to read.
+            if (alarm.getDelay(TimeUnit.NANOSECONDS) <= 0) {
+                throw new SocketTimeoutException("Write timed out");
+            }
+        } finally {
+            alarm.cancel(false);
+        }
     }
 }

@@ -8,19 +8,16 @@ import java.util.List;
 import java.util.concurrent.Semaphore;
 
 /** Sends each request to the first node that takes it. */
-record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
+record Failover(List<Node> nodes, OutageLog log, Background background, Semaphore turns) {
     static final ObjectMapper JSON = new ObjectMapper();
-    /**
-     * One thread serves all connections to a node. With thousands, its own delay would use up the timeout, and switch
-     * the limits off. So further calls wait for their turn, before their timeout begins.
-     */
+    /** Each call needs a connection. Further calls wait for their turn, before their timeout begins. */
     private static final int MOST_CALLS = 256;
 
-    Failover(List<Node> nodes, OutageLog log) {
-        this(nodes, log, new Semaphore(MOST_CALLS, true));
+    Failover(List<Node> nodes, OutageLog log, Background background) {
+        this(nodes, log, background, new Semaphore(MOST_CALLS, true));
     }
 
-    /** Loads the classes for HTTP and TLS, which could otherwise take up the timeout of the first checks. */
+    /** Loads the classes for HTTP and TLS, which would otherwise delay the first checks. */
     void warmUp() {
         try {
             for (Node node : nodes) {
@@ -33,8 +30,18 @@ record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
         }
     }
 
+    void close() {
+        background.close();
+        nodes.forEach(node -> node.endpoint.idle.close());
+        log.report();
+    }
+
     /** Returns a response with status 200. An interrupt is no outage, or a visitor could escape by causing one. */
     Response post(String path, Object body) {
+        if (background.isClosed()) {
+            throw new SpillgateException("the client of spillgate is closed", null);
+        }
+
         boolean isInterrupted = Thread.interrupted();
         try {
             turns.acquire();
@@ -47,7 +54,7 @@ record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
             throw new UncheckedIOException(impossible);
         } catch (InterruptedException interrupt) {
             isInterrupted = true;
-            throw new SpillgateException("the thread was interrupted while it waited for spillgate");
+            throw new SpillgateException("the thread was interrupted while it waited for spillgate", interrupt);
         } finally {
             if (isInterrupted) {
                 Thread.currentThread().interrupt();
@@ -55,20 +62,26 @@ record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
         }
     }
 
-    /** Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does. */
+    /**
+     * A suspected node only gives way to nodes that are known to respond, so a false suspicion costs no count.
+     * Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
+     */
     private Response firstResponse(String path, byte[] body) throws InterruptedException {
         String rejection = null;
-        String cause = "no node responds";
+        var failures = new ArrayList<Failure>();
+        int suspects = 0;
 
         var queue = new ArrayList<>(nodes);
         for (int index = 0; index < queue.size(); index++) {
             Node node = queue.get(index);
-            Node.State state = node.probedState();
-            if (state == Node.State.DOWN && index < nodes.size()) {
-                queue.add(node);
+            boolean isFirstLook = index < nodes.size();
+            Node.State state = node.probedState(isFirstLook && suspects > 0);
+            if (isFirstLook && state == Node.State.SUSPECTED) {
+                queue.add(nodes.size() + suspects++, node);
                 continue;
             }
-            if (state == Node.State.SILENT) {
+            if (isFirstLook && state == Node.State.DOWN) {
+                queue.add(node);
                 continue;
             }
 
@@ -84,7 +97,7 @@ record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
                 }
                 log.skipped(response.from(), rejection);
             } catch (Failure failure) {
-                cause = failure.getMessage();
+                failures.add(failure);
                 if (failure.mayHaveCounted) {
                     break;
                 }
@@ -92,6 +105,10 @@ record Failover(List<Node> nodes, OutageLog log, Semaphore turns) {
         }
 
         // A wrong access token is no outage, because it must not switch the limits off.
-        throw rejection == null ? new UnavailableException(cause) : new SpillgateException(rejection);
+        if (rejection != null) {
+            throw new SpillgateException(rejection, null);
+        }
+        List<String> problems = failures.stream().map(Failure::getMessage).distinct().toList();
+        throw new UnavailableException(String.join("; ", problems), failures.get(0).getCause());
     }
 }

@@ -1,5 +1,7 @@
 package io.github.spillgate;
 
+import java.net.SocketTimeoutException;
+
 /** A node has not decided a request. Unless the request may have counted, it can go to another node. */
 final class Failure extends Exception {
     private static final long serialVersionUID = 1;
@@ -7,9 +9,9 @@ final class Failure extends Exception {
     final boolean mayHaveCounted;
     final boolean timedOut;
 
-    Failure(String cause, boolean mayHaveCounted, boolean timedOut) {
-        super(cause);
+    Failure(String problem, Throwable cause, boolean mayHaveCounted) {
+        super(problem, cause);
         this.mayHaveCounted = mayHaveCounted;
-        this.timedOut = timedOut;
+        this.timedOut = cause instanceof SocketTimeoutException;
     }
 }

@@ -1,38 +1,47 @@
 package io.github.spillgate;
 
 import java.time.Duration;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /** An endpoint with a circuit breaker. After a failure, only its /readyz brings it back. */
 final class Node {
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
-    /** How long a call waits for /readyz. */
-    private static final Duration PROBE_WAIT = Duration.ofMillis(100);
-    private static final Duration WARM_UP_WAIT = Duration.ofSeconds(2);
-    /** One thread makes all handshakes. If it had many at once, none would end within the timeout. */
+    private static final Duration LONGEST_PROBE_WAIT = Duration.ofSeconds(2);
+    /** With many handshakes at once, none would end within the timeout. */
     private static final int MOST_HANDSHAKES = 4;
 
-    /** A node that is DOWN fails quickly, for example because it drains. A SILENT one lets requests time out. */
-    enum State { UP, DOWN, SILENT }
+    /**
+     * A SUSPECTED node is slow for a call and for a probe. Any response clears it. The other two have been left.
+     * A node that is DOWN fails quickly, for example because it drains. A SILENT one lets requests time out.
+     */
+    enum State { UP, SUSPECTED, DOWN, SILENT }
 
-    private final Endpoint endpoint;
+    final Endpoint endpoint;
     private final Duration timeout;
     private final OutageLog log;
+    private final Background background;
     private final Semaphore connecting;
 
     private volatile State state = State.UP;
-    private Thread prober;
-    private long probeAt;
+    private volatile Failure lastFailure;
+    private volatile long heardAt = System.nanoTime() - PROBE_INTERVAL.toNanos();
+    /** Opens when the running probe ends or is slow. It is null while none runs. */
+    private CountDownLatch verdict;
+    private long probeAt = System.nanoTime();
 
-    Node(Endpoint endpoint, Duration timeout, OutageLog log) {
+    Node(Endpoint endpoint, Duration timeout, OutageLog log, Background background) {
         this.endpoint = endpoint;
         this.timeout = timeout;
         this.log = log;
+        this.background = background;
         connecting = new Semaphore(endpoint.name.startsWith("https:") ? MOST_HANDSHAKES : Integer.MAX_VALUE, true);
     }
 
     Response post(String path, byte[] body) throws Failure, InterruptedException {
+        requireNotSilent();
         connecting.acquire();
         var hasTurn = new AtomicBoolean(true);
         Runnable endTurn = () -> {
@@ -43,21 +52,27 @@ final class Node {
 
         try {
             // An earlier call may have left the node while this one waited.
-            if (state == State.SILENT) {
-                throw new Failure("no response within " + timeout.toMillis() + " ms", false, true);
-            }
+            requireNotSilent();
             return send(path, body, endTurn);
         } finally {
             endTurn.run();
         }
     }
 
+    private void requireNotSilent() throws Failure {
+        if (state == State.SILENT) {
+            throw new Failure(lastFailure.getMessage(), lastFailure.getCause(), false);
+        }
+    }
+
     private Response send(String path, byte[] body, Runnable onConnected) throws Failure, InterruptedException {
         try {
-            return endpoint.post(path, body, timeout, onConnected);
+            Response response = endpoint.post(path, body, timeout, onConnected, this::onSlowCall);
+            heard();
+            return response;
         } catch (Failure failure) {
             // If the node were left after one key has waited for far peers, all other keys would pass uncounted.
-            boolean wasOnlySlow = failure.timedOut && readiness(PROBE_WAIT) == State.UP;
+            boolean wasOnlySlow = failure.timedOut && responds(Patience.SLICE);
             if (!wasOnlySlow) {
                 leave(failure);
             }
@@ -65,68 +80,125 @@ final class Node {
         }
     }
 
+    private void onSlowCall() {
+        if (!wasHeardSince(System.nanoTime() - Patience.SLICE.toNanos())) {
+            startProbe();
+        }
+    }
+
+    /** Returns whether the node has responded lately, or responds to a probe now. */
+    private boolean responds(Duration lately) throws InterruptedException {
+        long since = System.nanoTime() - lately.toNanos();
+        if (!wasHeardSince(since)) {
+            startProbe().await(LONGEST_PROBE_WAIT.toMillis(), TimeUnit.MILLISECONDS);
+        }
+        return wasHeardSince(since);
+    }
+
     /** Returns the node's state. If a probe is due, it first starts one, and waits a moment for that. */
-    State probedState() throws InterruptedException {
-        Thread started = state == State.UP ? null : startProbeIfDue();
+    State probedState(boolean needsProof) throws InterruptedException {
+        if (state == State.UP) {
+            return needsProof && !responds(PROBE_INTERVAL) ? State.SUSPECTED : State.UP;
+        }
+
+        CountDownLatch started = startProbeIfDue();
         if (started != null) {
-            started.join(PROBE_WAIT.toMillis());
+            started.await(Patience.SLICE.toMillis(), TimeUnit.MILLISECONDS);
         }
         return state;
     }
 
     /** Returns whether the node is ready, without changing its state. */
     boolean warmUp() throws InterruptedException {
-        State found = readiness(WARM_UP_WAIT);
-        // A node serves checks more slowly on a connection that has asked for /readyz.
-        endpoint.dropConnections();
-        return found == State.UP;
-    }
-
-    private State readiness(Duration wait) throws InterruptedException {
         try {
-            endpoint.requireReady(wait);
-            return State.UP;
-        } catch (Failure failure) {
-            return failure.timedOut ? State.SILENT : State.DOWN;
+            endpoint.requireReady(LONGEST_PROBE_WAIT, () -> {});
+            return true;
+        } catch (Failure notReady) {
+            return false;
         }
     }
 
-    private synchronized Thread startProbeIfDue() {
-        boolean isProbing = prober != null && prober.isAlive();
-        if (state == State.UP || isProbing || System.nanoTime() - probeAt < 0) {
-            return null;
-        }
+    private synchronized CountDownLatch startProbeIfDue() {
+        return state == State.UP || verdict != null || System.nanoTime() - probeAt < 0 ? null : startProbe();
+    }
 
-        prober = new Thread(this::probe, "spillgate-probe");
-        prober.setDaemon(true);
-        prober.start();
-        return prober;
+    private synchronized CountDownLatch startProbe() {
+        if (verdict == null) {
+            long begun = System.nanoTime();
+            background.after(Duration.ZERO, () -> probe(begun));
+            verdict = new CountDownLatch(1);
+        }
+        return verdict;
     }
 
     /** A probe may take the whole timeout, so that a distant node can come back too. */
-    private void probe() {
+    private void probe(long begun) {
         try {
-            endProbe(readiness(timeout));
-        } catch (InterruptedException interrupt) {
+            Duration wait = timeout.compareTo(Patience.SLICE) > 0 ? timeout : Patience.SLICE;
+            endpoint.requireReady(wait, () -> suspect(begun));
+            ready();
+        } catch (Failure failure) {
+            notReady(failure, begun);
+        } catch (InterruptedException closing) {
             Thread.currentThread().interrupt();
+        } finally {
+            endProbe();
         }
     }
 
-    private synchronized void endProbe(State found) {
-        state = found;
-        probeAt = System.nanoTime() + PROBE_INTERVAL.toNanos();
-        if (found == State.UP) {
+    private synchronized void suspect(long probedAt) {
+        if (state == State.UP && !wasHeardSince(probedAt)) {
+            state = State.SUSPECTED;
+        }
+        verdict.countDown();
+    }
+
+    private synchronized void ready() {
+        boolean wasLeft = isLeft();
+        heardAt = System.nanoTime();
+        state = State.UP;
+        if (wasLeft) {
             log.back(endpoint.name);
         }
     }
 
+    private synchronized void notReady(Failure failure, long probedAt) {
+        if (isLeft() && !wasHeardSince(probedAt)) {
+            leave(failure);
+        }
+        suspect(probedAt);
+    }
+
+    private synchronized void endProbe() {
+        probeAt = System.nanoTime() + PROBE_INTERVAL.toNanos();
+        verdict.countDown();
+        verdict = null;
+    }
+
+    private synchronized void heard() {
+        heardAt = System.nanoTime();
+        state = isLeft() ? State.DOWN : State.UP;
+    }
+
     private synchronized void leave(Failure failure) {
-        if (state == State.UP) {
+        if (!isLeft()) {
             log.left(endpoint.name, failure.getMessage());
             probeAt = System.nanoTime() + PROBE_INTERVAL.toNanos();
-            // If the node's machine is gone, each of these would cost a request after its return.
-            endpoint.dropConnections();
         }
+        if (!isLeft() || failure.timedOut) {
+            // If the node's machine is gone, each of these would cost a request after its return.
+            endpoint.idle.close();
+        }
+
+        lastFailure = failure;
         state = failure.timedOut ? State.SILENT : State.DOWN;
+    }
+
+    private boolean isLeft() {
+        return state == State.DOWN || state == State.SILENT;
+    }
+
+    private boolean wasHeardSince(long time) {
+        return heardAt - time > 0;
     }
 }

@@ -1,22 +1,26 @@
 package io.github.spillgate;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.TimeUnit;
 
 /** Reports an outage in a few lines, however many requests it affects. */
 final class OutageLog {
     // Calls pass no parameters, so the logger takes no text for a format.
     static final System.Logger LOGGER = System.getLogger("spillgate");
-    private static final long INTERVAL = TimeUnit.MINUTES.toNanos(1);
 
     private final String outcome;
+    private final Duration interval;
+    private final Background background;
     private final Map<String, Long> skippedAt = new HashMap<>();
-    private Long reportedAt;
+    private boolean isPausing;
     private long unreported;
+    private String lastCause;
 
-    OutageLog(Unavailable policy) {
+    OutageLog(Unavailable policy, Duration interval, Background background) {
+        this.interval = interval;
+        this.background = background;
         outcome = switch (policy) {
             case ALLOW -> "passed uncounted";
             case DENY -> "were denied";
@@ -29,37 +33,42 @@ final class OutageLog {
     }
 
     synchronized void back(String address) {
-        if (unreported > 0) {
-            report();
-        }
+        report();
         LOGGER.log(Level.INFO, "spillgate is back at " + address);
     }
 
     /** Reports that a node rejects the access token. */
     synchronized void skipped(String address, String rejection) {
-        if (isDue(skippedAt.get(address))) {
+        Long last = skippedAt.get(address);
+        if (last == null || System.nanoTime() - last >= interval.toNanos()) {
             skippedAt.put(address, System.nanoTime());
             LOGGER.log(Level.ERROR, rejection + "; the next address is asked instead");
         }
     }
 
     /** Counts a check that no node has decided. */
-    synchronized void undecided() {
+    synchronized void undecided(String cause) {
         unreported++;
-        if (isDue(reportedAt)) {
+        lastCause = cause;
+        if (!isPausing || background.isClosed()) {
+            reportAndPause();
+        }
+    }
+
+    /** A timer ends the pause, because no further request may come. */
+    private synchronized void reportAndPause() {
+        isPausing = unreported > 0;
+        if (isPausing) {
+            background.after(interval, this::reportAndPause);
             report();
         }
     }
 
-    private void report() {
-        String line = "requests that " + outcome + ", because spillgate did not decide them: " + unreported;
-        LOGGER.log(Level.WARNING, line);
-
-        unreported = 0;
-        reportedAt = System.nanoTime();
-    }
-
-    private static boolean isDue(Long last) {
-        return last == null || System.nanoTime() - last >= INTERVAL;
+    synchronized void report() {
+        if (unreported > 0) {
+            String line = "requests that " + outcome + ", because spillgate did not decide them: " + unreported;
+            LOGGER.log(Level.WARNING, line + " (" + lastCause + ")");
+            unreported = 0;
+        }
     }
 }

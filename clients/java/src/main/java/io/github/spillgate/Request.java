@@ -39,7 +39,7 @@ public final class Request {
 
     private Request with(String name, Object value) {
         var changed = new HashMap<>(members);
-        changed.put(name, value);
+        changed.compute(name, (same, old) -> value);
         return new Request(key, changed);
     }
 

@@ -6,26 +6,29 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import java.io.IOException;
-import java.net.http.HttpHeaders;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
 /** What the server at an address has responded. */
-record Response(String from, int status, HttpHeaders headers, byte[] body) {
+record Response(String from, int status, Map<String, String> headers, byte[] body) {
     /** A wrong address can lead to another server. Its status 200 must not be read as a decision. */
     JsonNode jsonWith(String member) {
-        JsonNode json = json();
-        if (!json.hasNonNull(member)) {
-            throw new SpillgateException("the response of " + from + " is not spillgate's: " + excerpt());
+        try {
+            JsonNode json = Failover.JSON.readTree(body);
+            if (json.hasNonNull(member)) {
+                return json;
+            }
+            throw new IOException("the JSON has no member " + member);
+        } catch (IOException error) {
+            throw new SpillgateException("the response of " + from + " is not spillgate's: " + excerpt(), error);
         }
-        return json;
     }
 
     Map<String, String> rateLimitHeaders() {
         var found = new HashMap<String, String>();
         for (String name : List.of("RateLimit", "RateLimit-Policy", "Retry-After")) {
-            headers.firstValue(name).ifPresent(value -> found.put(name, value));
+            found.compute(name, (same, none) -> headers.get(name));
         }
         return Map.copyOf(found);
     }

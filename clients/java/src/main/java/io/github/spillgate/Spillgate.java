@@ -11,7 +11,7 @@ import java.util.Map;
  * A client of the rate limiter spillgate. It is thread-safe. Share one, so that it can reuse its connections.
  * A call that fails throws a {@link SpillgateException}.
  */
-public final class Spillgate {
+public final class Spillgate implements AutoCloseable {
     private final Failover nodes;
     private final Keys keys;
     private final Unavailable policy;
@@ -26,6 +26,14 @@ public final class Spillgate {
 
     public static SpillgateBuilder builder() {
         return new SpillgateBuilder(System.getenv());
+    }
+
+    /**
+     * Returns the key for a visitor's address: the /64 for IPv6, because one visitor has all of that, and the IPv4
+     * address for one that is mapped. Any other text, and null, is returned as it is. No name is looked up.
+     */
+    public static String addressKey(String address) {
+        return address == null ? null : AddressKey.of(address);
     }
 
     /** Takes the request's cost from its key, if the key has enough tokens. */
@@ -70,8 +78,14 @@ public final class Spillgate {
         return Refunded.from(nodes.post("/v1/reset", request.body(keys, "cost", "plan", "priority")));
     }
 
+    /** Ends the client's threads and connections. Calls under way may finish. Later ones fail. */
+    @Override
+    public void close() {
+        nodes.close();
+    }
+
     private Decision decideByPolicy(UnavailableException outage) {
-        log.undecided();
+        log.undecided(outage.problems);
         if (policy == Unavailable.FAIL) {
             throw outage;
         }

@@ -15,6 +15,7 @@ public final class SpillgateBuilder {
     private String prefix = "";
     private SSLContext tls;
     private Unavailable policy = Unavailable.ALLOW;
+    Duration logInterval = Duration.ofMinutes(1);
 
     SpillgateBuilder(Map<String, String> environment) {
         this.environment = environment;
@@ -61,12 +62,15 @@ public final class SpillgateBuilder {
 
     /** Returns a client, also while no node responds. A wrong option causes an IllegalArgumentException. */
     public Spillgate build() {
-        var log = new OutageLog(policy);
-        List<Node> nodes = Addresses.endpoints(urls, token, tls, environment).stream()
-                .map(endpoint -> new Node(endpoint, timeout, log))
+        var addresses = Addresses.find(urls, token, tls != null, environment);
+        // A probe of each node may block one thread.
+        var background = new Background(addresses.size() + 1);
+        var log = new OutageLog(policy, logInterval, background);
+        List<Node> nodes = addresses.stream()
+                .map(address -> new Node(new Endpoint(address, tls, background), timeout, log, background))
                 .toList();
 
-        var failover = new Failover(nodes, log);
+        var failover = new Failover(nodes, log, background);
         failover.warmUp();
         return new Spillgate(failover, new Keys(prefix), policy, log);
     }

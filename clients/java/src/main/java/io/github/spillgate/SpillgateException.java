@@ -4,7 +4,7 @@ package io.github.spillgate;
 public class SpillgateException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
-    SpillgateException(String message) {
-        super(message);
+    SpillgateException(String message, Throwable cause) {
+        super(message, cause);
     }
 }

@@ -132,9 +132,10 @@ class CallsTest extends Fixture {
             return RawServer.SILENCE;
         })).build();
 
-        assertRejected("interrupted", () -> client.check(api("ann")));
+        Throwable cause = assertRejected("interrupted", () -> client.check(api("ann"))).getCause();
 
         assertTrue(Thread.interrupted());
+        assertTrue(cause instanceof InterruptedException);
         assertEquals(List.of(), log);
     }
 

@@ -3,6 +3,7 @@ package io.github.spillgate;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
+import java.net.BindException;
 import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -13,6 +14,8 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Random;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /** The program in the environment variable SPILLGATE, as a single node on a free port. */
 final class Daemon {
@@ -29,15 +32,15 @@ final class Daemon {
             algorithm = "leaky-bucket"
             """;
 
+    private static final AtomicInteger NEXT_PORT = new AtomicInteger(new Random().nextInt(31_000, 32_000));
+
     final String url;
     private final int port;
     private final Path folder;
     private Process process;
 
     Daemon(Path folder) throws IOException {
-        try (var free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            port = free.getLocalPort();
-        }
+        this.port = freePort();
         this.url = "http://127.0.0.1:" + port;
         this.folder = folder;
     }
@@ -82,9 +85,22 @@ final class Daemon {
 
     /** How many tokens a key has used at this node, under the limit api. */
     long used(String key) {
-        Decision decision = Fixture.options(url).build().check(Fixture.api(key).withCost(0));
-        assertEquals(3, decision.capacity());
-        return decision.capacity() - decision.remaining();
+        try (Spillgate client = Fixture.options(url).build()) {
+            Decision decision = client.check(Fixture.api(key).withCost(0));
+            assertEquals(3, decision.capacity());
+            return decision.capacity() - decision.remaining();
+        }
+    }
+
+    /** A daemon may start late or never. So no port is returned twice, and the system assigns only higher ones. */
+    private static int freePort() throws IOException {
+        while (true) {
+            try (var free = new ServerSocket(NEXT_PORT.getAndIncrement(), 1, InetAddress.getLoopbackAddress())) {
+                return free.getLocalPort();
+            } catch (BindException taken) {
+                // The next one may be free.
+            }
+        }
     }
 
     private boolean listens() throws IOException {

@@ -8,8 +8,10 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.lang.reflect.Proxy;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
 /** The tests in clients/behaviours run the filter in Tomcat. */
@@ -50,6 +52,25 @@ class FilterTest extends Fixture {
         assertEquals(List.of(500), statuses);
     }
 
+    @Test
+    void aDeniedRequestReachesOnlyThePageForDenials() throws Exception {
+        var statuses = new ArrayList<Integer>();
+        var request = stub(HttpServletRequest.class, statuses);
+        var response = stub(HttpServletResponse.class, statuses);
+        var filter = new AtomicReference<SpillgateFilter>();
+        SpillgateFilter.Denial forward =
+                (in, out, decision) -> filter.get().doFilter(in, out, (same, page) -> statuses.add(418));
+        Spillgate client = options(started().url).build();
+        filter.set(new SpillgateFilter(client, "api", any -> "ann").withDenial(forward));
+        allowed(client, "ann", 3);
+
+        for (int dispatch = 0; dispatch < 2; dispatch++) {
+            filter.get().doFilter(request, response, (in, out) -> statuses.add(200));
+        }
+
+        assertEquals(List.of(429, 418, 429, 418), statuses);
+    }
+
     /** Returns the statuses that the filter and the application behind it have set. */
     private static List<Integer> visit(Spillgate client, String limit) throws Exception {
         var statuses = new ArrayList<Integer>();
@@ -61,11 +82,15 @@ class FilterTest extends Fixture {
     }
 
     private static <T> T stub(Class<T> type, List<Integer> statuses) {
+        var attributes = new HashMap<Object, Object>();
         return type.cast(Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, (self, method, args) -> {
-            if (method.getName().equals("setStatus")) {
-                statuses.add((Integer) args[0]);
-            }
-            return null;
+            return switch (method.getName()) {
+                case "setStatus" -> statuses.add((Integer) args[0]);
+                case "setAttribute" -> attributes.put(args[0], args[1]);
+                case "getAttribute" -> attributes.get(args[0]);
+                case "removeAttribute" -> attributes.remove(args[0]);
+                default -> null;
+            };
         }));
     }
 }

@@ -86,7 +86,10 @@ abstract class Fixture {
     }
 
     static SpillgateBuilder options(String... urls) {
-        return new SpillgateBuilder(Map.of()).urls(urls).timeout(PATIENT);
+        var options = new SpillgateBuilder(Map.of()).urls(urls).timeout(PATIENT);
+        // A client that a test leaves open must not write into the log of a later test.
+        options.logInterval = Duration.ofDays(1);
+        return options;
     }
 
     static Request api(String key) {
@@ -107,9 +110,10 @@ abstract class Fixture {
     }
 
     /** Asserts that a call fails with this text, and not as an outage. */
-    static void assertRejected(String text, Executable call) {
+    static SpillgateException assertRejected(String text, Executable call) {
         SpillgateException error = assertThrows(SpillgateException.class, call);
         assertFalse(error instanceof UnavailableException, error.getMessage());
         assertTrue(error.getMessage().contains(text), error.getMessage());
+        return error;
     }
 }

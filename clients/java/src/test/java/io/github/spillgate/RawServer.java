@@ -12,7 +12,7 @@ import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
 
-/** Responds to each request with the text for its first line. It closes the connection if that text is empty. */
+/** Responds to each request with the text for its first line. It then hangs up if that is empty, or HTTP/1.0. */
 final class RawServer {
     /** The text for a request that gets no response. */
     static final String SILENCE = "silence";
@@ -61,6 +61,9 @@ final class RawServer {
                 }
                 if (!response.equals(SILENCE)) {
                     connection.getOutputStream().write(response.getBytes(UTF_8));
+                }
+                if (response.startsWith("HTTP/1.0")) {
+                    return;
                 }
             }
         } catch (IOException closed) {

@@ -1,0 +1,103 @@
+package io.github.spillgate;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.net.SocketTimeoutException;
+import java.net.URI;
+import java.nio.ByteBuffer;
+import java.nio.channels.SelectionKey;
+import java.nio.channels.Selector;
+import java.nio.channels.SocketChannel;
+import javax.net.ssl.SSLSocket;
+import javax.net.ssl.SSLSocketFactory;
+
+/**
+ * A socket that the calling thread reads itself. The HttpClient of Java 17 can't be closed, and its timeouts also end
+ * requests whose response has arrived.
+ */
+final class Connection {
+    private SocketChannel channel;
+    private Socket socket;
+
+    /** Without TLS, tls is null. */
+    void openIfNew(URI address, SSLSocketFactory tls, Patience patience) throws IOException {
+        if (channel != null) {
+            return;
+        }
+
+        int usualPort = tls == null ? 80 : 443;
+        int port = address.getPort() < 0 ? usualPort : address.getPort();
+        connect(new InetSocketAddress(InetAddress.getByName(address.getHost()), port), patience);
+        if (tls == null) {
+            return;
+        }
+
+        var secure = (SSLSocket) tls.createSocket(socket, address.getHost(), port, true);
+        var parameters = secure.getSSLParameters();
+        parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        secure.setSSLParameters(parameters);
+        socket = secure;
+
+        patience.await(millis -> {
+            secure.setSoTimeout(millis);
+            secure.startHandshake();
+            return 0;
+        });
+    }
+
+    private void connect(InetSocketAddress address, Patience patience) throws IOException {
+        channel = SocketChannel.open();
+        socket = channel.socket();
+        socket.setTcpNoDelay(true);
+
+        try (var selector = Selector.open()) {
+            channel.configureBlocking(false).register(selector, SelectionKey.OP_CONNECT);
+            if (!channel.connect(address)) {
+                patience.await(millis -> {
+                    selector.select(millis);
+                    if (!channel.finishConnect()) {
+                        throw new SocketTimeoutException("Connect timed out");
+                    }
+                    return 0;
+                });
+            }
+        }
+        channel.configureBlocking(true);
+    }
+
+    void write(byte[] request) throws IOException {
+        socket.getOutputStream().write(request);
+    }
+
+    int read(byte[] buffer, Patience patience) throws IOException {
+        return patience.await(millis -> {
+            socket.setSoTimeout(millis);
+            return socket.getInputStream().read(buffer);
+        });
+    }
+
+    /** Returns whether the node has neither closed this idle connection, nor sent anything on it. */
+    boolean isUsable() {
+        try {
+            channel.configureBlocking(false);
+            int count = channel.read(ByteBuffer.allocate(1));
+            channel.configureBlocking(true);
+            return count == 0;
+        } catch (IOException broken) {
+            return false;
+        }
+    }
+
+    /** Skips the farewell of TLS, which could block. */
+    void close() {
+        try {
+            if (channel != null) {
+                channel.close();
+            }
+        } catch (IOException alreadyBroken) {
+            // The descriptor is free anyway.
+        }
+    }
+}

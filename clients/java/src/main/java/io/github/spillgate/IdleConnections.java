@@ -1,0 +1,56 @@
+package io.github.spillgate;
+
+import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.concurrent.Future;
+
+/** The connections to one address that wait for the next call. */
+final class IdleConnections {
+    /** A firewall may forget an idle connection, and a client may never be closed. */
+    private static final Duration LONGEST_WAIT = Duration.ofSeconds(30);
+
+    private record Idle(Connection connection, Future<?> expiry) {}
+
+    private final Deque<Idle> newestFirst = new ArrayDeque<>();
+    private final Background background;
+
+    IdleConnections(Background background) {
+        this.background = background;
+    }
+
+    Connection takeOrCreate() {
+        for (Idle idle = take(); idle != null; idle = take()) {
+            idle.expiry.cancel(false);
+            if (idle.connection.isUsable()) {
+                return idle.connection;
+            }
+            idle.connection.close();
+        }
+        return new Connection();
+    }
+
+    synchronized void keep(Connection connection) {
+        newestFirst.push(new Idle(connection, background.after(LONGEST_WAIT, () -> expire(connection))));
+        if (background.isClosed()) {
+            close();
+        }
+    }
+
+    void close() {
+        for (Idle idle = take(); idle != null; idle = take()) {
+            idle.expiry.cancel(false);
+            idle.connection.close();
+        }
+    }
+
+    private synchronized Idle take() {
+        return newestFirst.poll();
+    }
+
+    private synchronized void expire(Connection connection) {
+        if (newestFirst.removeIf(idle -> idle.connection == connection)) {
+            connection.close();
+        }
+    }
+}

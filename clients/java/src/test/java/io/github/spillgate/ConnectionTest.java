@@ -1,0 +1,115 @@
+package io.github.spillgate;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.net.ConnectException;
+import java.net.SocketTimeoutException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.junit.jupiter.api.Test;
+
+class ConnectionTest extends Fixture {
+    private static final String DENIAL = "{\"allowed\":false}";
+    /** It is larger than the buffers of a socket. */
+    private static final List<Request> HUGE_BATCH = Collections.nCopies(16_000, api("k".repeat(1000)));
+
+    @Test
+    void aProxyMayFrameTheResponseInAnyWay() throws Exception {
+        String chunks = "5;note\r\n{\"all\r\nc\r\nowed\":false}\r\n0\r\nTrailer: yes\r\n\r\n";
+        List<String> responses = List.of(
+                "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunks,
+                "HTTP/1.1 103 Early Hints\r\n\r\n" + RawServer.response(200, DENIAL),
+                RawServer.response(200, " ".repeat(100_000) + DENIAL),
+                "HTTP/1.0 200 OK\r\n\r\n" + DENIAL);
+
+        for (String response : responses) {
+            assertEquals(0, allowed(options(serve(request -> response)).build(), "ann", 3));
+        }
+        assertEquals(List.of(), log);
+    }
+
+    @Test
+    void aBrokenResponseIsAnOutage() throws Exception {
+        List<String> responses = List.of(
+                "-ERR unknown command\r\n",
+                "HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n",
+                "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n",
+                "HTTP/1.0 200 OK\r\nContent-Length: 100\r\n\r\n" + DENIAL);
+
+        for (String response : responses) {
+            Spillgate client = options(serve(request -> response)).build();
+            assertThrows(UnavailableException.class, () -> client.charge(api("ann")));
+        }
+    }
+
+    @Test
+    void anAddressMayHaveAPath() throws Exception {
+        var requests = new CopyOnWriteArrayList<String>();
+        String url = serve(request -> requests.add(request) ? RawServer.response(200, DENIAL) : "");
+
+        allowed(options(url + "/limits/").build(), "ann", 1);
+
+        assertTrue(requests.contains("POST /limits/v1/check HTTP/1.1"), requests.toString());
+    }
+
+    @Test
+    void aBatchThatIsTooLargeIsNoOutage() throws Exception {
+        Spillgate client = options(started().url).build();
+
+        assertRejected("status 413", () -> client.checks(Mode.ALL, HUGE_BATCH));
+    }
+
+    @Test
+    void theTimeoutCoversWriting() throws Exception {
+        Daemon node = started();
+        Spillgate client = options(node.url).timeout(Duration.ofMillis(250)).unavailable(Unavailable.FAIL).build();
+        node.hang();
+
+        var outage = assertThrows(UnavailableException.class, () -> client.checks(Mode.ALL, HUGE_BATCH));
+
+        assertInstanceOf(SocketTimeoutException.class, outage.getCause());
+    }
+
+    @Test
+    void anOutageHasItsCause() throws Exception {
+        Spillgate client = options(unstarted().url).build();
+
+        var outage = assertThrows(UnavailableException.class, () -> client.charge(api("ann")));
+
+        assertInstanceOf(ConnectException.class, outage.getCause());
+    }
+
+    @Test
+    void aClosedClientHasNoThreadsAndLetsNothingPass() throws Exception {
+        Daemon node = started();
+        Set<Thread> before = Thread.getAllStackTraces().keySet();
+        Spillgate client = options(node.url).timeout(Duration.ofMillis(250)).build();
+        node.hang();
+        allowed(client, "ann", 46);
+
+        client.close();
+        client.close();
+
+        for (Thread thread : Thread.getAllStackTraces().keySet()) {
+            assertFalse(thread.getName().equals("spillgate") && !before.contains(thread));
+        }
+        assertEquals(1, logged("did not decide them: 45 (no response within 250 ms)"));
+        assertRejected("is closed", () -> client.check(api("ann")));
+    }
+
+    /** The manual shows these clients for an application's tests. */
+    @Test
+    void noNodeHasPortZero() {
+        SpillgateBuilder options = options("http://127.0.0.1:0");
+
+        assertEquals(5, allowed(options.build(), "ann", 5));
+        assertEquals(0, allowed(options.unavailable(Unavailable.DENY).build(), "ann", 5));
+    }
+}
