@@ -110,6 +110,11 @@ impl Search {
         self.need
     }
 
+    /// The tokens that the peers still hold, according to their responses in this round.
+    pub(crate) const fn left(&self) -> Amount {
+        self.left
+    }
+
     /// The most tokens that all nodes together held in the last two failed searches. `Amount::AMPLE` if either search
     /// could not tell.
     #[must_use]

@@ -189,10 +189,10 @@ impl<'a> Searcher<'a> {
         let need = entry.search().need();
         // a silent member may hold tokens, and during a recount some tokens are in no slice
         let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
-        // The peers have reported their grants with their responses, so the level is current. If it still has enough
-        // tokens, the search has missed some that were in transit or held back, or it has asked for too few.
-        let has_missed =
-            is_level_reliable(entry, membership.members(), now.at) && need > Amount::ZERO && total.covers(need);
+        // If the key still has enough tokens, the search has missed some that were in transit or held back, or it has asked
+        // for too few.
+        let known = known_tokens(entry, membership.members(), now);
+        let has_missed = need > Amount::ZERO && known.is_some_and(|known| known.covers(need));
 
         let search = entry.search_mut();
         let trip = self.peers.longest_trip(partners.iter().copied());
@@ -329,20 +329,26 @@ fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
     rule.rate().time_for(rule.capacity().max(2 * members as u64)) <= search_time.times(4)
 }
 
-/// Whether a failed search should ask again because the key's level shows enough tokens.
+/// The tokens that a key has after a round of its search. `None` if no figure is reliable enough to ask again for.
 ///
-/// Under a window or a slow limit, it should. Under a fast bucket, the level of an overloaded key drifts above what the
-/// slices hold, because pieces in transit are not refilled. So there a search relies on the level only if none has failed
-/// lately. Nor does it for a busy bucket that [`outruns_search`]: its level stays nearly full under any load.
-fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
+/// The peers have reported their grants with their responses. So the level of a window or a slow limit is right.
+///
+/// The level of a fast bucket can be too low. It stays full until a grant is reported, and discards the refill meanwhile.
+/// The responses then show more. Under overload, the level drifts above what the slices hold, because pieces in transit
+/// are not refilled. So there is no figure if a search has failed lately. Nor is there one for a busy bucket that
+/// [`outruns_search`]: its level stays nearly full under any load.
+fn known_tokens(entry: &Entry, members: usize, now: Now) -> Option<Amount> {
     let rule = entry.rule();
+    let Levels { own, total } = entry.levels(now);
     if rule.is_slow() || rule.algorithm().windowed() {
-        return true;
+        return Some(total);
     }
+
+    let search = entry.search();
     let granted = entry.counter().cells().map(|cell| cell.counted.granted).fold(0, u64::saturating_add);
     let is_busy = granted / 2 > rule.capacity();
-    let remains_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
-    entry.search().is_calm(rule, now) && !remains_full
+    let remains_full = is_busy && outruns_search(rule, members, now.at.since(search.began()));
+    (search.is_calm(rule, now.at) && !remains_full).then(|| total.max(own + search.left()))
 }
 
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut

@@ -9,8 +9,6 @@ use spillgate_sim::scenario::{RecordedRequest, Scenario};
 
 /// The rounds of each user. A round ends with a burst.
 const ROUNDS: u64 = 3;
-/// The time between the requests of a burst.
-const BURST_GAP: Nanos = Nanos(500_000);
 
 /// Where a user's requests go.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +37,8 @@ struct Setting {
     cost: u64,
     /// The time in which an empty bucket is refilled.
     window: Nanos,
+    /// The time between the requests of a burst.
+    burst_gap: Nanos,
 }
 
 impl Setting {
@@ -47,7 +47,7 @@ impl Setting {
         let requests = nodes * [5, 8, 20, 50][random.below(4) as usize];
         let cost = [1, 1, 100][random.below(3) as usize];
         let window = Nanos::from_secs([1, 1, 1, 2, 10][random.below(5) as usize]);
-        Self { nodes, requests, cost, window }
+        Self { nodes, requests, cost, window, burst_gap: Nanos(500_000) }
     }
 
     fn rate(self) -> String {
@@ -129,9 +129,9 @@ impl<'r> User<'r> {
     fn send_burst(&mut self, percent: u64) {
         let count = self.setting.requests * percent / 100;
         if self.setting.cost > 1 {
-            (1..=count).rev().find(|count| self.send(BURST_GAP, count * self.setting.cost));
+            (1..=count).rev().find(|count| self.send(self.setting.burst_gap, count * self.setting.cost));
         } else {
-            (0..count).for_each(|_| _ = self.send(BURST_GAP, 1));
+            (0..count).for_each(|_| _ = self.send(self.setting.burst_gap, 1));
         }
     }
 
@@ -175,6 +175,27 @@ fn random_users_get_what_a_central_bucket_with_nine_tenths_of_the_limit_grants()
                 let count = denied.map_or(0, |denied| denied.refused);
                 assert!(count <= setting.denials_max(place), "{count} denials at {place:?} in {setting:?}");
             }
+        }
+    });
+}
+
+/// After a steady load, a node's level is lower than what the slices hold, because it has heard of the grants late.
+#[test]
+fn random_bursts_at_all_nodes_get_the_tokens_that_a_low_level_does_not_show() {
+    let setting = Setting { nodes: 9, requests: 100, cost: 1, window: Nanos::SECOND, burst_gap: Nanos::from_millis(2) };
+
+    spillgate_seeds::run(0..20, |seed| {
+        let random = &mut Random::new(seed, Purpose::Swarm);
+        let mut user = User::new(setting, Place::AllNodes, random);
+        for _ in 0..10 {
+            user.now = user.now.plus(setting.window);
+            user.send_steadily(80);
+            user.send_burst(100);
+        }
+
+        let scenario = setting.scenario(user.sent);
+        for strategy in &scenario.strategies {
+            assert_eq!(run(&scenario, strategy, seed).violations, []);
         }
     });
 }
