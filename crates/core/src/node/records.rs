@@ -141,19 +141,26 @@ impl Node {
         let rule = shard.rule(count, check.limit, check.key, now).ok()?.into_owned();
         let hash = count.key_hash(rule.count_tag());
         let counter = DenialCounter::new(hash, &rule)?;
-        let divided_at = shard.divided_at();
-        let entry = shard.entry(count).filter(|_| self.limiter.is_clustered());
-        let counted_at = entry.and_then(|entry| bans::last_counted_at(entry, divided_at, now));
+        let divided_at = self.limiter.is_clustered().then(|| shard.divided_at());
+        let last_grant = bans::LastGrant::of(shard.entry(count), divided_at, now);
         drop(shard);
 
         let is_ban_due = counter.count(&mut self.table().lock(denials_of(hash)), now);
         if !is_ban_due {
             return None;
         }
-        let records =
-            counter.ban(&self.records, check, growth_of(&self.limits(), check.limit), counted_at, decision, now);
+        let limits = self.limits();
+        let growth = growth_of(&limits, check.limit);
+        let records = counter.ban(&self.records, check, growth, last_grant, decision, now);
         if records.is_empty() {
             return None;
+        }
+
+        if growth.is_some()
+            && !self.limiter.is_clustered()
+            && let Some(entry) = self.table().lock(count).find(count, now)
+        {
+            entry.note_ban();
         }
 
         let id = denials_of(hash);

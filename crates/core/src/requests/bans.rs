@@ -13,7 +13,7 @@ pub use crate::model::limit::BanGrowth;
 use crate::model::limit::rate::Rate;
 use crate::model::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 pub use crate::model::records::Author;
-use crate::model::records::{BANS_MAX, BanStep, Record, Records, Subject};
+use crate::model::records::{BANS_MAX, BanStep, Record, Records, Scale, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::pool::has_room;
 use crate::table::{Entry, Shard};
@@ -99,6 +99,7 @@ pub(crate) const fn denials_of(key: KeyHash) -> KeyId {
 pub(crate) struct DenialCounter {
     id: KeyId,
     ban: Ban,
+    scale: Scale,
     /// The rule of the hidden key. Its origin is `Inline`, so eviction treats the counters as a separate limit. A flood
     /// of denials then evicts counters, and not the keys of the real limit.
     rule: Arc<Rule>,
@@ -114,7 +115,8 @@ impl DenialCounter {
         let period = if rule.is_concurrency() { rule.spec().lease_ttl } else { rule.rate().period() };
         let rate = Rate::new(ban.after, period).ok()?;
         let spec = RuleSpec { accuracy: Accuracy::Gossip, ..RuleSpec::new(Algorithm::ExpiringCounter, rate) };
-        Some(Self { id: denials_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
+        let hidden = Rule::new(rule.limit(), Origin::Inline, spec).ok()?;
+        Some(Self { id: denials_of(key), ban, scale: Scale::of(rule), rule: Arc::new(hidden) })
     }
 
     /// Counts a denial, and returns whether the key has now been denied often enough for a ban.
@@ -138,7 +140,7 @@ impl DenialCounter {
         all: &Records,
         check: &Check<'_>,
         growth: Option<&BanGrowth>,
-        counted_at: Option<u64>,
+        last_grant: LastGrant,
         decision: &mut Decision,
         now: Now,
     ) -> Vec<Record> {
@@ -151,7 +153,9 @@ impl DenialCounter {
         if let Some(growth) = growth {
             let full_at = now.wall_millis().saturating_add(decision.reset_after.as_millis_ceil());
             let last = all.ban_step(check.limit.name(), check.key, now);
-            let Some(step) = next_step(last, decision.used, full_at, counted_at, now) else { return Vec::new() };
+            let is_comparable = all.ban_scale(check.limit.name(), check.key, now) == Some(self.scale);
+            let may_have_taken = last.is_none_or(|last| last_grant.is_after(last.ends).unwrap_or(is_comparable));
+            let Some(step) = next_step(last, decision.used, full_at, may_have_taken, now) else { return Vec::new() };
 
             let later_steps = growth.later.len().min(step as usize - 1);
             time = growth.later[..later_steps].last().copied().unwrap_or(time);
@@ -159,7 +163,7 @@ impl DenialCounter {
             let ends = now.wall_millis() + time.as_millis_ceil();
             let step = BanStep { step: later_steps as u32 + 1, ends, used: decision.used, full_at };
             let subject = Subject::ban_step(check.limit.name(), check.key);
-            remembered = all.remember_ban(subject, step, ends + growth.forget.as_millis_ceil(), now);
+            remembered = all.remember_ban(subject, (step, self.scale), ends + growth.forget.as_millis_ceil(), now);
         }
 
         decision.retry_after = decision.retry_after.max(time);
@@ -169,36 +173,73 @@ impl DenialCounter {
 }
 
 /// The step of a key's next ban, after its `last` one. The key has `used` some tokens, and has them all again at `full_at`.
-/// For `counted_at`, see [`last_counted_at`].
+/// These figures also change with the key's rule, so they count only if the key `may_have_taken` a token since that ban.
 ///
 /// Returns `None` if the key has taken no token since its last ban. It is then still denied for what it was banned for.
-fn next_step(last: Option<BanStep>, used: u64, full_at: u64, counted_at: Option<u64>, now: Now) -> Option<u32> {
+fn next_step(last: Option<BanStep>, used: u64, full_at: u64, may_have_taken: bool, now: Now) -> Option<u32> {
     let Some(last) = last else { return Some(1) };
     if now.wall_millis() < last.ends {
         // another node has just banned the key, and the ban's own record is still on its way
         return Some(last.step.max(1));
     }
 
-    // a refill changes neither, but a grant or another rate does
+    // a refill changes neither, but a grant does
     let has_other_usage = used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE;
-    // the grants of peers that arrive during the ban were made before it
-    let has_later_grant = counted_at.is_none_or(|counted_at| counted_at >= last.ends);
-    (has_other_usage && has_later_grant).then_some(last.step.saturating_add(1))
+    (has_other_usage && may_have_taken).then_some(last.step.saturating_add(1))
 }
 
-/// When the grants under a key last changed at a node with peers, in milliseconds since the Unix epoch. `None` if the
-/// entry does not show that.
-///
-/// The cells of a node that has left are dropped, so the result is not before the last recount, which ended at `divided_at`.
-pub(crate) fn last_counted_at(entry: &Entry, divided_at: Now, now: Now) -> Option<u64> {
-    if entry.pending().next().is_some() {
-        return Some(now.wall_millis());
+/// What a key's entry shows of the time of its last grant, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastGrant {
+    earliest: u64,
+    latest: u64,
+}
+
+impl LastGrant {
+    const UNKNOWN: Self = Self { earliest: 0, latest: u64::MAX };
+    const AFTER_BAN: Self = Self { earliest: u64::MAX, latest: u64::MAX };
+    const BEFORE_BAN: Self = Self { earliest: 0, latest: 0 };
+
+    /// The last grant under a key. A node with peers passes the end of the last recount as `divided_at`.
+    pub fn of(entry: Option<&Entry>, divided_at: Option<Now>, now: Now) -> Self {
+        match (entry, divided_at) {
+            (Some(entry), Some(divided_at)) => Self::in_cluster(entry, divided_at, now),
+            (Some(entry), None) if entry.has_granted_since_ban() == Some(true) => Self::AFTER_BAN,
+            // with a central store, other nodes grant too
+            (Some(entry), None) if entry.has_granted_since_ban() == Some(false) && entry.account().is_none() => {
+                Self::BEFORE_BAN
+            }
+            _ => Self::UNKNOWN,
+        }
     }
 
-    // a cell's time is rounded down to a tenth of a second
-    let ago = entry.counter().changed_ago(now.at).since(Nanos::from_millis(100));
-    let ago = ago.min(now.at.since(divided_at.at));
-    (!entry.counter().is_empty()).then(|| Nanos(now.wall).since(ago).as_millis_ceil())
+    /// Before a recount, a joining node copies cells, and those of a node that has left are dropped. So the cells show only
+    /// the times after it.
+    fn in_cluster(entry: &Entry, divided_at: Now, now: Now) -> Self {
+        if entry.pending().next().is_some() {
+            return Self::AFTER_BAN;
+        }
+        if entry.counter().is_empty() {
+            return Self::UNKNOWN;
+        }
+
+        let wall_millis = |ago: Nanos| Nanos(now.wall).since(ago).as_millis_ceil();
+        let changed_ago = entry.counter().changed_ago(now.at);
+        let divided_ago = now.at.since(divided_at.at);
+        Self {
+            earliest: if changed_ago < divided_ago { wall_millis(changed_ago) } else { 0 },
+            // a cell's time is rounded down to a tenth of a second
+            latest: wall_millis(changed_ago.since(Nanos::from_millis(100)).min(divided_ago)),
+        }
+    }
+
+    /// Whether the grant has come after a ban that `ends` then. `None` if the entry does not show that.
+    ///
+    /// The grants of peers that arrive during a ban were made before it.
+    fn is_after(self, ends: u64) -> Option<bool> {
+        let is_after = self.latest >= ends;
+        (is_after == (self.earliest >= ends)).then_some(is_after)
+    }
 }
 
 /// Resets a key's counter of denials, which has the id `id`.

@@ -13,8 +13,12 @@ const FORGET: u64 = 25 * SECOND;
 const CHECK: Check<'static> = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
 
 fn growing(algorithm: Algorithm) -> Limits {
+    growing_at(algorithm, "2/20s")
+}
+
+fn growing_at(algorithm: Algorithm, rate: &str) -> Limits {
     let ban = Some(Ban { after: 1, time: Nanos(TIMES[0]) });
-    let spec = RuleSpec { ban, ..limit(algorithm, "2/20s", Accuracy::Strict) };
+    let spec = RuleSpec { ban, ..limit(algorithm, rate, Accuracy::Strict) };
     let growth = BanGrowth { later: TIMES[1..].iter().copied().map(Nanos).collect(), forget: Nanos(FORGET) };
     Limits::new([Limit::new("api", spec, &[]).unwrap().with_ban_growth(Some(growth))]).unwrap()
 }
@@ -76,39 +80,78 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
     }
 }
 
+/// Sends requests and pardons at random times. Now and then, it calls `disturb` with a node.
+fn compare_with_central_limiter(seed: u64, disturb: impl Fn(&mut Cluster, usize, Algorithm)) {
+    let algorithm = [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow][seed as usize % 3];
+    let cluster = &mut Cluster::formed(3, growing(algorithm));
+    cluster.random.0 = seed;
+    let mut memory = Memory::default();
+
+    for _ in 0..120 {
+        let pause = [200 * MS, 200 * MS, SECOND, 4 * SECOND, 11 * SECOND][cluster.random.below(5) as usize];
+        cluster.run(pause);
+        while memory.is_about_to_change(cluster.now) {
+            cluster.run(100 * MS);
+        }
+
+        let i = cluster.random.below(3) as usize;
+        match cluster.random.below(25) {
+            0 => {
+                let pardon = cluster.call(i, |node, now, _| {
+                    [node.lift_ban(CHECK.limit, CHECK.key, now), node.forgive_bans(CHECK.limit, CHECK.key, now)]
+                });
+                cluster.publish(pardon.into_iter().flatten().collect());
+                memory = Memory::default();
+            }
+            1 => disturb(cluster, i, algorithm),
+            _ => request(cluster, &mut memory),
+        }
+    }
+}
+
+fn restart(cluster: &mut Cluster, i: usize) {
+    cluster.leave(i);
+    cluster.start(i);
+    cluster.settle();
+}
+
+fn set_limits(cluster: &mut Cluster, limits: &Limits) {
+    cluster.limits = limits.clone();
+    (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(limits.clone(), now)));
+    cluster.settle();
+}
+
 #[test]
 fn random_denials_restarts_and_pardons_give_the_bans_of_one_central_limiter() {
+    spillgate_seeds::run(0..30, |seed| compare_with_central_limiter(seed, |cluster, i, _| restart(cluster, i)));
+}
+
+#[test]
+fn random_changes_of_the_rate_give_the_bans_of_one_central_limiter() {
     spillgate_seeds::run(0..30, |seed| {
-        let algorithm = [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow][seed as usize % 3];
-        let cluster = &mut Cluster::formed(3, growing(algorithm));
-        cluster.random.0 = seed;
-        let mut memory = Memory::default();
-
-        for _ in 0..120 {
-            let pause = [200 * MS, 200 * MS, SECOND, 4 * SECOND, 11 * SECOND][cluster.random.below(5) as usize];
-            cluster.run(pause);
-            while memory.is_about_to_change(cluster.now) {
-                cluster.run(100 * MS);
-            }
-
-            let i = cluster.random.below(3) as usize;
-            match cluster.random.below(25) {
-                0 => {
-                    let pardon = cluster.call(i, |node, now, _| {
-                        [node.lift_ban(CHECK.limit, CHECK.key, now), node.forgive_bans(CHECK.limit, CHECK.key, now)]
-                    });
-                    cluster.publish(pardon.into_iter().flatten().collect());
-                    memory = Memory::default();
-                }
-                1 => {
-                    cluster.leave(i);
-                    cluster.start(i);
-                    cluster.settle();
-                }
-                _ => request(cluster, &mut memory),
-            }
-        }
+        compare_with_central_limiter(seed, |cluster, i, algorithm| {
+            set_limits(cluster, &growing_at(algorithm, ["2/20s", "2/30s", "3/20s"][i]));
+        });
     });
+}
+
+#[test]
+fn a_rolling_restart_with_another_rate_makes_no_step() {
+    for rate in ["2/1h", "2/5m", "1/10m"] {
+        let cluster = &mut Cluster::formed(3, growing_at(Algorithm::TokenBucket, "2/10m"));
+        let mut memory = Memory::default();
+        while memory.bans == 0 {
+            request(cluster, &mut memory);
+            cluster.run(200 * MS);
+        }
+        cluster.run(TIMES[0] + SECOND);
+
+        cluster.limits = growing_at(Algorithm::TokenBucket, rate);
+        (0..3).for_each(|i| restart(cluster, i));
+
+        (0..10).for_each(|_| request(cluster, &mut memory));
+        assert_eq!(memory.bans, 1);
+    }
 }
 
 #[test]

@@ -99,6 +99,20 @@ impl Entry {
         self.granted = self.granted.saturating_add(tokens);
     }
 
+    /// Notes that a node without peers has banned the key.
+    pub(crate) fn note_ban(&mut self) {
+        self.cold_mut().granted_at_ban = Some(self.granted);
+    }
+
+    /// Whether a node without peers has granted tokens since [`Self::note_ban`]. `None` if the entry is younger than the
+    /// ban and has granted none, as after a restart.
+    pub(crate) fn has_granted_since_ban(&self) -> Option<bool> {
+        match self.cold().and_then(|cold| cold.granted_at_ban) {
+            Some(granted) => Some(self.granted > granted),
+            None => (self.granted > 0).then_some(true),
+        }
+    }
+
     pub(super) fn add_refunded_alone(&mut self, tokens: u64) {
         if tokens > 0 && !self.flags.has(Flag::Clustered) {
             self.cold_mut().refunded = self.counted_alone().refunded.saturating_add(tokens);

@@ -119,6 +119,8 @@ struct ColdState {
     /// At a node without peers, the tokens refunded since the entry was made. A node with peers keeps its refunds in
     /// the PN-counter instead.
     refunded: u64,
+    /// At a node without peers, `Entry::granted` when the key was last banned under a limit whose bans grow.
+    granted_at_ban: Option<u64>,
 }
 
 impl ColdState {
@@ -136,12 +138,14 @@ impl ColdState {
             granted_before: _,
             account,
             refunded,
+            granted_at_ban,
         } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || !credit.is_empty() || *refunded > 0;
         account.is_none()
             && lapse.is_none()
             && old_debt.is_none()
             && parked.is_empty()
+            && granted_at_ban.is_none()
             && !has_counts
             && reset.mark() == 0
             && *named_at == 0
