@@ -154,8 +154,15 @@ impl DenialCounter {
             let full_at = now.wall_millis().saturating_add(decision.reset_after.as_millis_ceil());
             let last = all.ban_step(check.limit.name(), check.key, now);
             let is_comparable = all.ban_scale(check.limit.name(), check.key, now) == Some(self.scale);
-            let may_have_taken = last.is_none_or(|last| last_grant.is_after(last.ends).unwrap_or(is_comparable));
-            let Some(step) = next_step(last, decision.used, full_at, may_have_taken, now) else { return Vec::new() };
+            let has_taken = |last: BanStep| {
+                let has_later_grant = last_grant.is_after(last.ends);
+                if is_comparable {
+                    has_later_grant != Some(false) && has_other_usage(last, decision.used, full_at)
+                } else {
+                    has_later_grant == Some(true)
+                }
+            };
+            let Some(step) = next_step(last, has_taken, now) else { return Vec::new() };
 
             let later_steps = growth.later.len().min(step as usize - 1);
             time = growth.later[..later_steps].last().copied().unwrap_or(time);
@@ -172,20 +179,24 @@ impl DenialCounter {
     }
 }
 
-/// The step of a key's next ban, after its `last` one. The key has `used` some tokens, and has them all again at `full_at`.
-/// These figures also change with the key's rule, so they count only if the key `may_have_taken` a token since that ban.
+/// The step of a key's next ban, after its `last` one.
 ///
-/// Returns `None` if the key has taken no token since its last ban. It is then still denied for what it was banned for.
-fn next_step(last: Option<BanStep>, used: u64, full_at: u64, may_have_taken: bool, now: Now) -> Option<u32> {
+/// Returns `None` unless the key `has_taken` a token since its last ban. It is then still denied for what it was banned for.
+fn next_step(last: Option<BanStep>, has_taken: impl FnOnce(BanStep) -> bool, now: Now) -> Option<u32> {
     let Some(last) = last else { return Some(1) };
     if now.wall_millis() < last.ends {
         // another node has just banned the key, and the ban's own record is still on its way
         return Some(last.step.max(1));
     }
 
-    // a refill changes neither, but a grant does
-    let has_other_usage = used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE;
-    (has_other_usage && may_have_taken).then_some(last.step.saturating_add(1))
+    has_taken(last).then_some(last.step.saturating_add(1))
+}
+
+/// Whether a key has `used` more tokens than at its `last` ban, or has them all again at another time than then.
+///
+/// A refill changes neither, but a grant does. So does another [`Scale`].
+const fn has_other_usage(last: BanStep, used: u64, full_at: u64) -> bool {
+    used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE
 }
 
 /// What a key's entry shows of the time of its last grant, in milliseconds since the Unix epoch.

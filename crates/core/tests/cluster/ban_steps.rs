@@ -29,6 +29,8 @@ struct Memory {
     bans: usize,
     banned_until: u64,
     has_taken_since: bool,
+    /// Whether the rate has changed since the last grant. The nodes may then wait for another grant before they ban the key.
+    has_new_rate: bool,
 }
 
 impl Memory {
@@ -42,7 +44,7 @@ impl Memory {
         }
 
         let time = TIMES[self.bans.min(TIMES.len() - 1)];
-        *self = Self { bans: self.bans + 1, banned_until: now + time, has_taken_since: false };
+        *self = Self { bans: self.bans + 1, banned_until: now + time, ..Self::default() };
         Some(time)
     }
 
@@ -59,6 +61,7 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
     assert_eq!(decision.reason == Some(Reason::Banned), cluster.now < memory.banned_until, "{memory:?}");
 
     memory.has_taken_since |= decision.allowed;
+    memory.has_new_rate &= !decision.allowed;
     // a denial counts toward no ban while the key's level has the token
     if decision.reason != Some(Reason::OverLimit) || decision.has_tokens {
         return;
@@ -69,6 +72,9 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
         let mut decision = decision;
         let made = cluster.call(i, |node, now, _| node.note_denial_with_steps(&CHECK, &mut decision, now));
         records.extend(made.into_iter().flatten());
+    }
+    if records.is_empty() && memory.has_new_rate {
+        return;
     }
     cluster.publish(records);
 
@@ -81,7 +87,7 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
 }
 
 /// Sends requests and pardons at random times. Now and then, it calls `disturb` with a node.
-fn compare_with_central_limiter(seed: u64, disturb: impl Fn(&mut Cluster, usize, Algorithm)) {
+fn compare_with_central_limiter(seed: u64, disturb: impl Fn(&mut Cluster, &mut Memory, usize, Algorithm)) {
     let algorithm = [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow][seed as usize % 3];
     let cluster = &mut Cluster::formed(3, growing(algorithm));
     cluster.random.0 = seed;
@@ -103,7 +109,7 @@ fn compare_with_central_limiter(seed: u64, disturb: impl Fn(&mut Cluster, usize,
                 cluster.publish(pardon.into_iter().flatten().collect());
                 memory = Memory::default();
             }
-            1 => disturb(cluster, i, algorithm),
+            1 => disturb(cluster, &mut memory, i, algorithm),
             _ => request(cluster, &mut memory),
         }
     }
@@ -123,13 +129,14 @@ fn set_limits(cluster: &mut Cluster, limits: &Limits) {
 
 #[test]
 fn random_denials_restarts_and_pardons_give_the_bans_of_one_central_limiter() {
-    spillgate_seeds::run(0..30, |seed| compare_with_central_limiter(seed, |cluster, i, _| restart(cluster, i)));
+    spillgate_seeds::run(0..30, |seed| compare_with_central_limiter(seed, |cluster, _, i, _| restart(cluster, i)));
 }
 
 #[test]
 fn random_changes_of_the_rate_give_the_bans_of_one_central_limiter() {
     spillgate_seeds::run(0..30, |seed| {
-        compare_with_central_limiter(seed, |cluster, i, algorithm| {
+        compare_with_central_limiter(seed, |cluster, memory, i, algorithm| {
+            memory.has_new_rate = true;
             set_limits(cluster, &growing_at(algorithm, ["2/20s", "2/30s", "3/20s"][i]));
         });
     });
