@@ -1,5 +1,5 @@
 use std::future::Future;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -106,15 +106,20 @@ pub(crate) fn failure<R: Default>(grpc: bool, error: &Error) -> Response<R> {
     error_response(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13")
 }
 
-/// A key for a client's address. For IPv6, it is the /64 network, because one client has a whole one.
+/// A key for a client's address, as the gateways spell it. For IPv6, it is the /64 network, because one client has a
+/// whole one. An IPv4 address that is mapped, or is behind NAT64, counts by itself.
 #[must_use]
 pub fn address_key(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.to_string(),
-        IpAddr::V6(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            format!("{}/64", Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
+    let IpAddr::V6(address) = address else { return address.to_string() };
+
+    match address.segments() {
+        [0, 0, 0, 0, 0, 0xffff, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..] => {
+            let [.., a, b, c, d] = address.octets();
+            Ipv4Addr::new(a, b, c, d).to_string()
         }
+        // under NAT64's prefix for local use, the place of the IPv4 address varies
+        [0x64, 0xff9b, 1, ..] => address.to_string(),
+        [a, b, c, d, ..] => format!("{}/64", Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0)),
     }
 }
 

@@ -8,7 +8,7 @@ use axum::http::{Request, Response, StatusCode};
 use axum::{Router, routing::get};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
-use spillgate_client::{Check, Client, RateLimit, Unavailable};
+use spillgate_client::{Check, Client, RateLimit, Unavailable, address_key};
 use spillgate_client_tests::{Daemon, TOKEN};
 use tokio::net::TcpListener;
 use tonic::Code;
@@ -96,4 +96,11 @@ async fn tonic() {
     assert_eq!(codes, [Code::Ok, Code::Ok, Code::Ok, Code::ResourceExhausted]);
     // a request without a key is not counted
     assert!(caller.check(HealthCheckRequest::default()).await.is_ok());
+}
+
+#[test]
+fn clients_behind_nat64_have_their_own_keys() {
+    let key = |address: &str| address_key(address.parse().unwrap());
+    assert_eq!(key("64:ff9b::c000:207"), "192.0.2.7");
+    assert_eq!(key("64:ff9b:1::192.0.2.7"), "64:ff9b:1::c000:207");
 }
