@@ -36,6 +36,8 @@ ENVIRONMENTS = {
     "own limit": {},
     "protected": {},
     "reports": {},
+    # counts by the address in X-Forwarded-For, with the timeout that the packages have by default
+    "by address": {"KEY": "address", "SPILLGATE_TIMEOUT": "1000"},
 }
 
 
@@ -52,6 +54,8 @@ class Integration:
     # for each variation of ENVIRONMENTS, the texts to replace in the files
     edits: dict = field(default_factory=dict)
     protocol: str = "http"
+    # what runs for the variation `by address`, if that is another program
+    by_address: "Integration | None" = None
 
 
 def read(*paths):
@@ -87,6 +91,8 @@ class Application:
     """Runs an integration with these variations, until the stack is closed."""
 
     def __init__(self, integration, stack, *variations, edits=None):
+        if "by address" in variations:
+            integration = integration.by_address or integration
         self.integration, self.variations = integration, variations
         self.ports = {port: free_port() for port in ("3000", "8080", "8469", "8470", "8472", "8480")}
         self.daemon_ports = {"http": self.ports["8470"], "resp": self.ports["8472"]}
@@ -101,9 +107,11 @@ class Application:
             subprocess.run(integration.build, cwd=self.directory, check=True)
         stack.enter_context(origin(self.ports["3000"]))
         log = stack.enter_context(self.log.open("ab"))
+        self.processes = []
         for command in integration.servers:
             command = [self.placed(str(word)) for word in command]
-            stack.enter_context(running(command, cwd=self.directory, env=self.environment(), stdout=log, stderr=log))
+            server = running(command, cwd=self.directory, env=self.environment(), stdout=log, stderr=log)
+            self.processes.append(stack.enter_context(server))
         try:
             until("the application listens", lambda: listens(self.ports["8080"]))
             if integration.group == "packages" and "deny" not in variations:
@@ -139,6 +147,11 @@ class Application:
             headers["x-api-key"] = key.encode()
         source = PROXY if "proxy" in self.variations else "127.0.0.1"
         return request(self.ports["8080"], f"{path}?key={quote(key, safe='')}", headers=headers, source=source)
+
+    def send_signal(self, number):
+        """Sends a signal to the application's servers and to all their workers."""
+        for process in self.processes:
+            os.killpg(process.pid, number)
 
     @contextmanager
     def logging(self, text):

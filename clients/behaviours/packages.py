@@ -9,9 +9,19 @@ Each of the four modules has these integrations:
 - `STORE`, in Ruby and PHP, does the same with a throttle of the framework that gives each key two requests.
 """
 
+from dataclasses import replace
+
+import by_address
 import in_go
 import in_java
 import in_php
 import in_ruby
 
-ALL = [in_go.MIDDLEWARE, in_java.MIDDLEWARE, in_ruby.MIDDLEWARE, in_ruby.STORE, in_php.MIDDLEWARE, in_php.STORE]
+ALL = [
+    replace(in_go.MIDDLEWARE, by_address=by_address.GO),
+    replace(in_java.MIDDLEWARE, by_address=by_address.JAVA),
+    replace(in_ruby.MIDDLEWARE, by_address=by_address.RUBY),
+    replace(in_ruby.STORE, by_address=by_address.RACK_ATTACK),
+    replace(in_php.MIDDLEWARE, by_address=by_address.PHP),
+    replace(in_php.STORE, by_address=by_address.LARAVEL),
+]

@@ -1,12 +1,17 @@
-"""Checks the manual's table of behaviours with the daemon in the variable SPILLGATE. Arguments select integrations."""
+"""Checks the manual's table of behaviours with the daemon in the variable SPILLGATE."""
 
+import argparse
+import re
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
+import address_situations  # noqa: F401 (it adds to SITUATIONS)
 import clients
 import gateways
+import load_situations  # noqa: F401 (it adds to SITUATIONS)
 import packages
 import rule_situations  # noqa: F401 (it adds to SITUATIONS)
 import status_situations  # noqa: F401 (it adds to SITUATIONS)
@@ -33,10 +38,10 @@ def try_situation(integration, text, apps, stack):
         return "\n".join([repr(error), *getattr(error, "__notes__", []), *log.splitlines()[-3:]])
 
 
-def check(integration):
+def check(texts, integration):
     """Prints the results that differ from the table, and returns how many do."""
     begun, apps = time.monotonic(), {}
-    expected = {text: results[integration.name] for text, results in EXPECTED.items() if integration.name in results}
+    expected = {text: EXPECTED[text][integration.name] for text in texts if integration.name in EXPECTED[text]}
     with ExitStack() as stack:
         seen = {text: try_situation(integration, text, apps, stack) for text in expected}
     wrong = [text for text in expected if seen[text] != expected[text]]
@@ -50,6 +55,14 @@ def check(integration):
 
 if __name__ == "__main__":
     assert EXPECTED.keys() == SITUATIONS.keys(), f"not in both the table and the tests: {EXPECTED.keys() ^ SITUATIONS}"
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", help="the integrations to check; by default all")
+    parser.add_argument("--only", default="", metavar="REGEX", help="selects situations by their text")
+    arguments = parser.parse_args()
+
+    texts = [text for text in EXPECTED if re.search(arguments.only, text)]
+    assert texts, f"no situation matches {arguments.only}"
     by_name = {integration.name: integration for integration in INTEGRATIONS}
+    chosen = [by_name[name] for name in arguments.names] or INTEGRATIONS
     with ThreadPoolExecutor(AT_ONCE) as threads:
-        sys.exit(sum(threads.map(check, [by_name[name] for name in sys.argv[1:]] or INTEGRATIONS)) > 0)
+        sys.exit(sum(threads.map(partial(check, texts), chosen)) > 0)

@@ -143,13 +143,17 @@ def origin(port):
 
 
 @contextmanager
-def relay(port, to):
-    """Passes connections on to another port. Yields the list of those that it has accepted."""
+def relay(port, to, before_request=lambda: None):
+    """Passes connections on to another port. Yields the list of those that it has accepted.
+
+    It calls `before_request` each time before it passes a client's bytes on.
+    """
     accepted = []
 
-    def copy(source, sink):
+    def copy(source, sink, before=lambda: None):
         with suppress(OSError):
             while data := source.recv(65536):
+                before()
                 sink.sendall(data)
         with suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
@@ -159,11 +163,12 @@ def relay(port, to):
         with socket.create_connection(("127.0.0.1", to)) as target:
             for end in (client, target):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            threading.Thread(target=copy, args=(client, target)).start()
+            threading.Thread(target=copy, args=(client, target, before_request)).start()
             copy(target, client)
 
     class Server(socketserver.ThreadingTCPServer):
         allow_reuse_address = daemon_threads = True
+        request_queue_size = 128
 
     with serving(Server(("127.0.0.1", port), handle)):
         yield accepted

@@ -22,6 +22,7 @@ DENYING = ("keyed", "long timeout", "deny", "proxy")
 WITH_SECOND = ("keyed", "long timeout", "second")
 SHIPPED_WITH_SECOND = ("keyed", "second")
 COUNTING = ("keyed", "long timeout", "local")
+BY_ADDRESS = ("by address",)
 SECURE = ("keyed", "long timeout", "token", "tls")
 
 # Each key has two requests, except `blocked`. Envoy puts the descriptor's name in front of a key.
@@ -100,6 +101,19 @@ def outcome_for_spent_key(app):
 def is_limited(app, path="/"):
     denials = [is_denied(app.get("fresh", path)) for _ in range(3)]
     return "limited" if denials == [False, False, True] else f"denied: {denials}"
+
+
+def best_of(attempts, attempt, wanted):
+    """Calls `attempt` with 1, 2 and so on, until it returns `wanted`. Returns that, or else all results.
+
+    With a shipped timeout, a node that is slow on a busy machine can spoil an attempt.
+    """
+    results = []
+    for number in range(1, attempts + 1):
+        results.append(attempt(number))
+        if results[-1] == wanted:
+            return wanted
+    return "; ".join(dict.fromkeys(results))
 
 
 def counted_key(app, key, headers=None):

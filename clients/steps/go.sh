@@ -29,7 +29,7 @@ install_go() {
 test_go() {
     ensure go
     step "go: lints"
-    diff /dev/null <(gofmt -d go behaviours/apps/go)
+    diff /dev/null <(gofmt -d go behaviours/apps/{go,proxied})
     cd go
     go vet
     go-staticcheck

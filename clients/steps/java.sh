@@ -38,7 +38,7 @@ install_java() {
 test_java() {
     ensure java
     step "java: lints"
-    checkstyle -c java/checkstyle.xml java/src behaviours/apps/*.java
+    checkstyle -c java/checkstyle.xml java/src behaviours/apps/{,proxied/}*.java
     step "java: the package"
     cd "$work/java"
     system_maven test -DargLine=-XX:TieredStopAtLevel=1

@@ -3,8 +3,9 @@
 import os
 import ssl
 import sys
+from socketserver import ThreadingMixIn
 from urllib.parse import parse_qs
-from wsgiref.simple_server import make_server
+from wsgiref.simple_server import WSGIServer, make_server
 
 URL = os.environ.get("SPILLGATE_URLS") or os.environ["SPILLGATE_URL"]
 OPTIONS = {
@@ -13,6 +14,7 @@ OPTIONS = {
     "unavailable": os.environ.get("SPILLGATE_UNAVAILABLE", "allow"),
     "tls": ssl.create_default_context(cafile="ca.pem") if URL.startswith("https") else None,
 }
+BY_ADDRESS = os.environ.get("KEY") == "address"
 
 
 def key_of(environ):
@@ -20,13 +22,14 @@ def key_of(environ):
 
 
 def with_client():
-    from spillgate import Client
+    from spillgate import Client, address_key
 
     client = Client(URL, **OPTIONS)
 
     def app(environ, start_response):
         own = "401 Unauthorized" if environ["PATH_INFO"] == "/login" else "200 OK"
-        start_response(own if client.check("api", key_of(environ))["allowed"] else "429 Too Many Requests", [])
+        key = address_key(environ["REMOTE_ADDR"]) if BY_ADDRESS else key_of(environ)
+        start_response(own if client.check("api", key)["allowed"] else "429 Too Many Requests", [])
         return []
 
     return app
@@ -36,6 +39,11 @@ def with_flask_limiter():
     import spillgate.limits  # noqa: F401, the import registers the scheme
     from flask import Flask, request
     from flask_limiter import Limiter
+    from flask_limiter.util import get_remote_address
+    from spillgate import address_key
+
+    def key():
+        return address_key(get_remote_address()) if BY_ADDRESS else key_of(request.environ)
 
     app = Flask(__name__)
     app.add_url_rule("/", "root", lambda: "")
@@ -43,7 +51,7 @@ def with_flask_limiter():
     app.add_url_rule("/login", "login", lambda: ("", 401))
     hosts = ",".join(url.partition("://")[2] for url in URL.split(","))
     storage = {"storage_uri": f"spillgate://{hosts}", "storage_options": OPTIONS}
-    Limiter(lambda: key_of(request.environ), app=app, default_limits=["2/day"], **storage)
+    Limiter(key, app=app, default_limits=["2/day"], **storage)
     return app
 
 
@@ -62,7 +70,7 @@ def with_django():
     from rest_framework.exceptions import AuthenticationFailed
     from rest_framework.response import Response
     from rest_framework.views import APIView
-    from spillgate.rest_framework import SpillgateThrottle
+    from spillgate.rest_framework import AnonRateThrottle, SpillgateThrottle
 
     class Throttle(SpillgateThrottle):
         rate = "2/day"
@@ -70,13 +78,16 @@ def with_django():
         def get_cache_key(self, request, _view):
             return key_of(request.META)
 
+    class AddressThrottle(AnonRateThrottle):
+        rate = "2/day"
+
     class NoUsers(BasicAuthentication):
         def authenticate_credentials(self, *_):
             raise AuthenticationFailed
 
     class View(APIView):
         authentication_classes = [NoUsers]
-        throttle_classes = [Throttle]
+        throttle_classes = [AddressThrottle if BY_ADDRESS else Throttle]
 
         def get(self, _request):
             return Response()
@@ -99,5 +110,17 @@ def forking(app):
     return handle
 
 
+def behind_proxy(app):
+    def handle(environ, start_response):
+        environ["REMOTE_ADDR"] = environ.pop("HTTP_X_FORWARDED_FOR", environ["REMOTE_ADDR"])
+        return app(environ, start_response)
+
+    return handle
+
+
+class Server(ThreadingMixIn, WSGIServer):
+    request_queue_size = 128
+
+
 APPS = {"Python": with_client, "Flask-Limiter": with_flask_limiter, "Django": with_django}
-make_server("127.0.0.1", int(sys.argv[2]), forking(APPS[sys.argv[1]]())).serve_forever()
+make_server("127.0.0.1", int(sys.argv[2]), behind_proxy(forking(APPS[sys.argv[1]]())), Server).serve_forever()

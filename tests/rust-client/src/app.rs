@@ -1,12 +1,14 @@
 //! An application with the tower layer, for clients/behaviours: `app PORT`. The header `x-api-key` has the key.
+//! With `KEY=address`, it counts by the address in `x-forwarded-for` instead.
 
 use std::env::var;
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::routing::get;
-use spillgate_client::{Check, Client, RateLimit, Tls, Unavailable};
+use spillgate_client::{Check, Client, RateLimit, Tls, Unavailable, address_key};
 
 fn client() -> Client {
     let url = var("SPILLGATE_URL").unwrap();
@@ -26,11 +28,17 @@ fn client() -> Client {
     }
 }
 
+fn key_of(request: &Parts) -> Option<String> {
+    let header = |name| str::from_utf8(request.headers.get(name)?.as_bytes()).ok();
+    if var("KEY").as_deref() == Ok("address") {
+        return Some(address_key(header("x-forwarded-for").unwrap_or("127.0.0.1").parse().unwrap()));
+    }
+    header("x-api-key").map(str::to_owned)
+}
+
 #[tokio::main]
 async fn main() {
-    let layer = RateLimit::new(client(), |request| {
-        Some(Check::new("api", str::from_utf8(request.headers.get("x-api-key")?.as_bytes()).ok()?))
-    });
+    let layer = RateLimit::new(client(), |request| Some(Check::new("api", &key_of(request)?)));
     let app = Router::new()
         .route("/", get(async || "Hello\n"))
         .route("/login", get(async || StatusCode::UNAUTHORIZED))
