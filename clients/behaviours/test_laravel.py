@@ -191,6 +191,24 @@ class Laravel(Framework, unittest.TestCase):
             for user in ("ann", "bob"):
                 self.assertEqual(statuses(app, "/team", 3, user, SIGNED_IN), [200, 200, 429])
 
+    def test_a_limit_by_user_finds_the_user_however_the_route_is_written(self):
+        app = self.single
+        for path in ("/controller", "/session", "/per-user"):
+            with self.subTest(path), daemon(app.daemon_ports, "api=2/h", TOKEN):
+                self.assertEqual(from_addresses(app, path, "192.0.2.{}", 3, "ann", SIGNED_IN), [200, 200, 429])
+
+    def test_a_later_listener_can_add_a_middleware(self):
+        app = self.single
+        for path in ("/late/plain", "/late/limited"):
+            with self.subTest(path), daemon(app.daemon_ports, "api=9/h", TOKEN):
+                self.assertEqual(statuses(app, path, 2, "ann", SIGNED_IN), [200, 429])
+
+    def test_the_switch_for_tests_has_no_effect_in_production(self):
+        for value in ("laravel", ""):
+            app = self.start("token", environment={"SPILLGATE_THROTTLE": value, "CACHE_DRIVER": "array"})
+            with self.subTest(value), daemon(app.daemon_ports, token=TOKEN):
+                self.assertEqual(statuses(app, "/numbers", 3), [200, 200, 429])
+
     def test_a_subclass_writes_the_response_to_a_denial(self):
         with daemon(self.single.daemon_ports, "api=1/h", TOKEN):
             allowed, denied = (get(self.single, "/own-denial") for _ in range(2))
@@ -203,7 +221,8 @@ class Laravel(Framework, unittest.TestCase):
 class TestsOfAnApplication(unittest.TestCase):
     def phpunit(self, line, *arguments):
         """Runs laravel-tests.php with this line in phpunit.xml. Returns the output."""
-        settings = f'<phpunit><php><env name="CACHE_DRIVER" value="array"/>{line}</php></phpunit>'
+        usual = '<env name="APP_ENV" value="testing"/><env name="CACHE_DRIVER" value="array"/>'
+        settings = f"<phpunit><php>{usual}{line}</php></phpunit>"
         files = {"phpunit.xml": settings, "ApplicationTest.php": in_php.source("laravel-tests.php")}
         app = Application(replace(in_php.STORE, files=in_php.STORE.files | files), self.enterContext(ExitStack()))
 

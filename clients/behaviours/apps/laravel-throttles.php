@@ -1,9 +1,13 @@
 <?php // The routes of laravel.php for test_laravel.py.
 
+use Illuminate\Auth\GenericUser;
 use Illuminate\Cache\RateLimiting\Limit;
+use Illuminate\Contracts\Http\Kernel;
 use Illuminate\Http\Request;
 use Illuminate\Queue\Middleware\ThrottlesExceptions;
+use Illuminate\Routing\Controller;
 use Illuminate\Routing\Middleware\{SubstituteBindings, ThrottleRequests, ThrottleRequestsWithRedis};
+use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Support\Facades\{RateLimiter, Route};
 use Spillgate\Decision;
 use Spillgate\Laravel\RateLimit;
@@ -88,6 +92,41 @@ class ByTeam extends RateLimit
     }
 }
 
+class PerUser extends RateLimit
+{
+    public function handle(Request $request, Closure $next, string $limit = 'api', string $by = 'user'): Response
+    {
+        return parent::handle($request, $next, $limit, $by);
+    }
+}
+
+class Account extends Controller
+{
+    public function __construct()
+    {
+        $this->middleware('auth:api');
+    }
+
+    public function __invoke(): string
+    {
+        return 'Hello';
+    }
+}
+
+// As with Laravel's sessions, the user is known only after this middleware.
+class SessionOfKey extends StartSession
+{
+    public function __construct()
+    {
+    }
+
+    public function handle($request, Closure $next)
+    {
+        auth()->setUser(new GenericUser(['id' => $request->key]));
+        return $next($request);
+    }
+}
+
 // Laravel moves `auth` before SubstituteBindings, which its groups `api` and `web` have.
 Route::middlewareGroup('plain', []);
 Route::middlewareGroup('bindings', [SubstituteBindings::class]);
@@ -98,6 +137,15 @@ foreach (['plain', 'bindings'] as $group) {
 }
 Route::get('after-auth', $hello)->middleware(['auth:api', RateLimit::class]);
 Route::get('team', $hello)->middleware(['bindings', ByTeam::class, 'auth:api']);
+Route::get('per-user', $hello)->middleware(['bindings', PerUser::class, 'auth:api']);
+Route::get('controller', Account::class)->middleware('limit:api,user');
+Route::get('session', $hello)->middleware(['limit:api,user', SessionOfKey::class]);
+
+// This listener is registered after the application has booted.
+Route::get('late/plain', $hello);
+Route::get('late/limited', $hello)->middleware(['limit:api,user', 'auth:api']);
+$addThrottle = fn ($event) => $event->request->is('late/*') ? $event->route->middleware('throttle:1,60,late') : null;
+app()->resolving(Kernel::class, fn () => Route::matched($addThrottle));
 
 // Debian's Laravel has no Limit::after(). This is the limit that Laravel 12 makes of it, with unhashed keys.
 Route::get('failures', function (Request $request) {

@@ -5,14 +5,15 @@ use Illuminate\Contracts\Http\Kernel as HttpKernel;
 use Illuminate\Foundation\{Application, Bootstrap, Exceptions\Handler, Http\Kernel};
 use Illuminate\Http\Request;
 use Illuminate\Routing\Middleware\ThrottleRequests;
+use Spillgate\Laravel\RateLimit;
 
 require_once 'Illuminate/autoload.php';
 require __DIR__ . '/vendor/autoload.php';
 
 $app = new Application(__DIR__);
-$app->instance('env', 'production');
 $app->singleton(Illuminate\Contracts\Debug\ExceptionHandler::class, Handler::class);
 $app->bootstrapWith([Bootstrap\LoadEnvironmentVariables::class]);
+$app->instance('env', env('APP_ENV', 'production'));
 
 $settings = $app->configurationIsCached() ? require $app->getCachedConfigPath() : [
     'app' => ['providers' => [
@@ -57,7 +58,7 @@ $app->bootstrapWith([
 ]);
 
 $app->singleton(HttpKernel::class, fn () => new class ($app, $app['router']) extends Kernel {
-    protected $routeMiddleware = ['auth' => Authenticate::class, 'throttle' => ThrottleRequests::class];
+    protected $routeMiddleware = ['auth' => Authenticate::class, 'limit' => RateLimit::class, 'throttle' => ThrottleRequests::class];
 });
 
 if (class_exists(PHPUnit\Framework\TestCase::class, autoload: false)) {

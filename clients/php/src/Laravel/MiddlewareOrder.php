@@ -6,13 +6,15 @@ namespace Spillgate\Laravel;
 
 use Illuminate\Contracts\Auth\Middleware\AuthenticatesRequests;
 use Illuminate\Routing\Events\RouteMatched;
+use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Support\Str;
 
 /**
  * Puts each RateLimit of a route on the right side of `auth`.
  *
- * A limit by user must run after it. A limit by address that is written before it must stay there, although Laravel
- * moves `auth` forward. Laravel's list of priorities can't say that, because it ignores a middleware's parameters.
+ * A limit by user must run after it, and after the session has started. A limit by address that is written before it
+ * must stay there, although Laravel moves `auth` forward. Laravel's list of priorities can't say that, because it
+ * ignores a middleware's parameters.
  *
  * @internal
  */
@@ -22,10 +24,13 @@ final class MiddlewareOrder
     {
         $sorted = app('router')->gatherRouteMiddleware($event->route);
         $limits = self::ofClass(RateLimit::class, $sorted);
-        $logins = $limits ? self::ofClass(AuthenticatesRequests::class, $sorted) : [];
-        if (!$logins) {
+        if (!$limits) {
             return;
         }
+
+        $logins = self::ofClass(AuthenticatesRequests::class, $sorted);
+        $sessions = self::ofClass(StartSession::class, $sorted);
+        $userIsKnownAt = max([-1, ...array_keys($logins + $sessions)]) + 0.5;
 
         $router = clone app('router');
         $router->middlewarePriority = [];
@@ -36,8 +41,8 @@ final class MiddlewareOrder
             $laterLogins = array_filter($logins, fn (string $login) => $written[$login] > $written[$limit]);
 
             if (str_ends_with($limit, ',user')) {
-                $places[$place] = max($place, array_key_last($logins) + 0.5);
-            } elseif ($laterLogins && !self::hasOwnKey($limit)) {
+                $places[$place] = max($place, $userIsKnownAt);
+            } elseif ($laterLogins && !self::mayNeedUser($limit)) {
                 $places[$place] = min($place, array_key_first($laterLogins) - 0.5);
             }
         }
@@ -52,9 +57,11 @@ final class MiddlewareOrder
         return array_filter($middlewares, fn ($one) => is_string($one) && is_a(Str::before($one, ':'), $class, true));
     }
 
-    /** Such a key may need the user. */
-    private static function hasOwnKey(string $limit): bool
+    /** A subclass can choose its key in either of these methods. */
+    private static function mayNeedUser(string $limit): bool
     {
-        return (new \ReflectionMethod(Str::before($limit, ':'), 'key'))->class !== RateLimit::class;
+        $class = new \ReflectionClass(Str::before($limit, ':'));
+        $isOwn = fn (string $method) => $class->getMethod($method)->class !== RateLimit::class;
+        return $isOwn('key') || $isOwn('handle');
     }
 }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Spillgate\Laravel;
 
 use Illuminate\Cache\RateLimiter;
+use Illuminate\Routing\Events\RouteMatched;
 use Illuminate\Routing\Middleware\{ThrottleRequests, ThrottleRequestsWithRedis};
 use Illuminate\Support\Facades\Facade;
 use Illuminate\Support\ServiceProvider;
@@ -20,8 +21,9 @@ final class SpillgateServiceProvider extends ServiceProvider
         }
         $this->app->singleton(Client::class, fn () => self::client(config('services.spillgate') ?? []));
 
-        // late, because other listeners may add middleware
-        $this->app->booted(fn () => $this->app['router']->matched(MiddlewareOrder::arrange(...)));
+        // Laravel ignores middleware that is added after this listener. The wildcard lets it run after the others.
+        $arrange = fn (string $name, array $payload) => MiddlewareOrder::arrange(...$payload);
+        $this->app['events']->listen(RouteMatched::class . '*', $arrange);
 
         if (Throttle::isEnabled()) {
             $this->replaceThrottle();

@@ -21,11 +21,21 @@ class Throttle extends ThrottleRequests
     private string $keyPrefix = '';
     private ?int $retryAfter = null;
 
-    /** @internal An application's tests can keep Laravel's own limiter. */
+    /**
+     * An application's tests can keep Laravel's own limiter. Production can't: a copied file .env would weaken or end
+     * its limits in silence.
+     *
+     * @internal
+     */
     public static function isEnabled(): bool
     {
-        return match (env('SPILLGATE_THROTTLE')) {
-            null, 'spillgate' => true,
+        $value = env('SPILLGATE_THROTTLE');
+        if ($value === null || app()->isProduction()) {
+            return true;
+        }
+
+        return match ($value) {
+            'spillgate' => true,
             'laravel' => false,
             default => throw new \InvalidArgumentException('SPILLGATE_THROTTLE must be "spillgate" or "laravel"'),
         };
