@@ -10,19 +10,8 @@ composer() {
         unpacked_php composer "$clients/../target/composer/usr/bin/composer" --quiet --no-interaction "$@"
 }
 
-# for the tests of a Laravel application
-unpack_mockery() (
-    cd "$(mktemp -d -p "$installed")"
-    apt-get -qq download php-mockery php-hamcrest
-    for package in *.deb; do
-        dpkg-deb --extract "$package" mockery
-    done
-    mv mockery "$clients/../target"
-)
-
 install_php() {
     bash ../tests/setup/packages
-    [ -d ../target/mockery ] || unpack_mockery
     mkdir -p "$APPLICATIONS/php/packages" "$APPLICATIONS/php/bootstrap/cache"
     composer archive --working-dir php --format zip --dir "$APPLICATIONS/php/packages" --file "spillgate-php-$version"
 
