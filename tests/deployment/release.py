@@ -197,6 +197,8 @@ def versions() -> None:
         "clients/java": first_match("clients/java/pom.xml", "<version>(.*?)<"),
         "docs/integrations/java.md": first_match("docs/integrations/java.md", "<version>(.*?)<"),
         "clients/ruby": first_match("clients/ruby/lib/spillgate/version.rb", 'VERSION = "(.*?)"'),
+        "clients/ruby/README.md": first_match("clients/ruby/README.md", 'tag: "v(.*?)"'),
+        "docs/integrations/ruby.md": first_match("docs/integrations/ruby.md", 'tag: "v(.*?)"'),
         "clients/php": json.loads((ROOT / "clients/php/composer.json").read_text())["version"],
         "config/deploy/helm": read_yaml((DEPLOY / "helm/Chart.yaml").read_text())["appVersion"],
     }
