@@ -26,6 +26,7 @@ import network
 import nodes
 import page
 import peers
+import php
 import replay
 import scripts
 import settings
@@ -40,6 +41,7 @@ MODULES = (
     peers,
     checks,
     clients,
+    php,
     core,
     gateways,
     gossip,
@@ -67,6 +69,7 @@ NEED_ONLY_THE_DAEMON = {
     "network",
     "nodes",
     "peers",
+    "php",
     "replay",
     "settings",
     "usage",
