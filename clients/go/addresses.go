@@ -23,7 +23,7 @@ var (
 )
 
 // newNodes returns the nodes in order of preference.
-func newNodes(options Options, log *outageLog, life *lifetime) ([]*node, error) {
+func newNodes(life context.Context, options Options, log *outageLog) ([]*node, error) {
 	several := split(os.Getenv("SPILLGATE_URLS"))
 	single := split(os.Getenv("SPILLGATE_URL"))
 

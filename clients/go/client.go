@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 )
 
 // Client asks the nodes of spillgate. It is safe for concurrent use. Share one, so that it can reuse its connections.
@@ -19,7 +20,12 @@ type Client struct {
 	prefix      string
 	unavailable Policy
 	log         *outageLog
-	life        *lifetime
+
+	// life ends with Close, and so do the probes.
+	life context.Context
+	end  context.CancelFunc
+	// Each call holds a read lock, so that Close can wait for them.
+	calls *sync.RWMutex
 }
 
 // New checks the options and returns a client. It does not connect yet.
@@ -30,20 +36,22 @@ func New(options Options) (*Client, error) {
 	}
 
 	log := &outageLog{logger: options.Logger, policy: options.Unavailable, interval: logInterval}
-	life := newLifetime()
-	nodes, err := newNodes(options, log, life)
+	client := &Client{prefix: validPrefix(options.Prefix), unavailable: options.Unavailable, log: log, calls: &sync.RWMutex{}}
+	client.life, client.end = context.WithCancel(context.Background())
+	client.nodes, err = newNodes(client.life, options, log)
 	if err != nil {
 		return nil, err
 	}
-
-	prefix := validPrefix(options.Prefix)
-	return &Client{nodes: nodes, prefix: prefix, unavailable: options.Unavailable, log: log, life: life}, nil
+	return client, nil
 }
 
 // Close waits for the calls under way, closes the connections, and logs the undecided checks that are not logged yet.
 // Later calls fail with ErrClosed. The result is always nil.
 func (c *Client) Close() error {
-	c.life.end()
+	c.end()
+	c.calls.Lock()
+	defer c.calls.Unlock()
+
 	for _, one := range c.nodes {
 		one.transport.CloseIdleConnections()
 	}
@@ -145,10 +153,11 @@ func (c *Client) policyDecides(err error) bool {
 
 // call sends a request to a node, and reads the response into result.
 func (c *Client) call(ctx context.Context, path string, request, result any) (http.Header, error) {
-	if !c.life.enter() {
+	c.calls.RLock()
+	defer c.calls.RUnlock()
+	if c.life.Err() != nil {
 		return nil, ErrClosed
 	}
-	defer c.life.exit()
 
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -157,7 +166,7 @@ func (c *Client) call(ctx context.Context, path string, request, result any) (ht
 
 	response, err := firstResponse(ctx, c.nodes, path, body)
 	if errors.Is(err, ErrUnavailable) && strings.HasPrefix(path, "/v1/check") {
-		c.log.undecided(err)
+		c.log.undecided(strings.TrimPrefix(err.Error(), ErrUnavailable.Error()+": "))
 	}
 	if err != nil {
 		return nil, err

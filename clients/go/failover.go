@@ -14,11 +14,8 @@ func firstResponse(ctx context.Context, nodes []*node, path string, body []byte)
 	var causes []string
 
 	unasked := append([]*node(nil), nodes...)
-	for {
+	for len(unasked) > 0 && ctx.Err() == nil {
 		index := preferred(ctx, unasked)
-		if index < 0 || ctx.Err() != nil {
-			break
-		}
 		next := unasked[index]
 		unasked = append(unasked[:index], unasked[index+1:]...)
 
@@ -49,20 +46,14 @@ func firstResponse(ctx context.Context, nodes []*node, path string, body []byte)
 	if ctx.Err() != nil {
 		return response{}, ctx.Err()
 	}
-
-	for _, skipped := range unasked {
-		if cause := skipped.whyLeft(); cause != nil {
-			causes = append(causes, fmt.Sprintf("%s: %v", skipped.name, cause))
-		}
-	}
 	return response{}, fmt.Errorf("%w: %s", ErrUnavailable, strings.Join(causes, "; "))
 }
 
-// preferred returns the index of the first node in the best state, or -1 if all are silent.
+// preferred returns the index of the first node in the best state.
 //
 // Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
 func preferred(ctx context.Context, nodes []*node) int {
-	bestIndex, best := -1, silent
+	bestIndex, best := 0, silent
 	for index := 0; index < len(nodes) && best != up; index++ {
 		if best == suspected {
 			// The suspicion may be false. So calls only move to a node that is known to respond.

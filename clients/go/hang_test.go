@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"runtime"
@@ -76,8 +78,10 @@ func TestCallersWithShortDeadlinesLeaveAHangingNodeToo(t *testing.T) {
 func TestASuspectedNodeIsAskedIfNoOtherResponds(t *testing.T) {
 	hanging := unstarted(t).start("")
 	hanging.hang()
+	proxy := &daemon{url: serveRaw(t, "HTTP/1.1 502 Bad Gateway\r\n\r\n")}
+	cases := map[string][]*daemon{"alone": nil, "dead": {unstarted(t)}, "hanging": {hanging}, "dead behind a proxy": {proxy}}
 
-	for name, others := range map[string][]*daemon{"alone": nil, "dead": {unstarted(t)}, "hanging": {hanging}} {
+	for name, others := range cases {
 		t.Run(name, func(t *testing.T) {
 			slow := unstarted(t).start("").holding("/v1/checks", "/readyz")
 			client, _ := newClient(t, spillgate.Options{URLs: []string{slow}}, others...)
@@ -109,6 +113,29 @@ func TestASlowNodeThatIsNotReadyIsNotLeft(t *testing.T) {
 	equal(t, must(client.Check(api("slow"))).Reason, "unavailable")
 
 	equal(t, lines.count("is unavailable at"), 0)
+}
+
+// During a pause between probes, requests would pass uncounted although the only node is back.
+func TestAProbeThatTimesOutIsFollowedByTheNextAtOnce(t *testing.T) {
+	probes := make(chan time.Time, 100)
+	hanging := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		probes <- time.Now()
+		_, _ = io.Copy(io.Discard, r.Body)
+		<-r.Context().Done()
+	}))
+	t.Cleanup(hanging.Close)
+	client, _ := newClient(t, spillgate.Options{URLs: []string{hanging.URL}, Timeout: time.Second})
+
+	// The first requests are the check and its own probes.
+	var times []time.Time
+	until(t, "two probes are about a timeout apart", func() bool {
+		allowed(client, "ann", 1)
+		for len(probes) > 0 {
+			times = append(times, <-probes)
+		}
+		last := len(times) - 1
+		return last >= 3 && times[last].Sub(times[last-1]) < 1800*time.Millisecond
+	})
 }
 
 func TestABusyApplicationKeepsItsLimits(t *testing.T) {

@@ -16,7 +16,7 @@ type outageLog struct {
 
 	mutex      sync.Mutex
 	unreported int
-	cause      error
+	cause      string
 	// pause runs from a report to the next one, so that the count comes out without a further request.
 	pause *time.Timer
 }
@@ -33,25 +33,26 @@ func (l *outageLog) back(address string) {
 }
 
 // undecided counts a check that no node has decided.
-func (l *outageLog) undecided(cause error) {
+func (l *outageLog) undecided(cause string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	l.unreported++
 	l.cause = cause
 	if l.pause == nil {
-		l.report()
-		l.pause = time.AfterFunc(l.interval, l.endPause)
+		l.reportAndPause()
 	}
 }
 
-func (l *outageLog) endPause() {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	l.pause = nil
-	if l.unreported > 0 {
-		l.report()
-		l.pause = time.AfterFunc(l.interval, l.endPause)
-	}
+func (l *outageLog) reportAndPause() {
+	l.report()
+	l.pause = time.AfterFunc(l.interval, func() {
+		l.mutex.Lock()
+		defer l.mutex.Unlock()
+		l.pause = nil
+		if l.unreported > 0 {
+			l.reportAndPause()
+		}
+	})
 }
 
 func (l *outageLog) close() {

@@ -23,7 +23,7 @@ func TestTheLogCountsTheRequestsThatPassUncounted(t *testing.T) {
 	equal(t, lines.count("\n"), 2)
 	awaitReturn(t, client, lines, node.start(""))
 
-	equal(t, []int{lines.count(summary + "1 ("), lines.count(summary + "49 (")}, []int{1, 1})
+	equal(t, []int{lines.count(summary + "1 (" + node.url), lines.count(summary + "49 (" + node.url)}, []int{1, 1})
 }
 
 func TestTheCountComesOutWithoutAFurtherRequest(t *testing.T) {

@@ -34,7 +34,7 @@ type node struct {
 	endpoint
 	timeout time.Duration
 	log     *outageLog
-	life    *lifetime
+	life    context.Context
 
 	mutex sync.Mutex
 	state state
@@ -49,8 +49,15 @@ type node struct {
 
 // ask sends a call, and learns the node's state from it.
 func (n *node) ask(ctx context.Context, path string, body []byte) (response, *failure) {
+	n.mutex.Lock()
+	state, cause := n.state, n.cause
+	n.mutex.Unlock()
+	if state == silent {
+		return response{}, &failure{cause: cause}
+	}
+
 	begun := time.Now()
-	watch := time.AfterFunc(quietTime, func() { n.suspect(n.life.ctx, begun) })
+	watch := time.AfterFunc(quietTime, func() { n.suspect(n.life, begun) })
 
 	got, failed := n.send(ctx, http.MethodPost, path, body, n.timeout)
 	if failed != nil && failed.timedOut {
@@ -96,7 +103,8 @@ func (n *node) probedState(ctx context.Context) state {
 func (n *node) awaitProbe(ctx context.Context, since time.Time, wait time.Duration) {
 	n.mutex.Lock()
 	isQuiet := n.heardAt.Before(since)
-	if isQuiet && n.probed == nil && n.life.enter() {
+	if isQuiet && n.probed == nil {
+		n.probeAt = time.Now().Add(probeInterval)
 		n.probed = make(chan struct{})
 		go n.probe()
 	}
@@ -116,30 +124,27 @@ func (n *node) awaitProbe(ctx context.Context, since time.Time, wait time.Durati
 
 // probe may take the whole timeout, so that a distant node can come back too.
 func (n *node) probe() {
-	defer n.life.exit()
 	timeout := n.timeout
 	if timeout < probeWait {
 		timeout = probeWait
 	}
 	begun := time.Now()
-	_, failed := n.send(n.life.ctx, http.MethodGet, "/readyz", nil, timeout)
+	got, failed := n.send(n.life, http.MethodGet, "/readyz", nil, timeout)
 
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	close(n.probed)
 	n.probed = nil
-	n.probeAt = time.Now().Add(probeInterval)
-	if n.life.ctx.Err() != nil {
+	if n.life.Err() != nil {
 		return
 	}
 
-	if n.state < down && failed != nil && !failed.timedOut {
-		// That shows no hang. A node that is cut off from some peers is not ready, but still decides checks.
+	if n.state < down && got.header.Get("Content-Type") == "application/problem+json" {
+		// The node itself has responded, not a proxy. One that is cut off from some peers is not ready, but decides checks.
 		failed = nil
 	}
 	if n.state >= down && failed == nil {
 		n.state = up
-		n.cause = nil
 		n.log.back(n.name)
 	}
 	n.note(failed, begun)
@@ -174,13 +179,6 @@ func (n *node) leave(next state, cause error) {
 	}
 	n.state = next
 	n.cause = cause
-}
-
-// whyLeft returns the node's last failure, or nil if the node is in use.
-func (n *node) whyLeft() error {
-	n.mutex.Lock()
-	defer n.mutex.Unlock()
-	return n.cause
 }
 
 // reportRejection logs that the node rejects the access token, at most once a minute.
