@@ -4,6 +4,8 @@ import json
 import os
 import re
 import signal
+import subprocess
+import tempfile
 import time
 import unittest
 from collections import Counter
@@ -146,6 +148,16 @@ class Tls(Case):
                 process.send_signal(signal.SIGCONT)
             self.assertRegex(response.result().headers["ratelimit"], f";r={left};")
             until("the probe has ended", lambda: connections(app) == 1)
+
+    def test_a_key_store_that_cannot_be_read_fails_the_build(self):
+        source = Path(self.enterContext(tempfile.TemporaryDirectory())) / "Build.java"
+        build = 'io.github.spillgate.Spillgate.builder().urls("https://127.0.0.1:0").build();'
+        source.write_text(f"class Build {{ public static void main(String[] words) {{ {build} }} }}")
+        command = ["java", in_java.QUICK, f"-Djavax.net.ssl.keyStore={source}", "-cp", in_java.CLASS_PATH, source]
+
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+
+        self.assertIn("IllegalArgumentException: spillgate: Java's default settings for TLS are wrong", result.stderr)
 
     def test_a_certificate_for_another_host_is_an_outage_and_the_log_says_so(self):
         other_name = {"SPILLGATE_URLS": "https://localhost:8470"}

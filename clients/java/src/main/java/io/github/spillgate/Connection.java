@@ -10,6 +10,8 @@ import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.Selector;
 import java.nio.channels.SocketChannel;
+import java.util.List;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLSocket;
 import javax.net.ssl.SSLSocketFactory;
 
@@ -37,6 +39,10 @@ final class Connection {
         var secure = (SSLSocket) tls.createSocket(socket, address.getHost(), port, true);
         var parameters = secure.getSSLParameters();
         parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        if (address.getHost().matches("[^.:]+")) {
+            // By itself, a socket tells a proxy only names with a dot.
+            parameters.setServerNames(List.of(new SNIHostName(address.getHost())));
+        }
         secure.setSSLParameters(parameters);
         socket = secure;
 

@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.nio.ByteBuffer;
+import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLContext;
@@ -13,6 +14,10 @@ import javax.net.ssl.SSLSocketFactory;
 
 /** Sends requests to one address. */
 final class Endpoint {
+    /** A firewall may forget an idle connection, and a client may never be closed. */
+    private static final Duration LONGEST_IDLE = Duration.ofSeconds(30);
+    private static final String FIXED_HEADERS = "User-Agent: spillgate-java\r\nContent-Type: application/json\r\n";
+
     /** The address without its access token. */
     final String name;
     final IdleConnections idle;
@@ -23,17 +28,20 @@ final class Endpoint {
 
     Endpoint(Addresses.Address given, SSLContext context, Background background) {
         this.background = background;
-        idle = new IdleConnections(background);
+        idle = new IdleConnections(LONGEST_IDLE, background);
         name = given.name();
         address = URI.create(URI.create(name).toASCIIString());
 
         String authorization = given.token().isEmpty() ? "" : "Authorization: Bearer " + given.token() + "\r\n";
-        headers = "Host: " + address.getRawAuthority() + "\r\n" + authorization + "Content-Type: application/json\r\n";
+        headers = "Host: " + address.getRawAuthority() + "\r\n" + authorization + FIXED_HEADERS;
+        tls = name.startsWith("https:") ? socketFactory(context) : null;
+    }
 
-        if (context != null) {
-            tls = context.getSocketFactory();
-        } else {
-            tls = name.startsWith("https:") ? (SSLSocketFactory) SSLSocketFactory.getDefault() : null;
+    private static SSLSocketFactory socketFactory(SSLContext given) {
+        try {
+            return (given == null ? SSLContext.getDefault() : given).getSocketFactory();
+        } catch (NoSuchAlgorithmException error) {
+            throw new IllegalArgumentException("spillgate: Java's default settings for TLS are wrong", error);
         }
     }
 
@@ -41,6 +49,10 @@ final class Endpoint {
             throws Failure, InterruptedException {
         Connection connection = idle.takeOrCreate();
         Response response = send(connection, request("POST", path, body), timeout, onConnected, onSlow);
+        if (response.status() >= 500) {
+            connection.close();
+            throw new Failure(response.problem(), null, response.mayHaveCounted());
+        }
 
         if ("close".equalsIgnoreCase(response.headers().get("Connection"))) {
             connection.close();
@@ -51,10 +63,16 @@ final class Endpoint {
     }
 
     /** Its connection is not kept, because a node serves checks more slowly on one that has asked for /readyz. */
-    void requireReady(Duration timeout, Runnable onSlow) throws Failure, InterruptedException {
+    boolean isReady(Duration timeout, Runnable onSlow) throws Failure, InterruptedException {
         var connection = new Connection();
-        send(connection, request("GET", "/readyz", new byte[0]), timeout, () -> {}, onSlow);
+        Response response = send(connection, request("GET", "/readyz", new byte[0]), timeout, () -> {}, onSlow);
         connection.close();
+
+        // A proxy's error is no response of the node.
+        if (response.status() >= 500 && !"application/problem+json".equals(response.headers().get("Content-Type"))) {
+            throw new Failure(response.problem(), null, false);
+        }
+        return response.status() < 500;
     }
 
     private byte[] request(String method, String path, byte[] body) {
@@ -72,13 +90,7 @@ final class Endpoint {
             onConnected.run();
             mayBeWritten = true;
             write(connection, request, timeout);
-
-            Response response = new ResponseReader(connection, new Patience(timeout, onSlow)).response(name);
-            if (response.status() >= 500) {
-                connection.close();
-                throw new Failure(response.problem(), null, response.mayHaveCounted());
-            }
-            return response;
+            return new ResponseReader(connection, new Patience(timeout, onSlow)).response(name);
         } catch (IOException | IllegalArgumentException error) {
             connection.close();
             if (Thread.interrupted()) {

@@ -68,7 +68,8 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
      */
     private Response firstResponse(String path, byte[] body) throws InterruptedException {
         String rejection = null;
-        var failures = new ArrayList<Failure>();
+        Throwable firstCause = null;
+        var problems = new ArrayList<String>();
         int suspects = 0;
 
         var queue = new ArrayList<>(nodes);
@@ -97,7 +98,8 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
                 }
                 log.skipped(response.from(), rejection);
             } catch (Failure failure) {
-                failures.add(failure);
+                firstCause = problems.isEmpty() ? failure.getCause() : firstCause;
+                problems.add(node.endpoint.name + ": " + failure.getMessage());
                 if (failure.mayHaveCounted) {
                     break;
                 }
@@ -108,7 +110,6 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
         if (rejection != null) {
             throw new SpillgateException(rejection, null);
         }
-        List<String> problems = failures.stream().map(Failure::getMessage).distinct().toList();
-        throw new UnavailableException(String.join("; ", problems), failures.get(0).getCause());
+        throw new UnavailableException(String.join("; ", problems), firstCause);
     }
 }

@@ -7,15 +7,14 @@ import java.util.concurrent.Future;
 
 /** The connections to one address that wait for the next call. */
 final class IdleConnections {
-    /** A firewall may forget an idle connection, and a client may never be closed. */
-    private static final Duration LONGEST_WAIT = Duration.ofSeconds(30);
-
     private record Idle(Connection connection, Future<?> expiry) {}
 
     private final Deque<Idle> newestFirst = new ArrayDeque<>();
+    private final Duration longestWait;
     private final Background background;
 
-    IdleConnections(Background background) {
+    IdleConnections(Duration longestWait, Background background) {
+        this.longestWait = longestWait;
         this.background = background;
     }
 
@@ -31,7 +30,7 @@ final class IdleConnections {
     }
 
     synchronized void keep(Connection connection) {
-        newestFirst.push(new Idle(connection, background.after(LONGEST_WAIT, () -> expire(connection))));
+        newestFirst.push(new Idle(connection, background.after(longestWait, () -> expire(connection))));
         if (background.isClosed()) {
             close();
         }

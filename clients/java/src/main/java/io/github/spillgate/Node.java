@@ -10,7 +10,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 final class Node {
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
     private static final Duration LONGEST_PROBE_WAIT = Duration.ofSeconds(2);
-    /** With many handshakes at once, none would end within the timeout. */
+    /** A cold JVM takes long for many handshakes at once. Calls that wait find the first connections idle. */
     private static final int MOST_HANDSHAKES = 4;
 
     /**
@@ -71,6 +71,9 @@ final class Node {
             heard();
             return response;
         } catch (Failure failure) {
+            // If a firewall has forgotten these, or the node's machine is gone, each would cost a request.
+            endpoint.idle.close();
+
             // If the node were left after one key has waited for far peers, all other keys would pass uncounted.
             boolean wasOnlySlow = failure.timedOut && responds(Patience.SLICE);
             if (!wasOnlySlow) {
@@ -111,8 +114,7 @@ final class Node {
     /** Returns whether the node is ready, without changing its state. */
     boolean warmUp() throws InterruptedException {
         try {
-            endpoint.requireReady(LONGEST_PROBE_WAIT, () -> {});
-            return true;
+            return endpoint.isReady(LONGEST_PROBE_WAIT, () -> {});
         } catch (Failure notReady) {
             return false;
         }
@@ -125,6 +127,7 @@ final class Node {
     private synchronized CountDownLatch startProbe() {
         if (verdict == null) {
             long begun = System.nanoTime();
+            probeAt = begun + PROBE_INTERVAL.toNanos();
             background.after(Duration.ZERO, () -> probe(begun));
             verdict = new CountDownLatch(1);
         }
@@ -135,10 +138,16 @@ final class Node {
     private void probe(long begun) {
         try {
             Duration wait = timeout.compareTo(Patience.SLICE) > 0 ? timeout : Patience.SLICE;
-            endpoint.requireReady(wait, () -> suspect(begun));
-            ready();
+            if (endpoint.isReady(wait, () -> suspect(begun))) {
+                ready();
+            } else {
+                // A node that is cut off from some peers is not ready, but still decides checks.
+                heard();
+            }
         } catch (Failure failure) {
-            notReady(failure, begun);
+            if (!wasHeardSince(begun)) {
+                leave(failure);
+            }
         } catch (InterruptedException closing) {
             Thread.currentThread().interrupt();
         } finally {
@@ -162,15 +171,7 @@ final class Node {
         }
     }
 
-    private synchronized void notReady(Failure failure, long probedAt) {
-        if (isLeft() && !wasHeardSince(probedAt)) {
-            leave(failure);
-        }
-        suspect(probedAt);
-    }
-
     private synchronized void endProbe() {
-        probeAt = System.nanoTime() + PROBE_INTERVAL.toNanos();
         verdict.countDown();
         verdict = null;
     }
@@ -184,10 +185,6 @@ final class Node {
         if (!isLeft()) {
             log.left(endpoint.name, failure.getMessage());
             probeAt = System.nanoTime() + PROBE_INTERVAL.toNanos();
-        }
-        if (!isLeft() || failure.timedOut) {
-            // If the node's machine is gone, each of these would cost a request after its return.
-            endpoint.idle.close();
         }
 
         lastFailure = failure;

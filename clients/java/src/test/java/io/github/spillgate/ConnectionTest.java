@@ -1,5 +1,6 @@
 package io.github.spillgate;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -7,7 +8,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.ConnectException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.SocketTimeoutException;
+import java.net.URI;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -60,6 +65,30 @@ class ConnectionTest extends Fixture {
     }
 
     @Test
+    void aProxyLearnsAHostsNameThatHasNoDot() throws Exception {
+        assertTrue(firstBytesTo("https://localhost").contains("localhost"));
+    }
+
+    @Test
+    void aRequestHasAUserAgent() throws Exception {
+        assertTrue(firstBytesTo("http://127.0.0.1").contains("\r\nUser-Agent: spillgate-java\r\n"));
+    }
+
+    @Test
+    void anIdleConnectionExpires() throws Exception {
+        var background = new Background(1);
+        var idle = new IdleConnections(Duration.ofMillis(50), background);
+        Connection connection = idle.takeOrCreate();
+        connection.openIfNew(URI.create(started().url), null, new Patience(PATIENT, () -> {}));
+        assertTrue(connection.isUsable());
+
+        idle.keep(connection);
+
+        until(() -> !connection.isUsable());
+        background.close();
+    }
+
+    @Test
     void aBatchThatIsTooLargeIsNoOutage() throws Exception {
         Spillgate client = options(started().url).build();
 
@@ -100,7 +129,7 @@ class ConnectionTest extends Fixture {
         for (Thread thread : Thread.getAllStackTraces().keySet()) {
             assertFalse(thread.getName().equals("spillgate") && !before.contains(thread));
         }
-        assertEquals(1, logged("did not decide them: 45 (no response within 250 ms)"));
+        assertEquals(1, logged("did not decide them: 45 (" + node.url + ": no response within 250 ms)"));
         assertRejected("is closed", () -> client.check(api("ann")));
     }
 
@@ -111,5 +140,16 @@ class ConnectionTest extends Fixture {
 
         assertEquals(5, allowed(options.build(), "ann", 5));
         assertEquals(0, allowed(options.unavailable(Unavailable.DENY).build(), "ann", 5));
+    }
+
+    /** Returns what a new client sends to a server that does not respond. */
+    private static String firstBytesTo(String origin) throws Exception {
+        try (var server = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            options(origin + ":" + server.getLocalPort()).build().close();
+
+            try (Socket connection = server.accept()) {
+                return new String(connection.getInputStream().readAllBytes(), ISO_8859_1);
+            }
+        }
     }
 }

@@ -3,10 +3,8 @@ package io.github.spillgate;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
-import java.net.BindException;
 import java.net.ConnectException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
+import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -14,8 +12,6 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.Random;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /** The program in the environment variable SPILLGATE, as a single node on a free port. */
 final class Daemon {
@@ -32,15 +28,18 @@ final class Daemon {
             algorithm = "leaky-bucket"
             """;
 
-    private static final AtomicInteger NEXT_PORT = new AtomicInteger(new Random().nextInt(31_000, 32_000));
-
     final String url;
+    /** Keeps the port from other programs while the daemon does not run. It refuses connections. */
+    private final Socket reservation = new Socket();
     private final int port;
     private final Path folder;
     private Process process;
 
     Daemon(Path folder) throws IOException {
-        this.port = freePort();
+        reservation.setReuseAddress(true);
+        reservation.bind(new InetSocketAddress("127.0.0.1", 0));
+
+        this.port = reservation.getLocalPort();
         this.url = "http://127.0.0.1:" + port;
         this.folder = folder;
     }
@@ -67,6 +66,11 @@ final class Daemon {
         }
     }
 
+    void close() throws Exception {
+        kill();
+        reservation.close();
+    }
+
     void hang() throws Exception {
         shell("kill -STOP $0; while grep -h ^State /proc/$0/task/*/status | grep -qv stopped; do :; done");
     }
@@ -89,17 +93,6 @@ final class Daemon {
             Decision decision = client.check(Fixture.api(key).withCost(0));
             assertEquals(3, decision.capacity());
             return decision.capacity() - decision.remaining();
-        }
-    }
-
-    /** A daemon may start late or never. So no port is returned twice, and the system assigns only higher ones. */
-    private static int freePort() throws IOException {
-        while (true) {
-            try (var free = new ServerSocket(NEXT_PORT.getAndIncrement(), 1, InetAddress.getLoopbackAddress())) {
-                return free.getLocalPort();
-            } catch (BindException taken) {
-                // The next one may be free.
-            }
         }
     }
 

@@ -143,7 +143,7 @@ class FailoverTest extends Fixture {
 
         var outage = assertThrows(UnavailableException.class, () -> client.charge(api("ann")));
 
-        assertEquals("spillgate is unavailable: no response within 250 ms", outage.getMessage());
+        assertEquals("spillgate is unavailable: " + url + ": no response within 250 ms", outage.getMessage());
     }
 
     @Test
@@ -213,7 +213,7 @@ class FailoverTest extends Fixture {
         awaitReturn(client, node.start(""));
 
         String summary = "requests that passed uncounted, because spillgate did not decide them: ";
-        String cause = " (java.net.ConnectException: Connection refused)";
+        String cause = " (" + node.url + ": java.net.ConnectException: Connection refused)";
         String back = "spillgate is back at " + node.url;
         assertEquals(List.of(summary + 1 + cause, summary + 49 + cause, back), log.subList(1, 4));
     }

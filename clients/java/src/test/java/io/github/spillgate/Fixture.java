@@ -66,7 +66,7 @@ abstract class Fixture {
 
     Daemon unstarted() throws IOException {
         var daemon = new Daemon(folder);
-        endings.add(daemon::kill);
+        endings.add(daemon::close);
         return daemon;
     }
 

@@ -2,12 +2,15 @@ package io.github.spillgate;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
@@ -17,6 +20,8 @@ import org.junit.jupiter.api.Test;
 
 /** What happens between a call's first 100 ms and its timeout. */
 class HangTest extends Fixture {
+    private static final String DENIAL = RawServer.response(200, "{\"allowed\":false}");
+
     @Test
     void newCallsTakeTheNextAddressLongBeforeTheTimeout() throws Exception {
         Daemon first = started();
@@ -52,7 +57,7 @@ class HangTest extends Fixture {
         var requests = new CopyOnWriteArrayList<String>();
         String first = serve(request -> {
             requests.add(request);
-            return request.contains("/v1/charge") ? RawServer.SILENCE : RawServer.response(200, "{\"allowed\":false}");
+            return request.contains("/v1/charge") ? RawServer.SILENCE : DENIAL;
         });
         Spillgate client = options(first, started().url).build();
 
@@ -62,6 +67,62 @@ class HangTest extends Fixture {
         // On a busy machine, the probe can be slow too.
         until(() -> client.check(api("ann")).capacity() == 0);
         assertEquals(List.of(), log);
+    }
+
+    @Test
+    void aSlowNodeThatIsNotReadyIsNotLeft() throws Exception {
+        String notReady = "HTTP/1.0 503 Status\r\nContent-Type: application/problem+json\r\n\r\n{}";
+        String url = serve(request -> request.startsWith("GET") ? notReady : RawServer.SILENCE);
+
+        // On a busy machine, the probe can be slow too.
+        until(() -> {
+            log.clear();
+            try (Spillgate client = options(url).timeout(Duration.ofMillis(250)).build()) {
+                assertThrows(UnavailableException.class, () -> client.charge(api("slow")));
+            }
+            return log.isEmpty();
+        });
+    }
+
+    /** During a pause between probes, requests would pass uncounted although the only node is back. */
+    @Test
+    void aProbeThatTimesOutIsFollowedByTheNextAtOnce() throws Exception {
+        var times = new CopyOnWriteArrayList<Long>();
+        String url = serve(request -> times.add(System.nanoTime()) ? RawServer.SILENCE : "");
+        Spillgate client = options(url).timeout(Duration.ofSeconds(1)).build();
+
+        // The first requests are the warm-up, the check and its own probes.
+        until(() -> {
+            allowed(client, "ann", 1);
+            int last = times.size() - 1;
+            return last >= 4 && times.get(last) - times.get(last - 1) < Duration.ofMillis(1800).toNanos();
+        });
+    }
+
+    /** A firewall can forget connections, and an address can move to another machine. */
+    @Test
+    void forgottenConnectionsCostOneRequestInAll() throws Exception {
+        // The server has a thread for each connection.
+        Set<Thread> known = ConcurrentHashMap.newKeySet();
+        Set<Thread> forgotten = ConcurrentHashMap.newKeySet();
+        String url = serve(request -> {
+            if (request.startsWith("POST") && known.add(Thread.currentThread())) {
+                while (known.size() < 3) {
+                    LockSupport.parkNanos(1_000_000);
+                }
+            }
+            return forgotten.contains(Thread.currentThread()) ? RawServer.SILENCE : DENIAL;
+        });
+        Spillgate client = options(url).timeout(Duration.ofSeconds(2)).build();
+        for (var call : List.of(begin(client, "ann"), begin(client, "ann"), begin(client, "ann"))) {
+            assertFalse(call.get().allowed());
+        }
+
+        forgotten.addAll(known);
+        assertTrue(client.check(api("ann")).allowed());
+
+        // On a busy machine, the client may have left the node for a moment.
+        assertTrue(!client.check(api("ann")).allowed() || logged("is unavailable at") > 0);
     }
 
     @Test
