@@ -86,7 +86,7 @@ pub(super) fn entries<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<I
 }
 
 fn parse_forwarded(entry: &[u8]) -> Option<IpAddr> {
-    parse(forwarded_header::client_in(entry)?)
+    parse(&forwarded_header::client_in(entry)?)
 }
 
 pub(super) fn parse_bytes(text: &[u8]) -> Option<IpAddr> {
@@ -171,6 +171,13 @@ mod tests {
         assert_eq!(key_of(1, &[("x-real-ip", "198.51.100.1"), ("x-forwarded-for", "192.0.2.7")]), "192.0.2.7");
         assert_eq!(key_of(1, &[("forwarded", "for=198.51.100.1"), ("x-real-ip", "192.0.2.7")]), "192.0.2.7");
         assert_eq!(key_of(1, &[("x-forwarded-for", "unix:"), ("x-real-ip", "198.51.100.1")]), "");
+    }
+
+    #[test]
+    fn an_empty_element_of_forwarded_is_no_hop() {
+        let lines = [("forwarded", r#"for=198.51.100.1,, for="192.0.2.\7", ;, for=10.0.0.1,"#), ("forwarded", "")];
+        assert_eq!([1, 2, 3].map(|hops| key_of(hops, &lines)), ["10.0.0.1", "192.0.2.7", "198.51.100.1"]);
+        assert_eq!(key_of(1, &[("forwarded", " , ;")]), "");
     }
 
     #[test]

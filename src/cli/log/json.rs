@@ -104,7 +104,8 @@ impl Object<'_> {
             return Ok(());
         }
 
-        let text = text_of(value)?;
+        let is_forwarded = path.rsplit('.').next().is_some_and(|name| name.eq_ignore_ascii_case("forwarded"));
+        let text = if is_forwarded && value.starts_with('[') { joined_lines(value)?.into() } else { text_of(value)? };
         let text = if is_cloudfront_header(&path[1..]) { cloudfront_header(&text).into() } else { text };
         self.values.set(meanings, &text);
         Ok(())
@@ -121,6 +122,13 @@ fn text_of(mut value: &str) -> serde_json::Result<Cow<'_, str>> {
         _ if value.starts_with('"') => serde_json::from_str::<Text<'_>>(value)?.0,
         _ => value.into(),
     })
+}
+
+/// Joins an array with the lines of a header that is a list. The proxy's entry is in the last one that is not empty.
+fn joined_lines(array: &str) -> serde_json::Result<String> {
+    let lines = serde_json::from_str::<Vec<&RawValue>>(array)?;
+    let texts = lines.into_iter().map(|line| text_of(line.get()));
+    Ok(texts.collect::<serde_json::Result<Vec<_>>>()?.join(","))
 }
 
 impl<'de> Visitor<'de> for Object<'_> {

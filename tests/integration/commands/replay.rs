@@ -282,6 +282,24 @@ async fn clients_behind_a_balancer_are_found_or_the_balancer_is_named() {
 }
 
 #[tokio::test]
+async fn forwarded_is_read_from_a_log_as_from_a_request() {
+    let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n\
+        trusted_proxies = ['10.0.0.5']\nclient_header = 'forwarded'";
+    let values = [
+        json!("for=192.0.2.7"),
+        json!("for=192.0.2.7, ,"),
+        json!(r#"for="192.0.2\.7""#),
+        json!(["", "for=192.0.2.7", ""]),
+        json!(["for=203.0.113.66", "for=192.0.2.7"]),
+    ];
+    let lines =
+        values.map(|value| format!("{}\n", json!({"time": 1, "ip": "10.0.0.5", "headers": {"Forwarded": value}})));
+    let folder = Folder::with(&[("log", &lines.concat()), ("rule.toml", rule)]);
+
+    assert_eq!(folder.replay("log --config rule.toml").await["limits"][0]["keys"], 1);
+}
+
+#[tokio::test]
 async fn a_proxy_at_the_end_of_a_chain_of_addresses_is_named_in_each_format() {
     let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";
     for (head, line) in [

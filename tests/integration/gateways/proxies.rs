@@ -109,6 +109,8 @@ async fn a_visitor_cannot_choose_the_address_in_forwarded() {
         r#"for=192.0.2.1;host="a, for=203.0.113.66;x=""#,
         r#"for=203.0.113.66;host=", for=192.0.2.1;host="a""#,
         r#"for="192.0.2.1:_p1""#,
+        r#"for="\192.0.2\.1\:\_p1""#,
+        "for=203.0.113.66,, for=192.0.2.1;, ;,",
     ] {
         assert_counts_under(&daemon, &[(CHAIN, "10.0.0.7"), ("forwarded", value)], "192.0.2.1").await;
     }
