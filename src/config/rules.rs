@@ -12,6 +12,7 @@ use spillgate_toml::Problem;
 use toml::de::DeValue;
 
 use super::addressing::{read_addressing, read_prefixes};
+use super::bans::repeated_ban;
 use super::conditions::{Notes, Reader};
 use super::denial::read_denial;
 use super::keys::known;
@@ -69,8 +70,13 @@ fn read_rule(section: &Section<'_>, limits: &Limits, notes: &mut Notes) -> Gatew
     for section in &counted {
         let Some(entry) = read_counted(section, limits, prefixes, notes) else { continue };
         let undelayed = if delays.is_none() { undelayed(&entry, limits) } else { None };
-        let warnings =
-            [charged_twice(&entry, &entries), undelayed, unused_priority(&entry, limits), whole_authorization(&entry)];
+        let warnings = [
+            charged_twice(&entry, &entries),
+            undelayed,
+            unused_priority(&entry, limits),
+            whole_authorization(&entry),
+            repeated_ban(&entry, limits),
+        ];
         notes
             .warnings
             .extend(warnings.into_iter().flatten().map(|text| Problem::new(section.place(known!("limit")), text)));

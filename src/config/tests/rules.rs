@@ -288,3 +288,32 @@ fn entries_charge_twice_only_if_they_share_a_status() {
         assert_eq!(config.warnings().count(), warnings, "{first}");
     }
 }
+
+#[test]
+fn a_single_ban_that_ends_before_the_refill_causes_a_warning_under_a_status() {
+    const FAILURES: &str = "status = 401";
+    const SLOW_PLAN: &str = "rate = '1/s'\n[[limit.plan]]\nname = 'free'\nrate = '6/h'";
+    for (ban, limit, entry, expected) in [
+        ("1, for = '1m'", "rate = '20/h'", FAILURES, Some("for 3m. Until then, each request bans it again")),
+        ("3, for = '1m'", "rate = '20/h'", FAILURES, Some("every 3 requests ban it again")),
+        ("1, for = '3m'", "rate = '20/h'", FAILURES, None),
+        ("1, for = ['1m']", "rate = '20/h'", FAILURES, None),
+        ("1, for = '1m'", "rate = '20/h'", "cost = 1", None),
+        ("1, for = '3m'", "rate = '20/h'", "status = 401, cost = 2", Some("for = \"6m\"")),
+        ("1, for = '1m'", "rate = '20/h'\nalgorithm = 'fixed-window'", "status = 401, cost = 0", None),
+        ("1, for = '3m'", "rate = '20/h'\nalgorithm = 'fixed-window'", FAILURES, Some("for = \"1h\"")),
+        ("1, for = '1h'", "rate = '20/h'\nalgorithm = 'expiring-counter'", FAILURES, None),
+        ("1, for = '1h'", "rate = '20/h'\nalgorithm = 'sliding-window'", FAILURES, Some("may lack")),
+        ("1, for = '66m'", "rate = '20/h'\nalgorithm = 'sliding-window'", FAILURES, None),
+        ("1, for = '1m'", "rate = '0/h'", FAILURES, None),
+        ("1, for = '1m'", SLOW_PLAN, FAILURES, Some("under the plan \"free\" may lack this entry's cost for 10m")),
+        ("1, for = '1m'", "rate = '1/s'\n[[limit.override]]\nkey = 'k'\nrate = '6/h'", FAILURES, Some("an override")),
+    ] {
+        let limit = format!("[[limit]]\nname = 'login'\nban = {{ after = {ban} }}\n{limit}");
+        let config = read(&rule(&format!("limit = 'login', {entry}"), &limit));
+
+        let warnings: Vec<_> = config.warnings().collect();
+        assert_eq!(warnings.len(), expected.iter().len(), "{limit} {entry}: {warnings:?}");
+        assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
+    }
+}
