@@ -7,12 +7,12 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
 use super::client::{Client, ClientError, parse, with_user};
-use super::output::{Output, note, warn};
+use super::output::{Output, note, warn, warning};
 use super::paging::{PageArgs, escape, more};
 use super::reach::{warn_if_other_key, warn_if_unshared};
 use super::terminal_text::{format_millis, printable, table};
-use super::{ClientArgs, Exit, duration, key_argument};
-use crate::responses::{Ban, BansPage, Key, Warning};
+use super::{ClientArgs, Exit, duration, key_argument, shell_line};
+use crate::responses::{Ban, BansPage, Key, LiftedBan, Warning};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -112,11 +112,14 @@ async fn set(client: &Client, which: &BannedKey, length: Nanos, output: &mut Out
 }
 
 async fn delete(client: &Client, which: &BannedKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let response = client.delete(&path(which)).await.map_err(ClientError::of_new_route)?;
-    let key = which.key.as_deref();
-    output.print_text(&response, &format!("{} is not banned now", printable(key.unwrap_or("the key"))))?;
+    let path = path(which);
+    let separator = if path.contains('?') { '&' } else { '?' };
+    let response = client.delete(&format!("{path}{separator}explain=true")).await.map_err(ClientError::of_new_route)?;
+    let lifted = parse::<Option<LiftedBan>>(&response)?.unwrap_or_default();
+    output.print_text(&response, &lifted_text(which, &lifted))?;
 
-    match key {
+    match which.key.as_deref() {
+        _ if !lifted.other_bans.is_empty() => warn_of_other_bans(&which.client, &lifted),
         Some(key) if key.contains('/') && network_in(key).is_some() => {
             warn_if_still_banned(client, &which.limit, key).await
         }
@@ -125,6 +128,44 @@ async fn delete(client: &Client, which: &BannedKey, output: &mut Output<'_>) -> 
     }
     warn_if_unshared(client, Warning::unshared()).await;
     Ok(Exit::Ok)
+}
+
+fn lifted_text(which: &BannedKey, lifted: &LiftedBan) -> String {
+    let key = printable(which.key.as_deref().unwrap_or("the key"));
+    let state = match lifted.other_bans_total {
+        0 => format!("{key} is not banned now"),
+        1 => format!("{key} has no ban of its own now, but a related ban stays"),
+        total => format!("{key} has no ban of its own now, but {total} related bans stay"),
+    };
+    if !lifted.needs_reset {
+        return state;
+    }
+
+    let reset = match &which.key {
+        Some(key) => shell_line::for_same_node(&which.client, "reset", &[&which.limit, key]),
+        None => "`spillgate reset` with the whole key".to_owned(),
+    };
+    format!("{state}\nit still lacks tokens, so its next requests can ban it again; to give them back, run: {reset}")
+}
+
+/// Names the bans that stay, each with the command that lifts it.
+fn warn_of_other_bans(client: &ClientArgs, lifted: &LiftedBan) {
+    for ban in &lifted.other_bans {
+        let command = match &ban.handle {
+            Some(handle) => {
+                let words = format!("ban delete --handle {}", shell_line::word(handle));
+                shell_line::for_same_node(client, &words, &[&ban.limit])
+            }
+            None => shell_line::for_same_node(client, "ban delete", &[&ban.limit, &ban.key]),
+        };
+        let kind = if ban.network { "network" } else { "key" };
+        warning(&format!("the {kind} {} is banned; to lift that, run: {command}", printable(&ban.key)));
+    }
+
+    let more = lifted.other_bans_total.saturating_sub(lifted.other_bans.len());
+    if more > 0 {
+        warning(&format!("and {more} more: `spillgate ban list` shows all bans"));
+    }
 }
 
 /// Warns if a wider network is banned, or if the node knows no bans of networks.

@@ -25,6 +25,7 @@ mod run;
 mod secret;
 mod serve;
 mod sheet;
+mod shell_line;
 mod simulate;
 mod status;
 mod terminal_text;

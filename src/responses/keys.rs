@@ -248,6 +248,18 @@ pub struct Ban {
     pub warnings: Vec<Warning>,
 }
 
+/// What still denies a client after a ban has been lifted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct LiftedBan {
+    /// Up to 10 other bans that the caller may have meant, such as those of keys and networks with the same addresses.
+    pub other_bans: Vec<Ban>,
+    /// How many such bans there are.
+    pub other_bans_total: usize,
+    /// Whether the key still lacks tokens, so that its next requests can cause a new ban.
+    pub needs_reset: bool,
+}
+
 /// A page of the bans in force.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

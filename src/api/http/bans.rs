@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, StatusCode, Uri};
-use axum::response::IntoResponse as _;
+use axum::http::{Request, Uri};
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::bans::{self, Author, BanError};
-use spillgate_core::internals::records::{Kind as RecordKind, Record, Records, Source, Subject, decode, encode};
-use spillgate_core::limit::{Origin, format_instant};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::internals::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
+use spillgate_core::time::Nanos;
 use spillgate_gateways::IpNet;
 use utoipa::ToSchema;
 
+use super::ban_list::{hide_secret_key, listed};
+use super::lifted_bans::{self, ExplainQuery};
 use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
 use super::{HandlerResult, Shared, audit, run_blocking};
 use crate::api::incidents::{Freshness, network_bans, unsent_names};
@@ -22,12 +22,10 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, BanTime, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
-use crate::responses::{Ban, BansPage, Warning};
+use crate::responses::{Ban, BansPage, LiftedBan, Warning};
 
 /// `ban delete` also lifts a ban that only a silent peer has, if that peer returns within a day.
 const SILENT_MILLIS_MAX: u64 = 86_400_000;
-/// The kinds of bans, in the order of a list. A position in that list has the index of its kind.
-const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKind::NetworkBan];
 
 /// A ban of the key in the path.
 #[derive(Deserialize, ToSchema)]
@@ -37,30 +35,6 @@ pub(super) struct BanBody {
     /// How long the ban lasts, like `15m`.
     #[schema(example = "15m")]
     r#for: String,
-}
-
-impl Ban {
-    fn of(record: &Record, all: &Records, now: Now) -> Option<Self> {
-        let Subject { kind, limit, key } = record.subject()?;
-        let value = record.value().ok()?;
-        let ends = value.ends?;
-
-        let author = if kind == RecordKind::NetworkBan { Some(Author::Administrator) } else { value.ban_author() };
-        let automatic = author.map(|author| author == Author::Program);
-        let may_have_grown = automatic == Some(true) && kind == RecordKind::Ban;
-        let last_step = if may_have_grown { all.ban_step(limit, key, now) } else { None };
-        Some(Self {
-            limit: limit.to_owned(),
-            inline: kind == RecordKind::InlineBan,
-            network: kind == RecordKind::NetworkBan,
-            key: key.to_owned(),
-            until: format_instant(ends),
-            ends_in_ms: ends.saturating_sub(now.wall_millis()),
-            automatic,
-            step: last_step.filter(|last| last.ends > now.wall_millis()).map(|last| last.step),
-            ..Self::default()
-        })
-    }
 }
 
 pub fn is_banned(api: &Api, limit: LimitRef<'_>, key: &str) -> bool {
@@ -200,10 +174,11 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
 /// Lifts the ban of a key or a network on all nodes.
 ///
 /// The name may be that of a configured limit, or of a limit that requests define. The key's next automatic ban is its first.
-#[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban",
-    responses((status = 204), (status = 404), (status = 503)))]
-pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> HandlerResult {
+#[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban", params(ExplainQuery),
+    responses((status = 200, body = LiftedBan), (status = 204), (status = 404), (status = 503)))]
+pub async fn delete(State(api): Shared, path: PathResult<(String, String)>, uri: Uri) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
+    let query = ExplainQuery::of(&uri)?;
     api.reject_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
@@ -211,10 +186,31 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> H
         api.resolve(&limit, &key, Freshness::Now).await?;
     }
 
+    lift_other_spellings(&api, &limit, &key).await?;
     lift_network(&api, &limit, &key)?;
     limits.into_iter().flatten().try_for_each(|limit| lift(&api, limit, &key))?;
     save(&api).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    lifted_bans::respond(&api, &limit, &key, query).await
+}
+
+/// Lifts the bans of the keys that spell the same banned network as `key`. In a list, the network's ban stands for them.
+async fn lift_other_spellings(api: &Arc<Api>, limit: &str, key: &str) -> Result<(), Problem> {
+    if api.network_ban(limit, key).is_none() {
+        return Ok(());
+    }
+
+    let network = network_bans::named_by(key);
+    let (api, limit) = (Arc::clone(api), limit.to_owned());
+    run_blocking(move || {
+        let first = Subject { kind: RecordKind::Ban, limit: &limit, key: "" };
+        let within = |ban: Subject<'_>| ban.kind == first.kind && ban.limit == first.limit;
+        let bans = api.driver.node().records().list(first, within, api.driver.now());
+
+        let keys = bans.filter_map(|ban| Some(ban.subject()?.key.to_owned()));
+        let spellings = Vec::from_iter(keys.filter(|key| network_bans::named_by(key) == network));
+        spellings.iter().try_for_each(|key| lift(&api, LimitRef::Named(&limit), key))
+    })
+    .await?
 }
 
 /// Lists the keys that are banned.
@@ -233,17 +229,7 @@ fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
         "" => Default::default(),
         sealed => api.unseal(sealed).and_then(|position| decode(&position).ok()).ok_or_else(malformed)?,
     };
-    let now = api.driver.now();
-    let of_kind = |(kind, index)| {
-        let (_, limit, key) = (last.0, &*last.1, &*last.2).max((index, page.limit.as_deref().unwrap_or_default(), ""));
-        let within =
-            move |ban: Subject<'_>| ban.kind == kind && page.limit.as_ref().is_none_or(|only| ban.limit == only);
-        api.driver.node().records().list(Subject { kind, limit, key }, within, now)
-    };
-    let kinds = KINDS.into_iter().zip(0..).skip(last.0.into());
-    let all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, api.driver.node().records(), now));
-    // the ban of a network stands for that of its text too
-    let mut all = all.filter(|ban| ban.network || ban.inline || api.network_ban(&ban.limit, &ban.key).is_none());
+    let mut all = listed(api, page.limit.as_deref(), (last.0, &*last.1, &*last.2), |_| true);
 
     let mut bans: Vec<_> = all.by_ref().take(page.n).collect();
     let next = all.next().and(bans.last()).map(|last| {
@@ -252,16 +238,11 @@ fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
     });
 
     let unsent = unsent_names(&api.driver, &api.journal);
-    for ban in bans.iter_mut().filter(|ban| !ban.network) {
+    for ban in &mut bans {
         if ban.inline && unsent.contains(&ban.limit) {
             ban.warnings.push(Warning::unsent(&ban.limit));
         }
-        if !ban.inline && api.has_secret_keys(&ban.limit, Origin::Configured) {
-            ban.handle = Some(format!("{:016x}", api.handle(&ban.limit, &ban.key)));
-        }
-
-        let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
-        ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
+        hide_secret_key(api, ban);
     }
     Ok(BansPage { bans, next })
 }

@@ -2,6 +2,7 @@
 
 mod allow;
 mod audit;
+mod ban_list;
 mod bans;
 mod changes;
 mod checks;
@@ -15,6 +16,7 @@ mod journal;
 mod key_settings;
 mod keys;
 mod leases;
+mod lifted_bans;
 mod limits;
 mod openapi;
 mod parameters;

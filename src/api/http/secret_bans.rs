@@ -2,8 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::{Request, StatusCode, Uri};
-use axum::response::IntoResponse as _;
+use axum::http::{Request, Uri};
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::key::masked;
@@ -11,12 +10,13 @@ use utoipa::IntoParams;
 
 use super::audit::Subject;
 use super::bans::{self, BanBody};
+use super::lifted_bans::{self, ExplainQuery};
 use super::parameters::{self, PathResult};
 use super::{HandlerResult, Shared};
 use crate::api::problem::{Kind, Problem};
 use crate::api::render;
 use crate::api::server::body;
-use crate::responses::Ban;
+use crate::responses::{Ban, LiftedBan};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -48,15 +48,16 @@ pub async fn set(State(api): Shared, limit: PathResult<String>, request: Request
 }
 
 /// Lifts the ban of a secret key on all nodes.
-#[utoipa::path(delete, path = "/v1/bans/{limit}", operation_id = "delete_ban_by_handle", params(HandleQuery),
-    responses((status = 204), (status = 404), (status = 422), (status = 503)))]
+#[utoipa::path(delete, path = "/v1/bans/{limit}", operation_id = "delete_ban_by_handle", params(HandleQuery, ExplainQuery),
+    responses((status = 200, body = LiftedBan), (status = 204), (status = 404), (status = 422), (status = 503)))]
 pub async fn delete(State(api): Shared, limit: PathResult<String>, uri: Uri) -> HandlerResult {
     let limit = parameters::limit(limit)?;
+    let query = ExplainQuery::of(&uri)?;
     api.reject_if_draining()?;
     let key = api.find_by_handle(&limit, &handle_in(&uri)?).await?;
 
     let limit = LimitRef::Named(&limit);
     bans::lift(&api, limit, &key)?;
     bans::save(&api).await?;
-    Ok(Subject::note(limit, &key, StatusCode::NO_CONTENT.into_response()))
+    Ok(Subject::note(limit, &key, lifted_bans::respond(&api, limit.name(), &key, query).await?))
 }

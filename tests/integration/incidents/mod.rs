@@ -4,6 +4,7 @@ mod ban_reach;
 mod findings;
 mod hasty_changes;
 mod journal;
+mod lifted_bans;
 mod mistakes;
 mod steering;
 

@@ -1,0 +1,71 @@
+//! The bans in force, as responses show them.
+
+use spillgate_core::internals::bans::Author;
+use spillgate_core::internals::records::{Kind as RecordKind, Record, Records, Subject};
+use spillgate_core::limit::{Origin, format_instant};
+use spillgate_core::time::Now;
+
+use crate::api::Api;
+use crate::responses::Ban;
+
+/// The kinds of bans, in the order of a list. A position in that list has the index of its kind.
+const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKind::NetworkBan];
+
+impl Ban {
+    pub(super) fn of(record: &Record, all: &Records, now: Now) -> Option<Self> {
+        let Subject { kind, limit, key } = record.subject()?;
+        let value = record.value().ok()?;
+        let ends = value.ends?;
+
+        let author = if kind == RecordKind::NetworkBan { Some(Author::Administrator) } else { value.ban_author() };
+        let automatic = author.map(|author| author == Author::Program);
+        let may_have_grown = automatic == Some(true) && kind == RecordKind::Ban;
+        let last_step = if may_have_grown { all.ban_step(limit, key, now) } else { None };
+        Some(Self {
+            limit: limit.to_owned(),
+            inline: kind == RecordKind::InlineBan,
+            network: kind == RecordKind::NetworkBan,
+            key: key.to_owned(),
+            until: format_instant(ends),
+            ends_in_ms: ends.saturating_sub(now.wall_millis()),
+            automatic,
+            step: last_step.filter(|last| last.ends > now.wall_millis()).map(|last| last.step),
+            ..Self::default()
+        })
+    }
+}
+
+/// The bans in force whose key `is_wanted`, under one limit or all. They begin after the `last` kind, limit and key.
+pub(super) fn listed<'a>(
+    api: &'a Api,
+    only: Option<&'a str>,
+    last: (u8, &'a str, &'a str),
+    is_wanted: impl Fn(&str) -> bool + 'a,
+) -> impl Iterator<Item = Ban> + 'a {
+    let records = api.driver.node().records();
+    let now = api.driver.now();
+    let of_kind = move |(kind, index)| {
+        let (_, limit, key) = last.max((index, only.unwrap_or_default(), ""));
+        let within = move |ban: Subject<'_>| ban.kind == kind && only.is_none_or(|only| ban.limit == only);
+        records.list(Subject { kind, limit, key }, within, now)
+    };
+
+    let kinds = KINDS.into_iter().zip(0..).skip(last.0.into());
+    let wanted = kinds.flat_map(of_kind).filter(move |record| record.subject().is_some_and(|ban| is_wanted(ban.key)));
+    let all = wanted.filter_map(move |record| Ban::of(&record, records, now));
+    // the ban of a network stands for that of its text too
+    all.filter(|ban| ban.network || ban.inline || api.network_ban(&ban.limit, &ban.key).is_none())
+}
+
+/// Replaces a secret key by its end and its handle.
+pub(super) fn hide_secret_key(api: &Api, ban: &mut Ban) {
+    if ban.network {
+        return;
+    }
+    if !ban.inline && api.has_secret_keys(&ban.limit, Origin::Configured) {
+        ban.handle = Some(format!("{:016x}", api.handle(&ban.limit, &ban.key)));
+    }
+
+    let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
+    ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
+}
