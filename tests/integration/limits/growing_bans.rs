@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use spillgate_harness::data_dir::keeping;
@@ -9,6 +10,10 @@ use spillgate_harness::facts::change;
 use tempfile::TempDir;
 
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '2/s'\nban = { after = 1, for = ['2s', '1h', '7d'] }";
+
+const LOGINS: &str = "[[limit]]\nname = 'api'\nrate = '2/d'\nburst = 2\nalgorithm = 'token-bucket'\n\
+    ban = { after = 1, for = ['2s', '4h'] }\n[[limit.plan]]\nname = 'pro'\nrate = '6/h'\nburst = 2\n\
+    [[rule]]\nname = 'web'\nlimits = [{ limit = 'api', key = ['text:k'], status = 401 }]";
 
 /// Sends requests to all nodes until each has banned the key, and returns that ban.
 async fn provoke_ban(nodes: &[Daemon]) -> Value {
@@ -99,4 +104,73 @@ async fn a_limit_that_is_set_or_sent_back_over_the_api_keeps_its_list_at_all_nod
         all[0]["rate"] == "3/s" && all[0]["ban"] == in_file && all[1]["ban"] == set
     })
     .await;
+}
+
+/// Plays a gateway before a login. Returns whether the request has reached the application.
+async fn log_in(node: &Daemon, is_correct: bool) -> bool {
+    let headers = [("spillgate-reports", "1")];
+    let is_allowed = node.allowed("web", &headers).await == 200;
+    if is_allowed && !is_correct {
+        assert_eq!(node.connect().await.ask("GET", "/v1/report/web/401", &headers, b"").await.status, 200);
+    }
+    is_allowed
+}
+
+/// Gives the limit another rate in the node's file.
+fn with_rate_in_file(mut node: Daemon, rate: &str) -> Daemon {
+    node.setup.limits = LOGINS.replace("2/d", rate);
+    std::fs::write(node.directory.path().join("a.toml"), node.setup.config()).unwrap();
+    node
+}
+
+/// Makes one change: a reload or a restart with a rate, or else a command.
+async fn make_change(mut node: Daemon, change: &str) -> Daemon {
+    match change.split_once(' ').unwrap() {
+        ("reload", rate) => {
+            node = with_rate_in_file(node, rate);
+            node.post("/v1/reload", json!({})).await.unwrap();
+        }
+        ("restart", rate) => {
+            node.stop().await;
+            node = with_rate_in_file(node, rate).restart().await;
+        }
+        _ => node.command(change).await.assert_fails(0, &[]),
+    }
+    node
+}
+
+async fn assert_only_a_wrong_password_raises_the_ban_after(changes: &[&str]) {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let setup = Setup { node: keeping(&directory, "a").node, ..Setup::single(LOGINS) };
+    let mut node = Daemon::start(&directory, setup).await;
+    until("the key is denied", async || !log_in(&node, false).await).await;
+    await_end_of_ban(std::slice::from_ref(&node)).await;
+
+    for change in changes {
+        node = make_change(node, change).await;
+    }
+    for _ in 0..3 {
+        assert!(!log_in(&node, true).await, "the key is still empty after {changes:?}");
+        assert_eq!(node.get("/v1/bans").await["bans"], json!([]), "{changes:?}");
+    }
+
+    node.command("key set api k --rate 1/s --burst 1").await.assert_fails(0, &[]);
+    until("a wrong password reaches the application", async || log_in(&node, false).await).await;
+    until("the key is denied", async || !log_in(&node, false).await).await;
+    assert_eq!(node.get("/v1/bans").await["bans"][0]["step"], 2, "{changes:?}");
+}
+
+#[tokio::test]
+async fn a_correct_password_raises_no_ended_ban_after_a_change_of_the_rate() {
+    let all = [
+        &["reload 6/h"][..],
+        &["reload 1/d"],
+        &["limit set api 6/h --burst 2"],
+        &["key set api k --rate 6/h --burst 2"],
+        &["key set api k --plan pro"],
+        &["reload 6/h", "reload 2/d"],
+        &["key set api k --plan pro", "key delete api k"],
+        &["restart 6/h"],
+    ];
+    join_all(all.map(assert_only_a_wrong_password_raises_the_ban_after)).await;
 }
