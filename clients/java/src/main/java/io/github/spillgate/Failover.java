@@ -30,22 +30,25 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
         }
     }
 
+    /** It waits for the calls under way, because they need the background's probes and timers. */
     void close() {
+        turns.acquireUninterruptibly(MOST_CALLS);
         background.close();
+        turns.release(MOST_CALLS);
+
         nodes.forEach(node -> node.endpoint.idle.close());
         log.report();
     }
 
     /** Returns a response with status 200. An interrupt is no outage, or a visitor could escape by causing one. */
     Response post(String path, Object body) {
-        if (background.isClosed()) {
-            throw new SpillgateException("the client of spillgate is closed", null);
-        }
-
         boolean isInterrupted = Thread.interrupted();
         try {
             turns.acquire();
             try {
+                if (background.isClosed()) {
+                    throw new SpillgateException("the client of spillgate is closed", null);
+                }
                 return firstResponse(path, JSON.writeValueAsBytes(body));
             } finally {
                 turns.release();

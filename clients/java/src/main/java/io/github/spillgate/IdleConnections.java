@@ -31,9 +31,6 @@ final class IdleConnections {
 
     synchronized void keep(Connection connection) {
         newestFirst.push(new Idle(connection, background.after(longestWait, () -> expire(connection))));
-        if (background.isClosed()) {
-            close();
-        }
     }
 
     void close() {

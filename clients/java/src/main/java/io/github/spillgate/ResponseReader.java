@@ -28,16 +28,16 @@ final class ResponseReader {
 
     Response response(String from) throws IOException {
         String first = line();
+        while (first.startsWith("HTTP/1.1 1")) {
+            headers();
+            first = line();
+        }
         if (!STATUS_LINE.matcher(first).matches()) {
             throw new ProtocolException("the response is not HTTP");
         }
 
         int status = Integer.parseInt(first.substring(9, 12));
         Map<String, String> headers = headers();
-        if (status < 200) {
-            return response(from);
-        }
-
         if (first.startsWith("HTTP/1.0")) {
             headers.put("Connection", "close");
         }

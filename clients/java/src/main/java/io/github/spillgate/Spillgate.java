@@ -78,7 +78,7 @@ public final class Spillgate implements AutoCloseable {
         return Refunded.from(nodes.post("/v1/reset", request.body(keys, "cost", "plan", "priority")));
     }
 
-    /** Ends the client's threads and connections. Calls under way may finish. Later ones fail. */
+    /** Waits for the calls under way, and ends the client's threads and connections. Later calls fail. */
     @Override
     public void close() {
         nodes.close();

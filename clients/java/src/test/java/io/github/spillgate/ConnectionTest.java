@@ -18,6 +18,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 
 class ConnectionTest extends Fixture {
@@ -30,7 +31,7 @@ class ConnectionTest extends Fixture {
         String chunks = "5;note\r\n{\"all\r\nc\r\nowed\":false}\r\n0\r\nTrailer: yes\r\n\r\n";
         List<String> responses = List.of(
                 "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunks,
-                "HTTP/1.1 103 Early Hints\r\n\r\n" + RawServer.response(200, DENIAL),
+                "HTTP/1.1 103 Early Hints\r\n\r\n".repeat(50_000) + RawServer.response(200, DENIAL),
                 RawServer.response(200, " ".repeat(100_000) + DENIAL),
                 "HTTP/1.0 200 OK\r\n\r\n" + DENIAL);
 
@@ -104,6 +105,25 @@ class ConnectionTest extends Fixture {
         var outage = assertThrows(UnavailableException.class, () -> client.checks(Mode.ALL, HUGE_BATCH));
 
         assertInstanceOf(SocketTimeoutException.class, outage.getCause());
+    }
+
+    @Test
+    void aWriteThatIsUnderWayAtClosingStillTimesOut() throws Exception {
+        try (var deaf = new ServerSocket(0, 10, InetAddress.getLoopbackAddress())) {
+            String url = "http://127.0.0.1:" + deaf.getLocalPort();
+            Spillgate client = options(url).timeout(Duration.ofSeconds(1)).build();
+            // This one is from the warm-up.
+            deaf.accept().close();
+            var call = new FutureTask<>(() -> client.checks(Mode.ALL, HUGE_BATCH));
+            new Thread(call).start();
+
+            try (Socket connection = deaf.accept()) {
+                connection.getInputStream().read();
+                client.close();
+
+                assertEquals("unavailable", call.get().results().get(0).reason());
+            }
+        }
     }
 
     @Test
