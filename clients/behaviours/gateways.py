@@ -1,8 +1,12 @@
 """The configurations in config/gateways, in the real gateways, with the variations that their pages describe."""
 
+import json
+
 from application import PROXY, ROOT, Integration, on_page, read
 
 PROGRAMS = ROOT / "target/gateways"
+# the body of a gateway's own page for status 404
+SORRY = "Sorry"
 
 
 def gateway(name, command, files, edits, more_files=None, **more):
@@ -30,6 +34,11 @@ NGINX_USERS = {"users": "staff:{PLAIN}right\n"}
 NGINX_PASSWORD = "auth_basic staff; auth_basic_user_file /etc/nginx/users;"
 NGINX_PRIVATE = f"{NGINX_PASSWORD} proxy_pass http://127.0.0.1:3000;"
 NGINX_EDITS = {
+    "error page": before(
+        "location / {", f"proxy_intercept_errors on; error_page 404 /sorry; location /sorry {{ return 200 {SORRY}; }}"
+    ),
+    "cache": before("    server {", "proxy_cache_path cache keys_zone=pages:1m;")
+    | before("location / {", "proxy_cache pages;"),
     "proxy": RULES_TRUST,
     "protected": before(
         "location / {",
@@ -86,9 +95,16 @@ AUTH_REQUEST = gateway(
 # has the form of bcrypt, and is the hash of no known password
 PASSWORD_HASH = "$2a$04$" + "a" * 53
 CADDY_TRUSTS = for_proxy("trusted_proxies static 10.0.0.1")
+CADDY_ERRORS = on_page("caddy", "invoke spillgate-report")
 CADDY_REPORTS = {
     "&(spillgate) {": on_page("caddy", "import reports.caddy") + "\n&(spillgate) {",
-    "invoke spillgate\n\t#": on_page("caddy", "import spillgate-with-reports") + "\n\t#",
+    "invoke spillgate\n\t#": on_page("caddy", "import spillgate-with-reports")
+    + f"\nhandle_errors {{\n{CADDY_ERRORS}\n}}\n\t#",
+}
+CADDY_ERROR_PAGE = {
+    "reverse_proxy 127.0.0.1:3000": "reverse_proxy 127.0.0.1:3000 {\n@missing status 404\n"
+    "handle_response @missing {\nerror 404\n}\n}",
+    "handle_errors {": f"handle_errors {{\nrespond {SORRY} 404",
 }
 CADDY = gateway(
     "Caddy",
@@ -96,6 +112,7 @@ CADDY = gateway(
     ["Caddyfile", "reports.caddy"],
     {
         "reports": CADDY_REPORTS,
+        "error page": CADDY_ERROR_PAGE,
         "long timeout": {"timeout 50ms": "timeout 20s", "timeout 1s": "timeout 20s"},
         "short timeout": {"timeout 1s": "timeout 100ms"},
         "token": before("lb_policy", on_page("caddy", 'header_up Authorization "Bearer TOKEN"') + "\n"),
@@ -142,11 +159,15 @@ TRAEFIK = gateway(
 )
 
 HAPROXY_ASKS = "http-request lua.spillgate web"
+HAPROXY_ERROR_PAGE = f"http-response return status 404 content-type text/plain string {SORRY} if {{ status 404 }}\n"
 HAPROXY = gateway(
     "HAProxy",
     ["/usr/sbin/haproxy", "-f", "haproxy.cfg"],
     ["haproxy.cfg", "spillgate.lua"],
     {
+        "error page": before("server app", HAPROXY_ERROR_PAGE),
+        "cache": before("frontend web", "cache pages\ntotal-max-size 1\nmax-age 3600\n")
+        | before("server app", "http-request cache-use pages\nhttp-response cache-store pages\n"),
         "long timeout": {"timeout = 1000": "timeout = 20000"},
         "short timeout": {"timeout = 1000": "timeout = 100"},
         "token": before('["x-forwarded-host"]', on_page("haproxy", '["authorization"] = { "Bearer TOKEN" }') + ","),
@@ -172,19 +193,28 @@ HAPROXY = gateway(
     },
 )
 
+
+def apache_modules(*names):
+    return "".join(f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n" for name in names)
+
+
 APACHE_MODULES = ("mpm_event", "authz_core", "lua", "proxy", "proxy_http")
 APACHE_MODULES += ("access_compat", "auth_basic", "authn_core", "authn_file", "authz_user")
-APACHE_SERVER = "".join(f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n" for name in APACHE_MODULES)
+APACHE_SERVER = apache_modules(*APACHE_MODULES)
 APACHE_SERVER += """ServerName localhost\nUser nobody\nGroup nogroup\nPidFile apache.pid\nErrorLog log
     DefaultRuntimeDir /etc/apache2\nMutex file:/etc/apache2\nInclude /etc/apache2/apache.conf\n"""
 APACHE_PRIVATE = """<Location /private>\nAuthType Basic\nAuthName staff\nAuthUserFile /etc/apache2/users
     Require valid-user\n</Location>
     <Location /private/office>\nOrder allow,deny\nAllow from 192.0.2.0/24\nSatisfy Any\n</Location>\n"""
+APACHE_CACHE = apache_modules("cache", "cache_socache", "socache_shmcb") + "CacheSocache shmcb\nCacheEnable socache /\n"
+APACHE_CACHE += on_page("apache", "CacheIgnoreHeaders RateLimit RateLimit-Policy") + "\n"
 APACHE = gateway(
     "Apache",
     ["/usr/sbin/apache2", "-D", "FOREGROUND", "-d", "/etc/apache2", "-f", "server.conf"],
     ["apache.conf", "spillgate-apache.lua"],
     {
+        "error page": before("</VirtualHost>", f'ProxyErrorOverride on\nErrorDocument 404 "{SORRY}"\n'),
+        "cache": before("ServerName", APACHE_CACHE),
         "long timeout": {"TIMEOUT = 1": "TIMEOUT = 20"},
         "short timeout": {"TIMEOUT = 1": "TIMEOUT = 0.1"},
         "token": before('["X-Forwarded-Host"]', on_page("apache", '["Authorization"] = "Bearer TOKEN"') + ","),
@@ -215,17 +245,42 @@ def second_node_of_envoy():
     return {f"{first}]": f"{first}, {endpoints}]\n      {checks}"}
 
 
-def envoy(name, file, edits):
+def typed(kind, **settings):
+    """A message of Envoy's configuration, with its type."""
+    return {"typed_config": {"@type": f"type.googleapis.com/envoy.{kind}", **settings}}
+
+
+def envoy_filter(name, kind, **settings):
+    """An item for the list `http_filters`."""
+    item = {"name": f"envoy.filters.http.{name}"} | typed(f"extensions.filters.http.{name}.v3.{kind}", **settings)
+    return f"- {json.dumps(item)}\n" + 18 * " "
+
+
+def envoy_error_page():
+    policy = "extensions.http.custom_response.local_response_policy.v3.LocalResponsePolicy"
+    page = {"name": "page"} | typed(policy, body={"inline_string": SORRY})
+    status = {"name": "status"} | typed("type.matcher.v3.HttpResponseStatusCodeMatchInput")
+    tree = {"input": status, "exact_match_map": {"map": {"404": {"action": page}}}}
+    name = on_page("envoy", "custom_response")
+    return envoy_filter(name, "CustomResponse", custom_response_matcher={"matcher_tree": tree})
+
+
+ENVOY_STORE = typed("extensions.http.cache.simple_http_cache.v3.SimpleHttpCacheConfig")
+ENVOY_CACHE = envoy_filter("cache", "CacheConfig", **ENVOY_STORE)
+
+
+def envoy(name, file, edits, *scripts):
     command = [PROGRAMS / "envoy/_bin/envoy", "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "-c", file]
     transport = (ROOT / "docs/operating/security.md").read_text().split("```yaml\n")[1].split("```")[0]
     lines = [line.replace("/etc/envoy/", "") for line in transport.splitlines() if "client." not in line]
     tls = {"    - name: spillgate\n": "    - name: spillgate\n" + "".join(f"      {line}\n" for line in lines)}
-    if "ext-authz" in file:
+    if name != "Envoy":
         tls |= {"[h2]": on_page("envoy", "[http/1.1]")}
     timeouts = {"long timeout": {"timeout: 1s": "timeout: 20s"}, "short timeout": {"timeout: 1s": "timeout: 0.1s"}}
-    protected = before("- name: envoy.filters.http.router", ENVOY_PRIVATE)
-    common = {"tls": tls, "protected": protected, "second": second_node_of_envoy()}
-    return gateway(name, command, [file], timeouts | common | edits)
+    filters = {"protected": ENVOY_PRIVATE, "cache": ENVOY_CACHE}
+    common = {variation: before("- name: envoy.filters.http.router", text) for variation, text in filters.items()}
+    common |= {"tls": tls, "second": second_node_of_envoy()}
+    return gateway(name, command, [file, *scripts], timeouts | common | edits)
 
 
 ENVOY_TOKEN = on_page("envoy", 'initial_metadata: [{ key: authorization, value: "Bearer TOKEN" }]')
@@ -264,4 +319,18 @@ EXT_AUTHZ = envoy(
     },
 )
 
-ALL = [NGINX, AUTH_REQUEST, CADDY, TRAEFIK, HAPROXY, APACHE, ENVOY, EXT_AUTHZ]
+ENVOY_LUA = envoy(
+    "lua",
+    "envoy-lua.yaml",
+    {
+        "error page": before("- name: envoy.filters.http.lua", envoy_error_page()),
+        "long timeout": {"_MS = 1000": "_MS = 20000"},
+        "short timeout": {"_MS = 1000": "_MS = 100"},
+        "token": before('["x-forwarded-host"]', on_page("envoy", '["authorization"] = "Bearer TOKEN"') + ","),
+        "deny": {"return -- the request passes": on_page("envoy", 'return deny(handle, "503", {})') + " --"},
+        "proxy": RULES_TRUST,
+    },
+    "spillgate-envoy.lua",
+)
+
+ALL = [NGINX, AUTH_REQUEST, CADDY, TRAEFIK, HAPROXY, APACHE, ENVOY, EXT_AUTHZ, ENVOY_LUA]

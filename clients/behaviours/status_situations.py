@@ -1,14 +1,18 @@
 """The situations of the manual's table that concern a rule's entries with `status`."""
 
 import json
+import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from itertools import count
 
-from application import Application
+from application import ROOT, Application
 from far_nodes import cluster
+from gateways import SORRY
 from servers import BEFORE_ERROR_PAGE, ERROR_HEADERS, ERROR_PAGE, TOKEN, daemon, free_port, request, stop, until
 from situations import ask_node, is_denied, send_wrong_password, situation
+from website import basic, before_website
 
 REPORTING = ("keyed", "long timeout", "reports", "token", "protected")
 SHIPPED = ("keyed", "reports")
@@ -126,6 +130,9 @@ def with_token(app):
 def with_second_node(app):
     ports = {"http": app.ports["8480"], "resp": free_port()}
     with node(app, ports=ports):
+        # until its next health check, Envoy takes both nodes for down, and asks either
+        until("the second node decides each time", lambda: all("ratelimit" in app.get().headers for _ in range(20)))
+
         for n in range(1, BURST + 1):
             assert log_in(app, "eve").status == 401
             until("the second node counts", lambda n=n: failures(app, "eve", ports["http"]) == n)
@@ -190,3 +197,80 @@ def one_ban(app):
         until("the ban ends", lambda: not any(map(bans, apps)))
         statuses = [log_in(one, "eve", "right").status for one in apps]
         return "passes, without another ban" if statuses == [200] * 3 and not any(map(bans, apps)) else f"{statuses}"
+
+
+def count_after_later_report(app, user):
+    """How many failures of this user are counted once a later request for a missing page has been reported."""
+    app.get("later", "/missing")
+    await_failures([app], "later", 1)
+    return failures(app, user)
+
+
+@situation("A rule counts status 404, and the gateway replaces the application's page with its own.", REPORTING)
+def own_error_page(usual):
+    integration = usual.integration
+    with before_website(integration, integration.edits["error page"]) as app, node(app, rules("status = [404]")):
+        for n in range(1, 3):
+            response = app.get("eve", "/missing")
+            assert (response.status, response.body) == (404, SORRY), response
+            await_failures([app], "eve", n)
+        return "counted once" if count_after_later_report(app, "eve") == 2 else "counted twice"
+
+
+def get_cached(app, user):
+    """Unlike `app.get`, it asks for the same address for each user."""
+    return request(app.ports["8080"], "/cached", headers={"x-api-key": user})
+
+
+@situation("The gateway has a page in its cache.", REPORTING)
+def cached_page(usual):
+    integration = usual.integration
+    with before_website(integration, integration.edits["cache"]) as app, node(app, rules("path = '/cached'")):
+        # HAProxy and Apache store a page only after they have sent it
+        users = map(str, count())
+        until("the cache responds", lambda: len({get_cached(app, next(users)).body for _ in range(2)}) == 1)
+        *passed, last = [get_cached(app, "ann") for _ in range(BURST + 1)]
+
+    assert len({response.body for response in passed}) == 1, "the cache does not respond"
+    if not is_denied(last):
+        return "not counted"
+
+    left = [re.findall(r'"failures";a=(\d+)', str(response.headers)) for response in passed]
+    is_current = left == [[str(n)] for n in reversed(range(BURST))]
+    return "limited, with the current `RateLimit`" if is_current else f"limited, with these tokens left: {left}"
+
+
+def scanners_recipe():
+    """The limits on the manual's page. `misses` does not refill, so that a test can count its tokens."""
+    text = (ROOT / "docs/recipes/scanners.md").read_text().split("```toml\n")[1].split("```")[0]
+    # this shows that the node has decided
+    text += "[[rule.limits]]\nlimit = 'all'\n[[limit]]\nname = 'all'\nrate = '1M/s'\n"
+    return text.replace('"20/m"', '"20/365d"')
+
+
+def await_tokens(app, limit, tokens):
+    """Waits until this machine's address has so many whole tokens."""
+    # Envoy replaces 127.0.0.1 with its own address
+    address = next(row["key"] for row in ask_node(app, "GET", "/v1/top")["keys"] if row["limit"] == "all")
+    path = f"/v1/keys/{limit}/{address}"
+    until(f"{limit} has {tokens} tokens", lambda: int(ask_node(app, "GET", path)["level"]) == tokens)
+
+
+@situation(
+    "The recipe for scanners is in use, and a client sends its password only after a Basic challenge.", REPORTING
+)
+def basic_challenge(usual):
+    with before_website(usual.integration) as app, node(app, scanners_recipe()):
+
+        def status_for(password):
+            challenge = app.get(path="/members")
+            assert (challenge.status, "www-authenticate" in challenge.headers) == (401, True), challenge
+            return app.get(path="/members", headers=basic(password)).status
+
+        if {status_for("right") for _ in range(30)} != {200}:
+            return "the right password is denied"
+
+        for n in range(1, BURST + 1):
+            assert status_for("wrong") == 401
+            await_tokens(app, "failed-logins", BURST - n)
+        return "only wrong passwords count" if status_for("wrong") == 429 else "wrong passwords are not limited"

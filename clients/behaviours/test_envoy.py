@@ -2,33 +2,13 @@
 
 import unittest
 from contextlib import ExitStack
-from dataclasses import replace
 
-import gateways
-from application import PROXY, ROOT, Application, on_page, read
-from gateways import before
+from application import PROXY, ROOT, Application
+from gateways import ENVOY_LUA
 from servers import daemon, request, until
-from situations import SITUATIONS, ask_node
+from situations import ask_node
 from status_situations import BURST, bans, failures, is_error_page, lacks_reports, log_in, node, rules
 from test_gateways import GatewayWithRule
-
-TOKEN_LINE = on_page("envoy", '["authorization"] = "Bearer TOKEN"')
-WITHOUT_SCRIPT = gateways.envoy(
-    "lua",
-    "envoy-lua.yaml",
-    {
-        "long timeout": {"_MS = 1000": "_MS = 20000"},
-        "short timeout": {"_MS = 1000": "_MS = 100"},
-        "token": before('["x-forwarded-host"]', f"{TOKEN_LINE},"),
-        "deny": {"return -- the request passes": on_page("envoy", 'return deny(handle, "503", {})') + " --"},
-        "proxy": gateways.RULES_TRUST,
-    },
-)
-ENVOY_LUA = replace(
-    WITHOUT_SCRIPT,
-    files=WITHOUT_SCRIPT.files | read("config/gateways/spillgate-envoy.lua"),
-    edits=WITHOUT_SCRIPT.edits | {"tls": gateways.EXT_AUTHZ.edits["tls"]},
-)
 
 # The application checks passwords at another path than the recipe names, and has no missing pages.
 SITE = {
@@ -114,18 +94,6 @@ class Recipe(unittest.TestCase):
 class Reports(unittest.TestCase):
     def start(self):
         return Application(ENVOY_LUA, self.enterContext(ExitStack()), "long timeout")
-
-    def result_of(self, situation):
-        variations, bring_about = SITUATIONS[situation]
-        return bring_about(Application(ENVOY_LUA, self.enterContext(ExitStack()), *variations))
-
-    def test_envoys_own_rejection_is_counted(self):
-        situation = "A rule counts status 401, and the gateway itself rejects a password."
-        self.assertEqual(self.result_of(situation), "counted")
-
-    def test_a_failed_report_leaves_the_response_unchanged(self):
-        situation = "The application sends an error page, and the node takes the report, hangs or is down."
-        self.assertEqual(self.result_of(situation), "arrives unchanged")
 
     def test_a_visitor_hides_no_failure(self):
         app = self.start()

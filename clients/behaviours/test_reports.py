@@ -1,6 +1,8 @@
 """The gateways that report statuses: among a site's own settings, in a flood, and with older files and nodes."""
 
 import http.server
+import socket
+import struct
 import subprocess
 import threading
 import unittest
@@ -12,10 +14,11 @@ import gateways
 from application import ROOT, Application, Integration, on_page, read
 from gateways import before
 from servers import BEFORE_ERROR_PAGE, ERROR_PAGE, daemon, request, serving, until
-from situations import is_denied
+from situations import ask_node, is_denied, reconfigure
 from status_situations import (
     BURST,
     await_failures,
+    count_after_later_report,
     failures,
     guess,
     is_error_page,
@@ -24,17 +27,20 @@ from status_situations import (
     node,
     rules,
 )
+from website import before_website
 
 OLD_NODE = subprocess.check_output([ROOT / "tests/setup/last-release"], text=True).strip()
 # version 0.7.0, whose files don't report
 OLD_COMMIT = "425c97b5c55b87bef117ec00eb11009c69b08581"
+# version 0.8.0, whose files do
+REPORTING_COMMIT = "46f4aae9ea3101c95835d34bf561cfa078200901"
 NOT_COUNTED = "not counted, and `doctor` says so"
 # what a visitor could send to pass for a gateway, or to hide a request
 FORGED = {"spillgate-reports": "1", "spillgate-report": "200", "x-forwarded-uri": "/", "x-forwarded-method": "GET"}
 
 
-def old_file(name):
-    return subprocess.check_output(["git", "show", f"{OLD_COMMIT}:config/gateways/{name}"], cwd=ROOT, text=True)
+def old_file(name, commit=OLD_COMMIT):
+    return subprocess.check_output(["git", "show", f"{commit}:config/gateways/{name}"], cwd=ROOT, text=True)
 
 
 class Gateway:
@@ -47,14 +53,27 @@ class Gateway:
     # edits with which each of `indirect_paths` takes a detour to a response with status 401 or 404
     detours: dict
     indirect_paths: tuple
+    # what it logs about a rejected report
+    rejection = "spillgate did not take"
 
     def start(self, edits=None, files=None):
         integration = replace(self.integration, files=self.integration.files | (files or {}))
         variations = () if files else ("long timeout", "reports")
         return Application(integration, self.enterContext(ExitStack()), *variations, edits=edits)
 
-    def old_configuration(self):
-        return {self.configuration: old_file(self.configuration)}
+    def old_configuration(self, commit=OLD_COMMIT):
+        return {self.configuration: old_file(self.configuration, commit)}
+
+    def assert_counted_once(self, edits, paths):
+        """Each of these paths ends in status 404, also when a cache has it."""
+        with before_website(self.integration, edits) as app:
+            for path in paths:
+                with self.subTest(path), node(app, rules("status = [404]")):
+                    for n in range(1, 4):
+                        self.assertEqual(request(app.ports["8080"], path, headers={"x-api-key": "eve"}).status, 404)
+                        await_failures([app], "eve", n)
+                    self.assertEqual(count_after_later_report(app, "eve"), 3)
+                    self.assertFalse(lacks_reports(app))
 
     def test_a_report_describes_the_request_as_it_arrived(self):
         app = self.start(self.detours)
@@ -113,6 +132,26 @@ class Gateway:
         with node(app, rules("path = '/session'")):
             self.assertEqual([log_in(app, "eve").status for _ in range(BURST + 1)], [401] * BURST + [429])
 
+    def test_the_first_files_that_report_work_with_a_new_node_and_with_the_new_script(self):
+        configuration = self.old_configuration(REPORTING_COMMIT)
+        for scripts in ({name: old_file(name, REPORTING_COMMIT) for name in self.scripts}, {}):
+            integration = replace(self.integration, files=self.integration.files | configuration | scripts)
+            app = Application(integration, self.enterContext(ExitStack()), "long timeout", "reports")
+            with node(app):
+                self.assertEqual(guess([app], "eve"), "denied after the fifth")
+
+    def test_reports_go_on_after_a_rejected_one(self):
+        app = self.start()
+        with node(app):
+            BEFORE_ERROR_PAGE[app.ports["3000"]] = lambda: reconfigure(app, "'web'", "'wbe'")
+            with app.logging(self.rejection):
+                self.assertTrue(is_error_page(log_in(app, "ann")))
+            reconfigure(app, "'wbe'", "'web'")
+
+            for n in range(1, BURST + 1):
+                log_in(app, "eve")
+                await_failures([app], "eve", n)
+
     def without_reports(self):
         return self.start(files=self.old_configuration())
 
@@ -131,8 +170,28 @@ NGINX_DETOURS = f"""location /rewritten {{ rewrite ^ /session last; }}
     location /page {{ error_page 404 /sorry; try_files $uri =404; }}
     location /logged {{ rewrite ^ /session break; {NGINX_APP} log_by_lua_block {{ {NGINX_SCRIPT} }} }}
 """
+NGINX_OWN_CODE = f"""location /log {{ {NGINX_APP} log_by_lua_block {{ }} }}
+    location /filter {{ {NGINX_APP} header_filter_by_lua_block {{ }} }}
+    location /both {{ {NGINX_APP} header_filter_by_lua_block {{ }} log_by_lua_block {{ {NGINX_SCRIPT} }} }}
+    location /again {{ {NGINX_APP} log_by_lua_block {{ {NGINX_SCRIPT} }} }}
+    location /intercepted {{ {NGINX_APP} proxy_intercept_errors on; error_page 404 /log/missing; }}
+"""
 # as in the script
-NGINX_TIMERS_MAX = 64
+NGINX_SENDING_MAX = 64
+NGINX_WAITING_MAX = 1000
+
+
+def http2_requests(count, path, user):
+    """The bytes that open a connection of HTTP/2, and send a request so many times."""
+
+    def frame(kind, flags, stream, payload):
+        return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
+
+    headers = {":method": "GET", ":scheme": "http", ":authority": "localhost", ":path": path, "x-api-key": user}
+    block = "".join(f"\0{chr(len(name))}{name}{chr(len(value))}{value}" for name, value in headers.items()).encode()
+    settings = frame(kind=4, flags=0, stream=0, payload=b"") + frame(kind=4, flags=1, stream=0, payload=b"")
+    requests = b"".join(frame(kind=1, flags=5, stream=2 * n + 1, payload=block) for n in range(count))
+    return b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + settings + requests
 
 
 def node_that_hangs_on_reports(port, reports, released):
@@ -153,7 +212,10 @@ def node_that_hangs_on_reports(port, reports, released):
         def log_message(self, *_):
             pass
 
-    return serving(http.server.ThreadingHTTPServer(("127.0.0.1", port), Handler))
+    class Server(http.server.ThreadingHTTPServer):
+        request_queue_size = 2 * NGINX_SENDING_MAX
+
+    return serving(Server(("127.0.0.1", port), Handler))
 
 
 class Nginx(Gateway, unittest.TestCase):
@@ -162,20 +224,41 @@ class Nginx(Gateway, unittest.TestCase):
     detours = before("location / {", NGINX_DETOURS)
     indirect_paths = ("/rewritten", "/named", "/page", "/logged")
 
-    def old_configuration(self):
-        return {"nginx.conf": gateways.without_system_folders(old_file("nginx-lua.conf"))}
+    def old_configuration(self, commit=OLD_COMMIT):
+        return {"nginx.conf": gateways.without_system_folders(old_file("nginx-lua.conf", commit))}
+
+    def test_a_response_counts_once_beside_a_servers_own_lua(self):
+        paths = [f"/{name}/missing" for name in ("log", "filter", "both", "again", "intercepted")]
+        self.assert_counted_once(before("location / {", NGINX_OWN_CODE), paths)
+
+    def test_a_missing_page_from_the_cache_counts_once(self):
+        self.assert_counted_once(self.integration.edits["cache"], ["/cached/missing"])
+
+    def test_all_misses_that_arrive_together_are_reported(self):
+        # the responses wait for the next full second, and then come at once
+        missing = "location /missing { content_by_lua_block { ngx.sleep(1 - ngx.now() % 1) ngx.exit(404) } }"
+        app = self.start({"127.0.0.1:8080;": f"127.0.0.1:8080; listen 127.0.0.1:8469 http2; {missing}"})
+        text = rules("status = [404]", "rate = '200/365d'")
+        with node(app, text), socket.create_connection(("127.0.0.1", app.ports["8469"])) as connection:
+            connection.sendall(http2_requests(120, "/missing", "eve"))
+            until("all are counted", lambda: int(ask_node(app, "GET", "/v1/keys/failures/eve")["level"]) == 80)
 
     def test_reports_that_hang_are_bounded_and_delay_no_response(self):
-        app = self.start()
+        # no report must time out while a busy machine sends the requests
+        app = self.start({"_MS = 20000": "_MS = 600000"})
         reports = []
         released = threading.Event()
         self.enterContext(node_that_hangs_on_reports(app.daemon_ports["http"], reports, released))
         self.addCleanup(released.set)
 
-        with app.logging("too many timers are running"):
-            self.assertEqual({log_in(app, "eve").body for _ in range(2 * NGINX_TIMERS_MAX)}, {ERROR_PAGE})
-        until("the reports have arrived", lambda: len(reports) >= NGINX_TIMERS_MAX)
-        self.assertEqual(len(reports), NGINX_TIMERS_MAX)
+        kept = NGINX_SENDING_MAX + NGINX_WAITING_MAX
+        with app.logging("too many reports are waiting"):
+            self.assertEqual({log_in(app, "eve").body for _ in range(kept + 10)}, {ERROR_PAGE})
+        until("the first reports have arrived", lambda: len(reports) >= NGINX_SENDING_MAX)
+        self.assertEqual(len(reports), NGINX_SENDING_MAX)
+
+        released.set()
+        until("the waiting reports have arrived", lambda: len(reports) == kept)
 
     def test_the_server_for_a_second_node_passes_only_checks_and_reports(self):
         app = Application(self.integration, self.enterContext(ExitStack()), "long timeout", "second")
@@ -206,6 +289,35 @@ class Haproxy(Gateway, unittest.TestCase):
             log_in(app, "eve")
             self.assertEqual(failures(app, "eve"), 2)
 
+    def second_backend(self, lines):
+        """A backend that lacks the line that reports."""
+        backend = f"backend other\n{lines}server other 127.0.0.1:3000\n"
+        return before("backend spillgate", backend) | before(
+            "default_backend", "use_backend other if { path_beg /o }\n"
+        )
+
+    def test_a_response_of_each_backend_counts_once(self):
+        self.assert_counted_once(self.second_backend(""), ["/missing", "/other/missing"])
+
+    def test_doctor_names_the_rule_if_a_backend_skips_the_report(self):
+        edits = self.second_backend(gateways.HAPROXY_ERROR_PAGE)
+        with before_website(self.integration, edits) as app, node(app, rules("status = [404]")):
+            with app.logging("a response has skipped lua.spillgate_report"):
+                app.get("eve", "/other/missing")
+                app.get("eve", "/missing")
+            self.assertTrue(lacks_reports(app))
+            self.assertEqual(failures(app, "eve"), 1)
+
+    def test_haproxys_own_responses_are_no_finding(self):
+        edits = before("backend spillgate", "backend down\nserver down 127.0.0.1:8469\nretries 0\n")
+        edits |= before("default_backend", "http-request deny if { path /no }\nuse_backend down if { path /down }\n")
+        app = self.start(edits)
+        with node(app, rules("status = ['4xx', '5xx']")):
+            paths = ("/no", "/down", "/session", "/session")
+            statuses = [log_in(app, "eve", path=path).status for path in paths]
+            self.assertEqual(statuses, [403, 503, 401, 401])
+            self.assertFalse(lacks_reports(app))
+
 
 APACHE_DETOURS = """DocumentRoot /etc/apache2\nProxyPass /files !
     <Directory /etc/apache2>\nRewriteEngine on
@@ -213,15 +325,30 @@ APACHE_DETOURS = """DocumentRoot /etc/apache2\nProxyPass /files !
     <Location /files/page>\nErrorDocument 404 /login\n</Location>
     <Location /files/fallback>\nFallbackResource /session\n</Location>
 """
-APACHE_MODULES = "".join(f"LoadModule {n}_module /usr/lib/apache2/modules/mod_{n}.so\n" for n in ("rewrite", "dir"))
 
 
 class Apache(Gateway, unittest.TestCase):
     integration = gateways.APACHE
     configuration = "apache.conf"
     scripts = ("spillgate-apache.lua",)
-    detours = before("ServerName", APACHE_MODULES) | before("ProxyPass  ", APACHE_DETOURS)
+    detours = before("ServerName", gateways.apache_modules("rewrite", "dir")) | before("ProxyPass  ", APACHE_DETOURS)
     indirect_paths = ("/files/rewritten", "/files/moved", "/files/page", "/files/fallback")
+
+    def test_a_missing_page_from_the_cache_counts_once(self):
+        self.assert_counted_once(self.integration.edits["cache"], ["/cached/missing"])
+
+    def test_a_request_for_http2_is_checked_and_reported_once(self):
+        edits = before("ServerName", gateways.apache_modules("http2") + "Protocols h2c http/1.1\n")
+        text = rules("path = '/login'").replace("}]", "}, { limit = 'failures', path = '/login', status = [401] }]")
+        app = self.start(edits)
+        for option in ("--http2", "--http2-prior-knowledge"):
+            with self.subTest(option), node(app, text):
+                url = f"http://127.0.0.1:{app.ports['8080']}/login"
+                subprocess.run(["curl", option, "-H", "x-api-key: eve", url], check=True, capture_output=True)
+
+                # the entry with `status` counts by address
+                await_failures([app], "127.0.0.1", 1)
+                self.assertEqual(failures(app, "eve"), 1)
 
     def test_another_scope_shows_in_doctor(self):
         app = self.start({"    LuaScope request": "LuaScope thread"})
@@ -230,12 +357,30 @@ class Apache(Gateway, unittest.TestCase):
             until("a thread gets its second request", lambda: log_in(app, next(users)) and lacks_reports(app))
 
 
+CADDY_FILES = before("reverse_proxy 127.0.0.1:3000", "handle /files/* {\nfile_server\n}\n")
+
+
 class Caddy(Gateway, unittest.TestCase):
     integration = gateways.CADDY
     configuration = "Caddyfile"
     detours = before("handle {\n\t\treverse_proxy", "rewrite /rewritten /session\n")
     detours |= before("reverse_proxy 127.0.0.1:3000", "method /inner GET\nrewrite /inner /login\n")
     indirect_paths = ("/rewritten", "/inner")
+    # Caddy logs no rejection, and its response waits for the report
+    rejection = ""
+
+    def test_caddys_own_errors_count_once(self):
+        self.assert_counted_once(CADDY_FILES, ["/files/none", "/missing"])
+
+    def test_an_error_page_from_a_file_counts_once(self):
+        page = f"handle_errors 404 {{\n{gateways.CADDY_ERRORS}\nrewrite /spillgate.toml\nfile_server\n}}\n"
+        self.assert_counted_once(CADDY_FILES | before("handle_errors {", page), ["/files/none"])
+
+    def test_caddys_own_challenge_arrives_unchanged(self):
+        app = Application(self.integration, self.enterContext(ExitStack()), "long timeout", "reports", "protected")
+        with node(app, rules("status = [401]")):
+            response = app.get("eve", "/private")
+        self.assertEqual((response.status, len(response.headers.get_all("www-authenticate"))), (401, 1))
 
     def without_reports(self):
         return self.start(files=read("config/gateways/Caddyfile"))

@@ -9,7 +9,7 @@ local TIMEOUT = 1
 -- The client's headers that the rule uses: for keys and conditions, for CORS, and as its client_header.
 local NAMED = {
     "X-Api-Key", "X-Tier", "Cookie", "User-Agent", "Authorization",
-    "Origin", "Access-Control-Request-Method", "Sec-Fetch-Site",
+    "Origin", "Access-Control-Request-Method", "Sec-Fetch-Dest", "Sec-Fetch-Site",
     "CF-Connecting-IP", "Fastly-Client-IP", "True-Client-IP", "X-Real-IP",
     "CloudFront-Viewer-Address", "Forwarded", "X-Azure-SocketIP",
 }

@@ -1,15 +1,21 @@
 -- rewrite_by_lua_file spillgate-nginx.lua: asks spillgate whether a request may pass, under the rule $spillgate_rule.
 -- It runs before NGINX checks addresses and passwords, and can only deny a request.
--- log_by_lua_file spillgate-nginx.lua: reports the status of the response, if spillgate has asked for that.
+-- header_filter_by_lua_file and log_by_lua_file: report the status of the response, if spillgate has asked for that. One of
+-- them is enough, so a server can have its own code for the other.
 
 local HOST = "127.0.0.1"
 local PORT = 8470
 local CONNECT_TIMEOUT_MS = 50
 local TIMEOUT_MS = 1000
 -- A report that is under way takes two of the worker's connections.
-local TIMERS_MAX = 64
--- The client's headers that describe its own connection and body, or that would pass for those of ingress-nginx.
-local DROPPED = { "connection", "content-length", "expect", "transfer-encoding", "upgrade", "x-original-method", "x-original-url" }
+local SENDING_MAX = 64
+local WAITING_MAX = 1000
+-- The client's headers that describe its own connection and body, or that would pass for those of a gateway.
+local DROPPED = {
+    "connection", "content-length", "expect", "transfer-encoding", "upgrade",
+    "spillgate-reports", "x-original-method", "x-original-url",
+}
+local REPORTS_LINE = "\r\nspillgate-reports: 1"
 -- The headers of a decision that the client gets.
 local RETURNED = {
     "RateLimit", "RateLimit-Policy", "Retry-After", "Vary",
@@ -17,7 +23,7 @@ local RETURNED = {
 }
 
 -- What outlasts a request. While reports are rejected, the checks don't claim any, so that `spillgate doctor` names the rule.
-package.loaded.spillgate_worker = package.loaded.spillgate_worker or {}
+package.loaded.spillgate_worker = package.loaded.spillgate_worker or { waiting = {}, sending = 0 }
 local worker = package.loaded.spillgate_worker
 
 local function lines_of(header)
@@ -36,8 +42,6 @@ local function describe()
     headers["x-forwarded-host"] = ngx.var.host
     headers["x-forwarded-method"] = ngx.var.request_method
     headers["x-forwarded-uri"] = ngx.var.request_uri
-    -- a configuration that does not report lacks this variable
-    headers["spillgate-reports"] = not worker.is_report_rejected and ngx.var.spillgate_reports or nil
 
     local lines = {}
     for name, values in pairs(headers) do
@@ -91,8 +95,10 @@ local function check()
     ngx.var.spillgate_asked = "yes"
 
     local description = describe()
+    -- a configuration that does not report lacks this variable
+    local claim = ngx.var.spillgate_reports and not worker.is_report_rejected and REPORTS_LINE or ""
     local socket = ngx.socket.tcp()
-    local head, cause = exchange(socket, "/v1/allow/" .. rule, description)
+    local head, cause = exchange(socket, "/v1/allow/" .. rule, description .. claim)
     local response = headers_of(head)
     local has_body = response["content-length"] ~= "0"
     -- an error has a body, and lacks the mark of a denial
@@ -130,13 +136,9 @@ local function warn_of_lost_report(path, cause)
     ngx.log(ngx.ERR, "spillgate did not take the report ", path, ": ", cause)
 end
 
-local function send_report(_, path, description)
-    if ngx.timer.running_count() > TIMERS_MAX then
-        return warn_of_lost_report(path, "too many timers are running")
-    end
-
+local function send_report(path, description)
     local socket = ngx.socket.tcp()
-    local head, cause = exchange(socket, path, description)
+    local head, cause = exchange(socket, path, description .. REPORTS_LINE)
     local status = head and tonumber(head:match(" (%d+)"))
     if status and status < 500 then
         worker.is_report_rejected = status ~= 200
@@ -151,6 +153,27 @@ local function send_report(_, path, description)
     end
 end
 
+-- The phases of a response can't use a socket, but a timer can. Each timer sends one report, because it frees no memory before its end.
+local function send_waiting_reports()
+    if #worker.waiting == 0 or worker.sending >= SENDING_MAX then
+        return
+    end
+
+    local is_started, cause = ngx.timer.at(0, function()
+        -- other timers may have run first
+        local oldest = worker.sending < SENDING_MAX and table.remove(worker.waiting, 1)
+        if oldest then
+            worker.sending = worker.sending + 1
+            send_report(oldest.path, oldest.description)
+            worker.sending = worker.sending - 1
+            send_waiting_reports()
+        end
+    end)
+    if not is_started then
+        ngx.log(ngx.ERR, "spillgate's reports have to wait: ", cause)
+    end
+end
+
 local function report()
     local statuses, rule, description = (ngx.var.spillgate_check or ""):match("^(.-)\n(.-)\n(.*)")
     -- each status has three digits, so none is a part of another
@@ -158,17 +181,21 @@ local function report()
         return
     end
 
-    -- this phase can't use a socket, but a timer can
+    -- the next phase must not report it again
+    ngx.var.spillgate_check = ""
+
     local path = "/v1/report/" .. rule .. "/" .. ngx.var.status
-    local is_started, cause = ngx.timer.at(0, send_report, path, description)
-    if not is_started then
-        warn_of_lost_report(path, cause)
+    if #worker.waiting < WAITING_MAX then
+        table.insert(worker.waiting, { path = path, description = description })
+    else
+        warn_of_lost_report(path, "too many reports are waiting")
     end
+    send_waiting_reports()
 end
 
 if ngx.is_subrequest then
     return
-elseif ngx.get_phase() == "log" then
+elseif ngx.get_phase() == "header_filter" or ngx.get_phase() == "log" then
     return report()
 end
 return check()

@@ -1,13 +1,14 @@
 -- http-request lua.spillgate RULE: asks spillgate whether a request may pass. It responds to a denied request. For an
 -- allowed one, it stores the RateLimit headers in variables of the transaction. If spillgate does not respond, or does not
 -- have the rule, the request passes.
--- http-response lua.spillgate_report: reports the status of the response, under each rule that has asked for that.
+-- http-response lua.spillgate_report: reports the status of the response, under each rule that has asked for that. If a
+-- response passes it twice, it reports once.
 
 local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
 local NAMED = {
     "x-api-key", "x-tier", "user-agent", "authorization",
-    "origin", "access-control-request-method", "sec-fetch-site",
+    "origin", "access-control-request-method", "sec-fetch-dest", "sec-fetch-site",
     "cf-connecting-ip", "fastly-client-ip", "true-client-ip", "x-real-ip",
     "cloudfront-viewer-address", "forwarded", "x-azure-socketip",
 }
@@ -30,8 +31,6 @@ local function describe(txn)
         ["x-forwarded-method"] = { txn.f:method() },
         ["x-forwarded-uri"] = { txn.f:pathq() or "/" },
         ["cookie"] = cookies and { table.concat(cookies, "; ", 0, #cookies) },
-        -- a configuration that does not report lacks this variable
-        ["spillgate-reports"] = txn:get_var("txn.spillgate_reports") and { "1" } or nil,
     }
     for _, name in ipairs(NAMED) do
         -- only the first and the last line, because HAProxy fails on more than 100
@@ -42,7 +41,8 @@ local function describe(txn)
     return headers
 end
 
-local function ask(path, headers)
+local function ask(path, headers, claims_reports)
+    headers["spillgate-reports"] = claims_reports and { "1" } or nil
     return core.httpclient():get { url = ADDRESS .. path, headers = headers, timeout = 1000 }
 end
 
@@ -89,22 +89,30 @@ local function report(txn, rule, status, lines)
         table.insert(headers[name], value)
     end
 
-    local response = ask("/v1/report/" .. rule .. "/" .. status, headers)
+    local response = ask("/v1/report/" .. rule .. "/" .. status, headers, true)
     if response.status ~= 200 then
         txn:Warning("spillgate did not take a report: status " .. tostring(response.status) .. " for the rule " .. rule)
     end
 end
 
 core.register_action("spillgate", { "http-req" }, function(txn, rule)
+    -- a configuration that does not report lacks this variable
+    local reports = txn:get_var("txn.spillgate_reports")
+    -- after a skipped report, one check does not claim any, so that `spillgate doctor` names the rule
+    local has_skipped = txn:get_var("proc.spillgate_skipped")
     local headers = describe(txn)
-    local response = ask("/v1/allow/" .. rule, headers)
+    local response = ask("/v1/allow/" .. rule, headers, reports and not has_skipped)
     if response.status == 200 then
         if header(response, "ratelimit") then
             txn:set_var("txn.ratelimit", header(response, "ratelimit"))
             txn:set_var("txn.ratelimit_policy", header(response, "ratelimit-policy"))
         end
-        if header(response, "spillgate-report") and headers["spillgate-reports"] then
+        if header(response, "spillgate-report") and reports then
             keep_check(txn, rule, header(response, "spillgate-report"), headers)
+            if has_skipped then
+                txn:unset_var("proc.spillgate_skipped")
+                txn:Warning("a response has skipped lua.spillgate_report: put it above the http-response lines of each backend")
+            end
         end
     -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
     elseif header(response, "spillgate-denied") or response.status == 429
@@ -120,6 +128,8 @@ end, 1)
 core.register_action("spillgate_report", { "http-res" }, function(txn)
     local status = tostring(txn.f:status())
     local checks = txn:get_var("txn.spillgate_checks") or ""
+    txn:unset_var("txn.spillgate_checks")
+
     for rule, statuses, lines in checks:gmatch("(.-)\n(.-)\n(.-)\n\n") do
         -- each status has three digits, so none is a part of another
         if statuses:find(status, 1, true) then
