@@ -171,6 +171,7 @@ async fn a_correct_password_raises_no_ended_ban_after_a_change_of_the_rate() {
         &["reload 6/h", "reload 2/d"],
         &["key set api k --plan pro", "key delete api k"],
         &["restart 6/h"],
+        &["restart 6/h", "restart 2/d"],
     ];
     join_all(all.map(assert_only_a_wrong_password_raises_the_ban_after)).await;
 }

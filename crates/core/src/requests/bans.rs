@@ -13,7 +13,7 @@ pub use crate::model::limit::BanGrowth;
 use crate::model::limit::rate::Rate;
 use crate::model::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 pub use crate::model::records::Author;
-use crate::model::records::{BANS_MAX, BanStep, Record, Records, Scale, Subject};
+use crate::model::records::{BANS_MAX, BanStep, Record, Records, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::pool::has_room;
 use crate::table::{Entry, Shard};
@@ -99,7 +99,6 @@ pub(crate) const fn denials_of(key: KeyHash) -> KeyId {
 pub(crate) struct DenialCounter {
     id: KeyId,
     ban: Ban,
-    scale: Scale,
     /// The rule of the hidden key. Its origin is `Inline`, so eviction treats the counters as a separate limit. A flood
     /// of denials then evicts counters, and not the keys of the real limit.
     rule: Arc<Rule>,
@@ -115,8 +114,7 @@ impl DenialCounter {
         let period = if rule.is_concurrency() { rule.spec().lease_ttl } else { rule.rate().period() };
         let rate = Rate::new(ban.after, period).ok()?;
         let spec = RuleSpec { accuracy: Accuracy::Gossip, ..RuleSpec::new(Algorithm::ExpiringCounter, rate) };
-        let hidden = Rule::new(rule.limit(), Origin::Inline, spec).ok()?;
-        Some(Self { id: denials_of(key), ban, scale: Scale::of(rule), rule: Arc::new(hidden) })
+        Some(Self { id: denials_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
     }
 
     /// Counts a denial, and returns whether the key has now been denied often enough for a ban.
@@ -140,7 +138,7 @@ impl DenialCounter {
         all: &Records,
         check: &Check<'_>,
         growth: Option<&BanGrowth>,
-        last_grant: LastGrant,
+        counted_at: Option<u64>,
         decision: &mut Decision,
         now: Now,
     ) -> Vec<Record> {
@@ -153,16 +151,7 @@ impl DenialCounter {
         if let Some(growth) = growth {
             let full_at = now.wall_millis().saturating_add(decision.reset_after.as_millis_ceil());
             let last = all.ban_step(check.limit.name(), check.key, now);
-            let is_comparable = all.ban_scale(check.limit.name(), check.key, now) == Some(self.scale);
-            let has_taken = |last: BanStep| {
-                let has_later_grant = last_grant.is_after(last.ends);
-                if is_comparable {
-                    has_later_grant != Some(false) && has_other_usage(last, decision.used, full_at)
-                } else {
-                    has_later_grant == Some(true)
-                }
-            };
-            let Some(step) = next_step(last, has_taken, now) else { return Vec::new() };
+            let Some(step) = next_step(last, decision.used, full_at, counted_at, now) else { return Vec::new() };
 
             let later_steps = growth.later.len().min(step as usize - 1);
             time = growth.later[..later_steps].last().copied().unwrap_or(time);
@@ -170,7 +159,7 @@ impl DenialCounter {
             let ends = now.wall_millis() + time.as_millis_ceil();
             let step = BanStep { step: later_steps as u32 + 1, ends, used: decision.used, full_at };
             let subject = Subject::ban_step(check.limit.name(), check.key);
-            remembered = all.remember_ban(subject, (step, self.scale), ends + growth.forget.as_millis_ceil(), now);
+            remembered = all.remember_ban(subject, step, ends + growth.forget.as_millis_ceil(), now);
         }
 
         decision.retry_after = decision.retry_after.max(time);
@@ -179,78 +168,39 @@ impl DenialCounter {
     }
 }
 
-/// The step of a key's next ban, after its `last` one.
+/// The step of a key's next ban, after its `last` one. The key has `used` some tokens, and has them all again at `full_at`.
+/// For `counted_at`, see [`last_counted_at`].
 ///
-/// Returns `None` unless the key `has_taken` a token since its last ban. It is then still denied for what it was banned for.
-fn next_step(last: Option<BanStep>, has_taken: impl FnOnce(BanStep) -> bool, now: Now) -> Option<u32> {
+/// Returns `None` if the key has taken no token since its last ban. It is then still denied for what it was banned for.
+fn next_step(last: Option<BanStep>, used: u64, full_at: u64, counted_at: Option<u64>, now: Now) -> Option<u32> {
     let Some(last) = last else { return Some(1) };
     if now.wall_millis() < last.ends {
         // another node has just banned the key, and the ban's own record is still on its way
         return Some(last.step.max(1));
     }
 
-    has_taken(last).then_some(last.step.saturating_add(1))
+    // a refill changes neither, but a grant or another rate does
+    let has_other_usage = used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE;
+    // the grants of peers that arrive during the ban were made before it
+    let has_later_grant = counted_at.is_some_and(|counted_at| counted_at >= last.ends);
+    (has_other_usage && has_later_grant).then_some(last.step.saturating_add(1))
 }
 
-/// Whether a key has `used` more tokens than at its `last` ban, or has them all again at another time than then.
+/// When a key last took tokens, in milliseconds since the Unix epoch. A node with peers passes the end of the last
+/// recount as `divided_at`. A node without peers knows only whether the key has taken any since its ban.
 ///
-/// A refill changes neither, but a grant does. So does another [`Scale`].
-const fn has_other_usage(last: BanStep, used: u64, full_at: u64) -> bool {
-    used > last.used || full_at.abs_diff(last.full_at) > FULL_AT_TOLERANCE
-}
-
-/// What a key's entry shows of the time of its last grant, in milliseconds since the Unix epoch.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LastGrant {
-    earliest: u64,
-    latest: u64,
-}
-
-impl LastGrant {
-    const UNKNOWN: Self = Self { earliest: 0, latest: u64::MAX };
-    const AFTER_BAN: Self = Self { earliest: u64::MAX, latest: u64::MAX };
-    const BEFORE_BAN: Self = Self { earliest: 0, latest: 0 };
-
-    /// The last grant under a key. A node with peers passes the end of the last recount as `divided_at`.
-    pub fn of(entry: Option<&Entry>, divided_at: Option<Now>, now: Now) -> Self {
-        match (entry, divided_at) {
-            (Some(entry), Some(divided_at)) => Self::in_cluster(entry, divided_at, now),
-            (Some(entry), None) if entry.has_granted_since_ban() == Some(true) => Self::AFTER_BAN,
-            // with a central store, other nodes grant too
-            (Some(entry), None) if entry.has_granted_since_ban() == Some(false) && entry.account().is_none() => {
-                Self::BEFORE_BAN
-            }
-            _ => Self::UNKNOWN,
-        }
+/// `None` if the entry does not show that, as after a restart. The key's next ban then waits for its next token.
+pub(crate) fn last_counted_at(entry: &Entry, divided_at: Option<Now>, now: Now) -> Option<u64> {
+    let Some(divided_at) = divided_at else { return entry.has_granted_since_ban().then(|| now.wall_millis()) };
+    if entry.pending().next().is_some() {
+        return Some(now.wall_millis());
     }
 
-    /// Before a recount, a joining node copies cells, and those of a node that has left are dropped. So the cells show only
-    /// the times after it.
-    fn in_cluster(entry: &Entry, divided_at: Now, now: Now) -> Self {
-        if entry.pending().next().is_some() {
-            return Self::AFTER_BAN;
-        }
-        if entry.counter().is_empty() {
-            return Self::UNKNOWN;
-        }
-
-        let wall_millis = |ago: Nanos| Nanos(now.wall).since(ago).as_millis_ceil();
-        let changed_ago = entry.counter().changed_ago(now.at);
-        let divided_ago = now.at.since(divided_at.at);
-        Self {
-            earliest: if changed_ago < divided_ago { wall_millis(changed_ago) } else { 0 },
-            // a cell's time is rounded down to a tenth of a second
-            latest: wall_millis(changed_ago.since(Nanos::from_millis(100)).min(divided_ago)),
-        }
-    }
-
-    /// Whether the grant has come after a ban that `ends` then. `None` if the entry does not show that.
-    ///
-    /// The grants of peers that arrive during a ban were made before it.
-    fn is_after(self, ends: u64) -> Option<bool> {
-        let is_after = self.latest >= ends;
-        (is_after == (self.earliest >= ends)).then_some(is_after)
-    }
+    // a joining node gives the cells that it copies the present time, so only those after its recount count
+    let ago = entry.counter().changed_ago(now.at);
+    let is_known = !entry.counter().is_empty() && ago < now.at.since(divided_at.at);
+    // a cell's time is rounded down to a tenth of a second
+    is_known.then(|| Nanos(now.wall).since(ago.since(Nanos::from_millis(100))).as_millis_ceil())
 }
 
 /// Resets a key's counter of denials, which has the id `id`.

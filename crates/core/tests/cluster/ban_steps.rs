@@ -29,7 +29,9 @@ struct Memory {
     bans: usize,
     banned_until: u64,
     has_taken_since: bool,
-    /// Whether the rate has changed since the last grant. The nodes may then wait for another grant before they ban the key.
+    /// Whether a node has restarted since the last grant, which may have lost that grant's time.
+    has_restarted: bool,
+    /// Whether the rate has changed since the last ban, so that the usage can be the same by chance.
     has_new_rate: bool,
 }
 
@@ -61,7 +63,7 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
     assert_eq!(decision.reason == Some(Reason::Banned), cluster.now < memory.banned_until, "{memory:?}");
 
     memory.has_taken_since |= decision.allowed;
-    memory.has_new_rate &= !decision.allowed;
+    memory.has_restarted &= !decision.allowed;
     // a denial counts toward no ban while the key's level has the token
     if decision.reason != Some(Reason::OverLimit) || decision.has_tokens {
         return;
@@ -73,7 +75,8 @@ fn request(cluster: &mut Cluster, memory: &mut Memory) {
         let made = cluster.call(i, |node, now, _| node.note_denial_with_steps(&CHECK, &mut decision, now));
         records.extend(made.into_iter().flatten());
     }
-    if records.is_empty() && memory.has_new_rate {
+    // the ban may then wait for another grant
+    if records.is_empty() && (memory.has_restarted || memory.has_new_rate) {
         return;
     }
     cluster.publish(records);
@@ -129,7 +132,12 @@ fn set_limits(cluster: &mut Cluster, limits: &Limits) {
 
 #[test]
 fn random_denials_restarts_and_pardons_give_the_bans_of_one_central_limiter() {
-    spillgate_seeds::run(0..30, |seed| compare_with_central_limiter(seed, |cluster, _, i, _| restart(cluster, i)));
+    spillgate_seeds::run(0..30, |seed| {
+        compare_with_central_limiter(seed, |cluster, memory, i, _| {
+            restart(cluster, i);
+            memory.has_restarted = true;
+        })
+    });
 }
 
 #[test]
@@ -144,7 +152,7 @@ fn random_changes_of_the_rate_give_the_bans_of_one_central_limiter() {
 
 #[test]
 fn a_rolling_restart_with_another_rate_makes_no_step() {
-    for rate in ["2/1h", "2/5m", "1/10m"] {
+    for rates in [&["2/1h"][..], &["2/5m"], &["1/10m"], &["2/1h", "2/10m"], &["2/5m", "2/10m"]] {
         let cluster = &mut Cluster::formed(3, growing_at(Algorithm::TokenBucket, "2/10m"));
         let mut memory = Memory::default();
         while memory.bans == 0 {
@@ -153,8 +161,10 @@ fn a_rolling_restart_with_another_rate_makes_no_step() {
         }
         cluster.run(TIMES[0] + SECOND);
 
-        cluster.limits = growing_at(Algorithm::TokenBucket, rate);
-        (0..3).for_each(|i| restart(cluster, i));
+        for rate in rates {
+            cluster.limits = growing_at(Algorithm::TokenBucket, rate);
+            (0..3).for_each(|i| restart(cluster, i));
+        }
 
         (0..10).for_each(|_| request(cluster, &mut memory));
         assert_eq!(memory.bans, 1);

@@ -5,9 +5,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::record::decode_first;
 use super::{Kind, Record, Records, Subject, TRANSIT_MILLIS_MAX, Value, decode, encode};
-use crate::model::limit::Rule;
 use crate::model::time::Now;
 
 /// The most keys whose bans one bucket remembers. That makes about 100,000 keys in all.
@@ -26,20 +24,6 @@ pub struct BanStep {
     pub full_at: u64,
 }
 
-/// What the `used` and `full_at` of a [`BanStep`] depend on. It follows the step in a record, where version 0.8.0 ignores it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Scale {
-    algorithm: u8,
-    capacity: u64,
-    window: u64,
-}
-
-impl Scale {
-    pub fn of(rule: &Rule) -> Self {
-        Self { algorithm: rule.algorithm() as u8, capacity: rule.capacity(), window: rule.window().0 }
-    }
-}
-
 impl<'a> Subject<'a> {
     /// The subject of a key's [`BanStep`] under a configured limit.
     #[must_use]
@@ -55,22 +39,9 @@ impl Records {
         decode(&self.get(Subject::ban_step(limit, key), now)?.content).ok()
     }
 
-    /// The scale of [`Self::ban_step`]. `None` if version 0.8.0 has made that ban.
-    pub(crate) fn ban_scale(&self, limit: &str, key: &str, now: Now) -> Option<Scale> {
-        let value = self.get(Subject::ban_step(limit, key), now)?;
-        let (_, rest) = decode_first::<BanStep>(&value.content).ok()?;
-        decode(rest).ok()
-    }
-
     /// Makes the records that remember a ban `until` some time. If there is no room, they also make the nodes forget the
     /// ban that has ended first.
-    pub(crate) fn remember_ban(
-        &self,
-        subject: Subject<'_>,
-        step: (BanStep, Scale),
-        until: u64,
-        now: Now,
-    ) -> Vec<Record> {
+    pub(crate) fn remember_ban(&self, subject: Subject<'_>, step: BanStep, until: u64, now: Now) -> Vec<Record> {
         let own = self.make(subject, encode(&step), Some(until), now);
         let mut others = self.remembered_beside(&own, now);
         others.sort_unstable();

@@ -33,7 +33,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 pub use self::ban_steps::BanStep;
-pub(crate) use self::ban_steps::Scale;
 use self::bucket::Bucket;
 pub use self::bucket::{Counts, KeysByPlan};
 pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};

@@ -338,7 +338,7 @@ fn the_bans_that_ended_first_are_forgotten_when_too_many_are_remembered() {
     let records = Records::default();
     let keys = 130_000;
     for n in 0..keys {
-        let step = (BanStep { step: 1, ends: DAY + n, used: 0, full_at: 0 }, Scale::default());
+        let step = BanStep { step: 1, ends: DAY + n, used: 0, full_at: 0 };
         let made = records.remember_ban(Subject::ban_step("api", &n.to_string()), step, 30 * DAY, at(DAY));
         assert_eq!(records.merge(made, at(DAY)).rejected, None);
     }

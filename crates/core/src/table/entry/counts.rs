@@ -101,16 +101,12 @@ impl Entry {
 
     /// Notes that a node without peers has banned the key.
     pub(crate) fn note_ban(&mut self) {
-        self.cold_mut().granted_at_ban = Some(self.granted);
+        self.cold_mut().granted_at_ban = self.granted;
     }
 
-    /// Whether a node without peers has granted tokens since [`Self::note_ban`]. `None` if the entry is younger than the
-    /// ban and has granted none, as after a restart.
-    pub(crate) fn has_granted_since_ban(&self) -> Option<bool> {
-        match self.cold().and_then(|cold| cold.granted_at_ban) {
-            Some(granted) => Some(self.granted > granted),
-            None => (self.granted > 0).then_some(true),
-        }
+    /// Whether a node without peers has granted tokens since [`Self::note_ban`], or else since the entry was made.
+    pub(crate) fn has_granted_since_ban(&self) -> bool {
+        self.granted > self.cold().map_or(0, |cold| cold.granted_at_ban)
     }
 
     pub(super) fn add_refunded_alone(&mut self, tokens: u64) {

@@ -120,7 +120,7 @@ struct ColdState {
     /// the PN-counter instead.
     refunded: u64,
     /// At a node without peers, `Entry::granted` when the key was last banned under a limit whose bans grow.
-    granted_at_ban: Option<u64>,
+    granted_at_ban: u64,
 }
 
 impl ColdState {
@@ -145,7 +145,7 @@ impl ColdState {
             && lapse.is_none()
             && old_debt.is_none()
             && parked.is_empty()
-            && granted_at_ban.is_none()
+            && *granted_at_ban == 0
             && !has_counts
             && reset.mark() == 0
             && *named_at == 0
