@@ -34,12 +34,14 @@ pub(super) fn is_losing_refill(entry: &Entry, levels: Levels, spent: Spent) -> b
 /// lacks.
 ///
 /// A slice that has caught up with its requests gets no more share, because that would be out of reach if this node died.
+/// If it has lost more than a tenth, as after a fault, it must also make up for the rest within a window.
 #[inline(never)]
 fn is_falling_behind(entry: &Entry, levels: Levels, spent: Spent) -> bool {
     let rule = entry.rule();
     let level_lacks = rule.whole() - levels.total;
     let lost = entry.capacity() - levels.own - level_lacks;
-    let has_caught_up = rule.fill().refilled(entry.capacity(), spent.gap) >= level_lacks;
+    let to_make_up = (lost - tenth(rule)).clamp(Amount::ZERO, entry.capacity());
+    let has_caught_up = rule.fill().refilled(entry.capacity() - to_make_up, spent.gap) >= level_lacks;
 
     lost > tolerated_loss(rule, spent.cost) && !has_caught_up
 }

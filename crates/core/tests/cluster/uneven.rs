@@ -70,6 +70,24 @@ fn a_busy_node_collects_the_small_shares_of_a_large_cluster() {
     assert!(cluster.request(0, "k", 900, 0).allowed);
 }
 
+/// A slice that refills just as fast as it is used would never make up for the tokens that it lacks.
+#[test]
+fn a_steady_user_regains_the_burst_after_a_stall_of_the_peers() {
+    for nodes in [3, 6] {
+        for percent in 10..=85 {
+            let mut cluster = bucket(nodes, "100/s", 100);
+            (1..nodes).for_each(|i| cluster.pause(i, 2 * SECOND));
+
+            for _ in 0..10 * percent {
+                cluster.run(SECOND / percent);
+                cluster.request(0, "k", 1, 0);
+            }
+
+            assert!(cluster.request(0, "k", 89, 0).allowed, "{percent} % of the rate, at one of {nodes} nodes");
+        }
+    }
+}
+
 #[test]
 fn a_user_far_below_the_limit_causes_no_search() {
     for (nodes, tokens) in [(3, 10), (3, 15), (3, 100), (10, 100), (10, 30), (50, 1000)] {
