@@ -308,11 +308,20 @@ class Haproxy(Gateway, unittest.TestCase):
             self.assertTrue(lacks_reports(app))
             self.assertEqual(failures(app, "eve"), 1)
 
+    def test_the_new_lines_report_once_with_the_first_script_that_reports(self):
+        app = self.start(files={"spillgate.lua": old_file("spillgate.lua", REPORTING_COMMIT)})
+        with node(app):
+            self.assertEqual(guess([app], "eve"), "denied after the fifth")
+
     def test_haproxys_own_responses_are_no_finding(self):
-        edits = before("backend spillgate", "backend down\nserver down 127.0.0.1:8469\nretries 0\n")
-        edits |= before("default_backend", "http-request deny if { path /no }\nuse_backend down if { path /down }\n")
-        app = self.start(edits)
+        backends = "backend down\nserver down 127.0.0.1:8469\nretries 0\n"
+        backends += "backend moved\nserver moved 127.0.0.1:3000 redir /new\n"
+        routes = "http-request deny if { path /no }\nuse_backend down if { path /down }\n"
+        routes += "use_backend moved if { path /moved }\n"
+        app = self.start(before("backend spillgate", backends) | before("default_backend", routes))
         with node(app, rules("status = ['4xx', '5xx']")):
+            self.assertEqual(app.get("eve", "/moved").status, 302)
+
             paths = ("/no", "/down", "/session", "/session")
             statuses = [log_in(app, "eve", path=path).status for path in paths]
             self.assertEqual(statuses, [403, 503, 401, 401])

@@ -80,6 +80,8 @@ local function keep_check(txn, rule, statuses, headers)
 
     local earlier = txn:get_var("txn.spillgate_checks") or ""
     txn:set_var("txn.spillgate_checks", earlier .. table.concat(lines, "\n") .. "\n\n")
+    -- for the line in a backend: the script of version 0.8.0 would report twice, and does not set this
+    txn:set_var("txn.spillgate_pending", true)
 end
 
 local function report(txn, rule, status, lines)
@@ -129,6 +131,7 @@ core.register_action("spillgate_report", { "http-res" }, function(txn)
     local status = tostring(txn.f:status())
     local checks = txn:get_var("txn.spillgate_checks") or ""
     txn:unset_var("txn.spillgate_checks")
+    txn:unset_var("txn.spillgate_pending")
 
     for rule, statuses, lines in checks:gmatch("(.-)\n(.-)\n(.-)\n\n") do
         -- each status has three digits, so none is a part of another
