@@ -6,8 +6,9 @@ import unittest
 
 import gateways
 from application import Integration
-from servers import request, until
-from status_situations import BURST, await_tokens, bans, node, scanners_recipe
+from far_nodes import cluster
+from servers import daemon, free_port, request, until
+from status_situations import BURST, await_decisions, await_tokens, bans, node, scanners_recipe
 from website import before_website
 
 # as in the recipe
@@ -80,3 +81,24 @@ class Apache(Gateway, unittest.TestCase):
 
 class Envoy(Gateway, unittest.TestCase):
     integration = gateways.ENVOY_LUA
+
+
+class DeadNode(unittest.TestCase):
+    def test_a_scanner_is_banned_while_a_node_is_dead(self):
+        app = self.enterContext(before_website(gateways.HAPROXY))
+        nodes = {"alive": app.daemon_ports, "dead": {"http": free_port(), "resp": free_port()}}
+        udp_ports = [free_port() for _ in nodes]
+        addresses = [f"127.0.0.1:{port}" for port in udp_ports]
+        # as on the page: only a key that refills has tokens at the dead node
+        limits = scanners_recipe().replace('"20/365d"', '"20/m"')
+
+        # this only writes the nodes' files, so that the test can run each node by itself
+        with cluster(app.directory, limits, nodes, udp_ports, addresses, "forget_after = '1h'"):
+            pass
+
+        self.enterContext(daemon(nodes["alive"], None, None, ("--config", app.directory / "alive.toml")))
+        with daemon(nodes["dead"], None, None, ("--config", app.directory / "dead.toml")):
+            until("both are ready", lambda: all(request(n["http"], "/readyz").status == 200 for n in nodes.values()))
+        await_decisions(app, app.daemon_ports)
+
+        until("the scanner is banned", lambda: app.get(path="/missing").status == 429 and bans(app))
