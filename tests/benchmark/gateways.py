@@ -148,7 +148,7 @@ def start_nginx_with_lua(stack: contextlib.ExitStack, fleet: Fleet, case: Status
     path = directory / "nginx-lua.conf"
     text = path.read_text().replace("/etc/nginx", str(directory)).replace("default web", f"default {case.rule}")
     if not case.has_lines_that_report:
-        text = re.sub(r".*(\$spillgate_check|log_by_lua_file).*", "", text)
+        text = re.sub(r".*(\$spillgate_check|header_filter_by_lua_file|log_by_lua_file).*", "", text)
     # the distribution's NGINX would write to the system's folders
     folders = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     path.write_text(text.replace("http {", f"http {{ access_log off; {folders}"))
