@@ -53,6 +53,33 @@ class ConnectionsTest < Minitest::Test
     assert_empty @log.string
   end
 
+  def test_connections_that_a_firewall_has_forgotten_cost_one_request
+    # On a busy machine, /readyz can miss its short timeout.
+    wait_until("only one request passes") do
+      client = client_with_forgotten_connections(3)
+      Array.new(4) { client.check("api", "ann").remaining } == [nil, 7, 7, 7]
+    end
+  end
+
+  def test_a_connection_that_was_idle_for_half_a_minute_is_not_used
+    client = client_with_forgotten_connections(1)
+
+    clock = Process.method(:clock_gettime)
+    Process.stub(:clock_gettime, ->(id) { clock.call(id) + 30 }) { assert_equal 7, client.check("api", "ann").remaining }
+  end
+
+  def test_the_handshake_names_a_host_without_a_dot
+    TCPServer.open("127.0.0.1", 0) do |server|
+      call = Thread.new { client_of("https://localhost:#{server.addr[1]}").check("api", "ann") }
+      socket = server.accept
+      hello = socket.readpartial(16_384)
+      socket.close
+      call.join
+
+      assert_includes hello, "localhost"
+    end
+  end
+
   def test_an_interrupted_call_leaves_no_response_for_the_next
     node = started
     client = client_of(node)
@@ -120,6 +147,24 @@ class ConnectionsTest < Minitest::Test
   end
 
   private
+
+  # The server never responds again on the client's idle connections. New ones work.
+  def client_with_forgotten_connections(count)
+    arrived = Queue.new
+    url = serve do |socket|
+      is_forgotten = arrived.size < count
+      arrived.push(true)
+      wait_until("all connections are open") { arrived.size >= count }
+
+      socket.write("HTTP/1.1 200 OK\r\n#{"connection: close\r\n" unless is_forgotten}")
+      socket.write("content-length: #{GRANT.size}\r\n\r\n#{GRANT}")
+      sleep if is_forgotten
+    end
+
+    client = client_of(url, timeout: 2)
+    Array.new(count) { Thread.new { client.check("api", "ann") } }.each(&:join)
+    client
+  end
 
   # Returns a daemon with TLS, its address, and the option that trusts it.
   def secure_node

@@ -22,7 +22,12 @@ class Daemon
   attr_reader :port, :folder
 
   def initialize
-    @port = TCPServer.open("127.0.0.1", 0) { |server| server.addr[1] }
+    # This keeps the port from other programs while the daemon does not run. It refuses connections.
+    @reservation = Socket.new(:INET, :STREAM)
+    @reservation.setsockopt(:SOCKET, :REUSEADDR, true)
+    @reservation.bind(Addrinfo.tcp("127.0.0.1", 0))
+
+    @port = @reservation.local_address.ip_port
     @folder = Dir.mktmpdir
   end
 
@@ -40,6 +45,12 @@ class Daemon
     self
   end
 
+  # A daemon listens a moment before it is ready.
+  def await_readiness
+    Helper.wait_until("the daemon is ready") { Net::HTTP.new("127.0.0.1", port, nil).get("/readyz").code == "200" }
+    self
+  end
+
   def kill
     return unless @pid
 
@@ -50,6 +61,7 @@ class Daemon
 
   def remove
     kill
+    @reservation.close
     FileUtils.remove_entry(folder)
   end
 

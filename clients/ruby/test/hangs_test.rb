@@ -70,6 +70,67 @@ class HangsTest < Minitest::Test
     assert_equal(3, calls.count { |call| call.value.allowed? })
   end
 
+  def test_a_suspected_node_gives_way_to_no_address_that_hangs_or_has_only_a_proxy
+    [nil, "HTTP/1.1 502 Bad Gateway\r\n\r\n"].each do |response|
+      node = started
+      methods = []
+      second = serve { |socket, head| methods.push(head[/\w+/]) && (response ? socket.write(response) : sleep) }
+      client = client_of(node, second, timeout: ENDLESS)
+
+      node.hang
+      calls = calls_until(client, "the second address is asked") { methods.any? }
+      node.resume
+
+      refute_includes methods, "POST"
+      refute_includes calls.map { |call| call.value.reason }, "unavailable"
+    end
+  end
+
+  def test_a_slow_node_is_not_left_for_being_not_ready
+    not_ready = "HTTP/1.1 503 Unavailable\r\ncontent-type: application/problem+json\r\n\r\n{}"
+    url = serve { |socket, head| head.start_with?("GET") ? socket.write(not_ready) : sleep }
+
+    # On a busy machine, /readyz can miss its short timeout.
+    wait_until("a client stays with the node") do
+      @log = StringIO.new
+      client_of(url, timeout: 0.2).check("api", "slow")
+      logged("is unavailable at").zero?
+    end
+  end
+
+  def test_a_slow_address_is_left_if_only_its_proxy_responds
+    url = serve { |socket, head| head.start_with?("GET") ? socket.write("HTTP/1.1 503 Unavailable\r\n\r\n") : sleep }
+
+    client_of(url, timeout: 0.2).check("api", "slow")
+
+    assert_equal 1, logged("is unavailable at")
+  end
+
+  def test_a_probe_waits_for_a_hung_node_as_soon_as_it_is_left
+    node = started.await_readiness
+    client = client_of(node, timeout: 3)
+
+    node.hang
+    client.check("api", "ann")
+    node.resume
+
+    wait_until("the client returns without a further call") { logged("is back at") == 1 }
+  end
+
+  def test_no_pause_follows_a_probe_that_has_timed_out
+    node = started.await_readiness
+    client = client_of(node, timeout: 1.1)
+    earlier_threads = Thread.list
+
+    node.hang
+    client.check("api", "ann")
+    (Thread.list - earlier_threads).each(&:join)
+    node.resume
+    client.check("api", "ann")
+
+    wait_until("that call's probe finds the node") { logged("is back at") == 1 }
+  end
+
   def test_a_pause_of_the_only_node_costs_no_request
     node = started
     client = client_of(node, timeout: ENDLESS)

@@ -8,7 +8,8 @@ module Spillgate
   # HTTP/1.1 on one socket. Net::HTTP has no deadline for a whole request, and does not say whether it has written one.
   class Connection
     ERRORS = [IOError, SystemCallError, SocketError, OpenSSL::OpenSSLError].freeze
-    LONGEST_IDLE = 600
+    # A firewall may forget an idle connection.
+    LONGEST_IDLE = 30
     LONGEST_RESPONSE = 16 * 1024 * 1024
 
     def initialize(socket)

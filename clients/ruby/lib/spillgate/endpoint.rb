@@ -31,9 +31,10 @@ module Spillgate
       text = "#{method} #{@dialer.base_path}#{path} HTTP/1.1\r\n#{@headers}content-length: #{body.bytesize}\r\n\r\n"
       response = exchange(text.b << body.b, timeout, &)
       @responded_at = Clock.now
-      raise Failure.new(response.problem, may_have_counted: response.may_have_counted?) if response.status >= 500
+      return response if response.status < 500
 
-      response
+      from_node = response.headers["content-type"] == "application/problem+json"
+      raise Failure.new(response.problem, may_have_counted: response.may_have_counted?, from_node:)
     end
 
     def close_idle_connections = with_idle { |idle| idle.each(&:close).clear }

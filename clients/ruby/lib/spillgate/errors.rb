@@ -12,14 +12,17 @@ module Spillgate
 
   # An attempt without a response, or with a status of 500 or more.
   class Failure < StandardError
-    def initialize(message, may_have_counted:, timed_out: false)
+    def initialize(message, may_have_counted:, timed_out: false, from_node: false)
       super(message)
       @may_have_counted = may_have_counted
       @timed_out = timed_out
+      @from_node = from_node
     end
 
     def may_have_counted? = @may_have_counted
     def timed_out? = @timed_out
+    # Whether the node itself has responded, and not a proxy.
+    def from_node? = @from_node
   end
 
   # An attempt has reached its deadline.

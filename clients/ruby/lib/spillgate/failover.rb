@@ -36,13 +36,14 @@ module Spillgate
 
     private
 
-    # A suspicion may be false, so it changes only the order.
+    # A suspicion may be false, so it changes only the order, and only in favour of a node that responds.
     # Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
     def each_candidate
       suspects = []
       down = []
       @nodes.each do |node|
         state = node.probed_state
+        state = node.confirmed_state if state == :up && suspects.any?
         yield node if state == :up
         suspects << node if state == :suspect
         down << node if state == :down

@@ -36,8 +36,8 @@ module Spillgate
 
     def probe
       @endpoint.request("GET", "/readyz", "", PROBE_TIMEOUT) { @missed_at = Clock.now }
-    rescue Failure
-      @missed_at = Clock.now
+    rescue Failure => e
+      @missed_at = Clock.now unless e.from_node?
     end
   end
 

@@ -13,6 +13,8 @@ module Spillgate
     PROBE_INTERVAL = 1
     # how long a call waits for /readyz
     PROBE_WAIT = 0.1
+    # A node that takes over from a suspected one may be distant.
+    SUCCESSOR_WAIT = 0.5
 
     def initialize(endpoint, timeout, log)
       @endpoint = endpoint
@@ -29,6 +31,9 @@ module Spillgate
     def post(path, body, watched:)
       @endpoint.request("POST", path, body, @timeout) { @watch.note_silence if watched }
     rescue Failure => e
+      # If a firewall has forgotten these, or the node's machine is gone, each would cost a request.
+      @endpoint.close_idle_connections
+
       leave(e) unless only_slow?(e)
       raise
     end
@@ -39,21 +44,39 @@ module Spillgate
       @state == :up && @watch.suspects? ? :suspect : @state
     end
 
+    # Returns the state of a node that is up, after asking it.
+    def confirmed_state
+      failure = lack_of_response([@timeout, SUCCESSOR_WAIT].min) or return :up
+      return :suspect if failure.timed_out?
+
+      leave(failure)
+      :down
+    end
+
     private
 
     # Without this, one key that waits for far peers would let all other keys pass uncounted.
-    def only_slow?(failure) = failure.timed_out? && readiness(PROBE_WAIT) == :up
+    def only_slow?(failure) = failure.timed_out? && lack_of_response(PROBE_WAIT).nil?
+
+    # Returns a Failure or nil. A node that is cut off from some peers is not ready, but still decides checks.
+    def lack_of_response(timeout)
+      @endpoint.request("GET", "/readyz", "", timeout)
+      nil
+    rescue Failure => e
+      e unless e.from_node?
+    end
 
     def leave(failure)
       @mutex.synchronize do
         if @state == :up
-          @probe_at = Clock.now + PROBE_INTERVAL
+          @probe_at = Clock.now + (failure.timed_out? ? 0 : PROBE_INTERVAL)
           @log.left(name, failure.message)
-          # If the node's machine is gone, nothing else closes these.
-          @endpoint.close_idle_connections
         end
         @state = state_after(failure)
       end
+
+      # No call asks a silent node, so only a waiting probe sees its return.
+      start_probe if failure.timed_out?
     end
 
     # A fork ends the probe's thread in the child, which therefore starts its own.
@@ -61,8 +84,11 @@ module Spillgate
       @mutex.synchronize do
         next if @state == :up || @probe&.alive? || Clock.now < @probe_at
 
+        @probe_at = Clock.now + PROBE_INTERVAL
         @probe = Thread.new { probe }
       end
+    rescue ThreadError
+      nil # a later call tries again
     end
 
     # It may take the whole timeout, so that a distant node can come back too.
@@ -70,7 +96,6 @@ module Spillgate
       state = readiness(@timeout)
 
       @mutex.synchronize do
-        @probe_at = Clock.now + PROBE_INTERVAL
         @state = state
         @log.back(name) if state == :up
       end
