@@ -25,6 +25,42 @@ final class ConnectionTest extends TestCase
         self::assertSame('', $this->log->text);
     }
 
+    public function testConnectionsThatAFirewallHasForgottenCostOneRequest(): void
+    {
+        $response = "HTTP/1.1 200 OK\r\nContent-Length: " . strlen(self::DENIAL) . "\r\n\r\n" . self::DENIAL;
+
+        // on a busy machine, /readyz can miss its short timeout
+        self::until('only one request passes', function () use ($response): bool {
+            $node = (new Server())->mock($response, 'forget');
+            $worker = new Worker(<<<PHP
+                pcntl_sigprocmask(SIG_BLOCK, [SIGUSR1]);
+                \$client = new Spillgate\Client('$node->url', timeout: 1);
+                echo \$client->check('api', 'ann')->reason . "\\n";
+                pcntl_sigwaitinfo([SIGUSR1]);
+                echo \$client->check('api', 'ann')->reason;
+                PHP);
+            $worker->line();
+
+            $passed = self::allowed($this->client([$node], timeout: 1), 'ann', 2);
+            self::assertGreaterThan(0, $passed, 'the mock forgets connections');
+
+            $worker->signal(SIGUSR1);
+            return [$passed, $worker->output()] === [1, 'over_limit'];
+        });
+    }
+
+    public function testTheHandshakeNamesAHostWithoutADot(): void
+    {
+        $address = (new Server())->address;
+        $server = stream_socket_server("tcp://$address");
+        $url = str_replace('127.0.0.1', 'https://localhost', $address);
+
+        new Worker("(new Spillgate\Client('$url', timeout: 20))->check('api', 'ann');", '-derror_log=/dev/null');
+        $connection = stream_socket_accept($server, self::PATIENT);
+
+        self::assertStringContainsString('localhost', fread($connection, 8192));
+    }
+
     public function testAForkedWorkerHasItsOwnConnection(): void
     {
         foreach (self::transports() as [$node, $more, $url, $tls]) {

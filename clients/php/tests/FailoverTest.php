@@ -68,6 +68,25 @@ final class FailoverTest extends TestCase
         });
     }
 
+    public function testASlowNodeIsNotLeftForBeingNotReady(): void
+    {
+        // on a busy machine, /readyz can miss its short timeout
+        self::until('a client stays with the node', function (): bool {
+            $this->log = new Log();
+            $node = (new Server())->mock('', 'keep', "503 Unavailable\r\nContent-Type: application/problem+json");
+
+            self::assertSame('unavailable', $this->client([$node], timeout: 0.2)->check('api', 'slow')->reason);
+            return $this->log->count('is unavailable at') === 0;
+        });
+    }
+
+    public function testASlowAddressIsLeftIfOnlyItsProxyResponds(): void
+    {
+        $this->client([(new Server())->mock('', 'keep', '503 Unavailable')], timeout: 0.2)->check('api', 'slow');
+
+        self::assertSame(1, $this->log->count('is unavailable at'));
+    }
+
     public function testARequestThatMayHaveCountedIsNotSentAgain(): void
     {
         $second = self::daemon();

@@ -28,16 +28,15 @@ final class Server
     public readonly string $address;
     public readonly string $url;
     private mixed $process = null;
+    /** Keeps the port from other programs and later tests. It refuses connections. */
+    private readonly mixed $reservation;
 
     /** Takes a free port that no other test has had, because a client remembers what it knows of an address. */
     public function __construct()
     {
-        do {
-            $address = stream_socket_get_name(stream_socket_server('tcp://127.0.0.1:0'), false);
-        } while (in_array($address, array_column(self::$all, 'address'), true));
-
-        $this->address = $address;
-        $this->url = "http://$address";
+        $this->reservation = stream_socket_server('tcp://127.0.0.1:0', flags: STREAM_SERVER_BIND);
+        $this->address = stream_socket_get_name($this->reservation, false);
+        $this->url = "http://$this->address";
         self::$all[] = $this;
     }
 
@@ -49,9 +48,10 @@ final class Server
         return $this->run([getenv('SPILLGATE'), 'serve', '--config', $config]);
     }
 
-    public function mock(string $response, string $afterwards = 'close'): self
+    public function mock(string $response, string $afterwards = 'close', string $readiness = '200 OK'): self
     {
-        return $this->run([PHP_BINARY, '-n', __DIR__ . '/mock.php', $this->address, $response, $afterwards]);
+        $arguments = [$this->address, $response, $afterwards, "HTTP/1.1 $readiness\r\nContent-Length: 0\r\n\r\n"];
+        return $this->run([PHP_BINARY, '-n', __DIR__ . '/mock.php', ...$arguments]);
     }
 
     public function kill(): void

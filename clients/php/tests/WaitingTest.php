@@ -44,6 +44,26 @@ final class WaitingTest extends TestCase
         self::assertSame(3, self::allowed($this->client($urls), 'ann', 5));
     }
 
+    public function testASuspectedNodeGivesWayToNoAddressThatHangsOrHasOnlyAProxy(): void
+    {
+        $proxy = (new Server())->mock("HTTP/1.1 502 Bad Gateway\r\n\r\n", readiness: '502 Bad Gateway');
+        $hung = self::daemon();
+        $hung->hang();
+
+        foreach ([$proxy, $hung] as $second) {
+            $node = self::daemon();
+            $urls = [$node->url, $second->url];
+
+            $node->hang();
+            $worker = self::checking($urls);
+            self::awaitSuspicion($urls);
+            $worker->kill();
+            $node->resume();
+
+            self::assertSame(3, self::allowed($this->client($urls), 'ann', 4));
+        }
+    }
+
     public function testANodeThatHoldsACheckIsNotSuspected(): void
     {
         // on a busy machine, /readyz can miss its short timeout

@@ -4,10 +4,12 @@ declare(strict_types=1);
 
 namespace Spillgate\Tests;
 
-// Responds to each call with a fixed text, and to /readyz with status 200. The third argument can be "close".
-[, $address, $response, $afterwards] = $argv;
+// Responds to each call with a fixed text, and to /readyz with another. Afterwards it can "close" the connection,
+// "keep" it, or "forget" it as a firewall does.
+[, $address, $response, $afterwards, $readiness] = $argv;
 $server = stream_socket_server("tcp://$address");
 $streams = [$server];
+$forgotten = [];
 
 while (true) {
     $readable = $streams;
@@ -22,10 +24,13 @@ while (true) {
         $request = (string) fread($stream, 8192);
         if ($request !== '') {
             $isProbe = str_starts_with($request, 'GET /readyz');
-            fwrite($stream, $isProbe ? "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n" : $response);
+            fwrite($stream, $isProbe ? $readiness : $response);
         }
         if ($request === '' || $afterwards === 'close') {
             fclose($stream);
+            unset($streams[$index]);
+        } elseif ($afterwards === 'forget') {
+            $forgotten[] = $stream;
             unset($streams[$index]);
         }
     }

@@ -64,7 +64,11 @@ final class Endpoint
         $response = $connection->exchange($request, fn () => new Response($this->name, $connection));
 
         if ($response->status >= 500) {
-            throw new Failure($response->problem(), mayHaveCounted: ($response->json['taken'] ?? true) !== false);
+            throw new Failure(
+                $response->problem(),
+                mayHaveCounted: ($response->json['taken'] ?? true) !== false,
+                isFromNode: $response->header('Content-Type') === 'application/problem+json',
+            );
         }
         return $response;
     }

@@ -54,6 +54,7 @@ final class Failover
     /**
      * Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
      * Suspected nodes come before them, and are never left out, because a suspicion can be false.
+     * For the same reason, they give way only to a node that responds.
      */
     private function candidates(): \Generator
     {
@@ -65,7 +66,8 @@ final class Failover
             }
 
             $state = $node->probedState();
-            if ($state === Node::UP && $this->hasSuccessor($node) && $node->isSuspected()) {
+            $isSuspected = $state === Node::UP && $this->hasSuccessor($node) && $node->isSuspected();
+            if ($isSuspected || ($state === Node::UP && $suspected && !$node->canTakeOver())) {
                 $suspected[] = $node;
             } elseif ($state === Node::UP) {
                 yield $node;

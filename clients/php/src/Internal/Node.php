@@ -15,6 +15,8 @@ final class Node
 
     private const PROBE_INTERVAL_MS = 1000;
     private const PROBE_WAIT = 0.1;
+    /** A node that takes over from a suspected one may be distant. */
+    private const SUCCESSOR_WAIT = 0.5;
     /** One of so many probes may take the whole timeout, so that a distant node can come back too. */
     private const LONG_PROBE_EVERY = 5;
 
@@ -40,7 +42,7 @@ final class Node
             return;
         }
 
-        if ($failure = $this->probe(self::PROBE_WAIT)) {
+        if ($failure = $this->lackOfResponse(self::PROBE_WAIT, $this->epoch())) {
             $this->leave(new Failure($failure->getMessage(), mayHaveCounted: false));
         }
     }
@@ -55,7 +57,7 @@ final class Node
 
         $earlierProbes = $this->memory->update("probes $this->name", fn ($count) => $count + 1);
         $isLong = ($earlierProbes + 1) % self::LONG_PROBE_EVERY === 0;
-        $failure = $this->probe($isLong ? $this->timeout : self::PROBE_WAIT);
+        $failure = $this->probe($isLong ? $this->timeout : self::PROBE_WAIT, $this->epoch());
 
         if ($failure === null) {
             if ($this->memory->update("state $this->name", fn () => self::UP) !== self::UP) {
@@ -77,19 +79,27 @@ final class Node
         return microtime(true) * 1000 < $this->memory->get("suspected $this->name");
     }
 
+    public function canTakeOver(): bool
+    {
+        return !$this->lackOfResponse(min($this->timeout, self::SUCCESSOR_WAIT), $this->epoch());
+    }
+
     /**
      * @param bool $hasSuccessor Whether other calls have a later address to take, should this one find a hang.
      * @throws Failure
      */
     public function post(string $path, string $body, bool $hasSuccessor): Response
     {
-        $onSilence = $hasSuccessor ? $this->suspectUnlessReady(...) : null;
+        $onSilence = $hasSuccessor ? $this->suspectUnlessItResponds(...) : null;
         try {
             return $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch(), $onSilence);
         } catch (Failure $failure) {
             // Otherwise one key that waits for far peers would let all other keys pass uncounted.
-            $wasOnlySlow = $failure->timedOut && $this->probe(self::PROBE_WAIT) === null;
-            if (!$wasOnlySlow) {
+            $wasOnlySlow = $failure->timedOut && !$this->lackOfResponse(self::PROBE_WAIT, $this->epoch());
+            if ($wasOnlySlow) {
+                // If a firewall has forgotten the workers' connections, each would cost a request.
+                $this->beginEpoch();
+            } else {
                 $this->leave($failure);
             }
             throw $failure;
@@ -106,12 +116,10 @@ final class Node
         $this->log->rarely("rejected $this->name", "$rejection; the next address is asked instead");
     }
 
-    private function suspectUnlessReady(): void
+    private function suspectUnlessItResponds(): void
     {
-        try {
-            // the persistent socket is busy with the call
-            $this->endpoint->send('GET', '/readyz', '', self::PROBE_WAIT, epoch: null);
-        } catch (Failure) {
+        // the persistent socket is busy with the call
+        if ($this->lackOfResponse(self::PROBE_WAIT, epoch: null)) {
             $until = (int) ((microtime(true) + $this->timeout + 2 * self::PROBE_WAIT) * 1000);
             $this->memory->update("suspected $this->name", fn () => $until);
             $this->hasRaisedSuspicion = true;
@@ -121,16 +129,23 @@ final class Node
     private function leave(Failure $failure): void
     {
         if ($this->memory->update("state $this->name", fn () => self::stateAfter($failure)) === self::UP) {
-            $this->memory->claim("probed $this->name", 0);
+            $this->beginEpoch();
             $this->memory->update("probes $this->name", fn () => 0);
             $this->log->left($this->name, $failure->getMessage());
         }
     }
 
-    private function probe(float $timeout): ?Failure
+    /** A node that is cut off from some peers is not ready, but still decides checks. */
+    private function lackOfResponse(float $timeout, ?int $epoch): ?Failure
+    {
+        $failure = $this->probe($timeout, $epoch);
+        return $failure?->isFromNode ? null : $failure;
+    }
+
+    private function probe(float $timeout, ?int $epoch): ?Failure
     {
         try {
-            $this->endpoint->send('GET', '/readyz', '', $timeout, $this->epoch());
+            $this->endpoint->send('GET', '/readyz', '', $timeout, $epoch);
             return null;
         } catch (Failure $failure) {
             return $failure;
@@ -141,6 +156,11 @@ final class Node
     private function epoch(): int
     {
         return $this->memory->get("probed $this->name");
+    }
+
+    private function beginEpoch(): void
+    {
+        $this->memory->claim("probed $this->name", 0);
     }
 
     private static function stateAfter(Failure $failure): int

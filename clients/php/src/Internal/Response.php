@@ -64,7 +64,7 @@ final class Response
         return json_encode(substr($this->body, 0, 200), JSON_INVALID_UTF8_SUBSTITUTE | JSON_UNESCAPED_SLASHES);
     }
 
-    private function header(string $name): ?string
+    public function header(string $name): ?string
     {
         return preg_match("/\r\n$name:[ \t]*([^\r]*)/i", $this->head, $match) ? $match[1] : null;
     }
