@@ -105,7 +105,8 @@ impl Object<'_> {
         }
 
         let is_forwarded = path.rsplit('.').next().is_some_and(|name| name.eq_ignore_ascii_case("forwarded"));
-        let text = if is_forwarded && value.starts_with('[') { joined_lines(value)?.into() } else { text_of(value)? };
+        let is_list = is_forwarded || meanings.iter().any(|meaning| meaning.field == Field::ForwardedFor);
+        let text = if is_list && value.starts_with('[') { joined_lines(value)?.into() } else { text_of(value)? };
         let text = if is_cloudfront_header(&path[1..]) { cloudfront_header(&text).into() } else { text };
         self.values.set(meanings, &text);
         Ok(())
@@ -128,7 +129,10 @@ fn text_of(mut value: &str) -> serde_json::Result<Cow<'_, str>> {
 fn joined_lines(array: &str) -> serde_json::Result<String> {
     let lines = serde_json::from_str::<Vec<&RawValue>>(array)?;
     let texts = lines.into_iter().map(|line| text_of(line.get()));
-    Ok(texts.collect::<serde_json::Result<Vec<_>>>()?.join(","))
+    let mut texts = texts.collect::<serde_json::Result<Vec<_>>>()?;
+
+    texts.retain(|text| !text.is_empty());
+    Ok(texts.join(","))
 }
 
 impl<'de> Visitor<'de> for Object<'_> {

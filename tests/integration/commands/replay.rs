@@ -300,6 +300,20 @@ async fn forwarded_is_read_from_a_log_as_from_a_request() {
 }
 
 #[tokio::test]
+async fn all_lines_of_x_forwarded_for_are_read_from_a_json_log() {
+    let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n\
+        trusted_proxies = ['10.0.0.5']";
+    let values = [json!("192.0.2.7"), json!(["203.0.113.66", "192.0.2.7"]), json!(["", "192.0.2.7", ""])];
+    let lines = values
+        .map(|value| format!("{}\n", json!({"time": 1, "ip": "10.0.0.5", "headers": {"X-Forwarded-For": value}})));
+    let folder = Folder::with(&[("log", &lines.concat()), ("rule.toml", rule)]);
+
+    for arguments in ["log --config rule.toml", "log --limit api=1/h --address x_forwarded_for"] {
+        assert_eq!(folder.replay(arguments).await["limits"][0]["keys"], 1, "{arguments}");
+    }
+}
+
+#[tokio::test]
 async fn a_proxy_at_the_end_of_a_chain_of_addresses_is_named_in_each_format() {
     let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";
     for (head, line) in [
