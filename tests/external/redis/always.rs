@@ -332,3 +332,24 @@ async fn a_slot_that_moves_loses_no_count() {
     assert_eq!(check(&daemon, "api", "moves", 10).await["remaining"], 20);
     assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (4, 0));
 }
+
+#[tokio::test]
+async fn bans_grow_at_a_node_whose_tokens_are_all_taken_at_another() {
+    const LOGINS: &str = "[[limit]]\nname = 'api'\nrate = '1/s'\nban = { after = 1, for = ['2s', '2s', '1h'] }\n\
+        [[rule]]\nname = 'web'\nlimits = [{ limit = 'api', key = ['text:k'], status = 401 }]";
+    let redis = Redis::start().await;
+    let limits = format!("{}{LOGINS}", redis.section(ALWAYS));
+    let [checking, reporting] = [start_with("a", &limits).await, start_with("b", &limits).await];
+
+    // the node then has an entry for the key
+    assert_eq!(checking.check("k", 1).await["allowed"], true);
+
+    let headers = [("spillgate-reports", "1")];
+    until("the key has its third ban", async || {
+        if checking.allowed("web", &headers).await == 200 {
+            reporting.connect().await.ask("GET", "/v1/report/web/401", &headers, b"").await;
+        }
+        checking.get("/v1/bans").await["bans"][0]["step"] == 3
+    })
+    .await;
+}

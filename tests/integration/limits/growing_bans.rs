@@ -106,6 +106,23 @@ async fn a_limit_that_is_set_or_sent_back_over_the_api_keeps_its_list_at_all_nod
     .await;
 }
 
+#[tokio::test]
+async fn the_bans_of_a_concurrency_limit_grow_with_and_without_peers() {
+    let limits = LIMITS.replace("rate = '2/s'", "concurrency = 1\nlease_ttl = '1s'");
+    for size in [1, 3] {
+        let nodes = match size {
+            1 => vec![Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&limits)).await],
+            _ => start_cluster(size, &limits).await,
+        };
+
+        until("the key has its second ban", async || {
+            nodes[0].send("POST", "/v1/leases", json!({"limit": "api", "key": "k"})).await;
+            nodes[0].get("/v1/bans").await["bans"][0]["step"] == 2
+        })
+        .await;
+    }
+}
+
 /// Plays a gateway before a login. Returns whether the request has reached the application.
 async fn log_in(node: &Daemon, is_correct: bool) -> bool {
     let headers = [("spillgate-reports", "1")];

@@ -142,7 +142,7 @@ impl Node {
         let hash = count.key_hash(rule.count_tag());
         let counter = DenialCounter::new(hash, &rule)?;
         let divided_at = self.limiter.is_clustered().then(|| shard.divided_at());
-        let counted_at = shard.entry(count).and_then(|entry| bans::last_counted_at(entry, divided_at, now));
+        let counted_at = bans::last_counted_at(&rule, shard.entry(count), divided_at, now);
         drop(shard);
 
         let is_ban_due = counter.count(&mut self.table().lock(denials_of(hash)), now);

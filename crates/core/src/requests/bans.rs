@@ -190,8 +190,18 @@ fn next_step(last: Option<BanStep>, used: u64, full_at: u64, counted_at: Option<
 /// recount as `divided_at`. A node without peers knows only whether the key has taken any since its ban.
 ///
 /// `None` if the entry does not show that, as after a restart. The key's next ban then waits for its next token.
-pub(crate) fn last_counted_at(entry: &Entry, divided_at: Option<Now>, now: Now) -> Option<u64> {
-    let Some(divided_at) = divided_at else { return entry.has_granted_since_ban().then(|| now.wall_millis()) };
+pub(crate) fn last_counted_at(rule: &Rule, entry: Option<&Entry>, divided_at: Option<Now>, now: Now) -> Option<u64> {
+    // leases leave no cells, so under a concurrency limit only the usage tells of a grant
+    if rule.is_concurrency() {
+        return Some(now.wall_millis());
+    }
+
+    let Some(divided_at) = divided_at else {
+        // a denied key has no entry if other nodes have taken all its tokens at a central store
+        return entry.is_none_or(Entry::has_granted_since_ban).then(|| now.wall_millis());
+    };
+
+    let entry = entry?;
     if entry.pending().next().is_some() {
         return Some(now.wall_millis());
     }

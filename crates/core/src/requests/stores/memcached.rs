@@ -256,7 +256,7 @@ impl Limiter {
         let pending = Amount::tokens(unbooked.unsigned_abs());
         gauge.set(rule, whole, now, if unbooked < 0 { level - pending } else { level + pending });
         if is_written || level < entry.levels(now).total {
-            entry.restore(gauge, now);
+            entry.restore_from_store(gauge, now);
             entry.restore_lapse(lapse.tokens, lapse.after, now);
         }
     }

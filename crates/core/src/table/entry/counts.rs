@@ -102,11 +102,13 @@ impl Entry {
     /// Notes that a node without peers has banned the key.
     pub(crate) fn note_ban(&mut self) {
         self.cold_mut().granted_at_ban = self.granted;
+        self.cold_mut().has_grant_at_store = false;
     }
 
-    /// Whether a node without peers has granted tokens since [`Self::note_ban`], or else since the entry was made.
+    /// Whether a node without peers has seen a grant since [`Self::note_ban`], or else since the entry was made.
     pub(crate) fn has_granted_since_ban(&self) -> bool {
-        self.granted > self.cold().map_or(0, |cold| cold.granted_at_ban)
+        let has_own_grant = self.granted > self.cold().map_or(0, |cold| cold.granted_at_ban);
+        has_own_grant || self.cold().is_some_and(|cold| cold.has_grant_at_store)
     }
 
     pub(super) fn add_refunded_alone(&mut self, tokens: u64) {

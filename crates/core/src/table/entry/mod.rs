@@ -121,6 +121,8 @@ struct ColdState {
     refunded: u64,
     /// At a node without peers, `Entry::granted` when the key was last banned under a limit whose bans grow.
     granted_at_ban: u64,
+    /// At a node without peers, whether a central store has shown a grant since that ban, or since the entry was made.
+    has_grant_at_store: bool,
 }
 
 impl ColdState {
@@ -139,6 +141,7 @@ impl ColdState {
             account,
             refunded,
             granted_at_ban,
+            has_grant_at_store,
         } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || !credit.is_empty() || *refunded > 0;
         account.is_none()
@@ -146,6 +149,7 @@ impl ColdState {
             && old_debt.is_none()
             && parked.is_empty()
             && *granted_at_ban == 0
+            && !has_grant_at_store
             && !has_counts
             && reset.mark() == 0
             && *named_at == 0

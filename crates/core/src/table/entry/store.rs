@@ -65,6 +65,21 @@ impl Entry {
         if is_capped { levels.own.min(self.slice.part_of(levels.total)) } else { levels.own }
     }
 
+    /// Replaces the level of a node without peers by the `gauge` of a central store.
+    ///
+    /// If that lowers the level, another node has granted tokens. The key's next ban must know that.
+    pub(crate) fn restore_from_store(&mut self, gauge: Gauge, now: Now) {
+        /// A smaller difference can come from the clocks.
+        const HALF_TOKEN: Amount = Amount::from_millionths(500_000);
+
+        let missing_before = self.missing(now);
+        self.restore(gauge, now);
+
+        if self.rule.spec().ban.is_some() && self.missing(now) - missing_before > HALF_TOKEN {
+            self.cold_mut().has_grant_at_store = true;
+        }
+    }
+
     /// Drops the central store's level, so that decisions use the level from the replicated counts again.
     pub fn forget_stored(&mut self) {
         self.edit_account(|account, _| account.drop_level());
@@ -198,7 +213,7 @@ impl AtStore<'_> {
 
         self.0.edit_account(|account, _| account.set_adopted(true));
         if !has_peers {
-            return self.0.restore(gauge, now);
+            return self.0.restore_from_store(gauge, now);
         }
 
         let rule = &self.0.rule;
