@@ -166,3 +166,16 @@ fn a_steady_user_borrows_each_share_once() {
     }
     assert!(weight > 0.7, "the node has only {weight} of the share");
 }
+
+/// The lender's level is full, because the borrower has not reported its grants yet. A recount would hand out a dropped grant again.
+#[test]
+fn a_lender_reports_the_grants_that_it_takes_for_refilled() {
+    let mut cluster = bucket(2, "1000/s", 10_000);
+    cluster.delay = (2 * MS, 0);
+    assert!(cluster.request(1, "k", 1, 0).allowed);
+    assert!(cluster.request(0, "k", 6000, 0).allowed);
+    cluster.run(200 * MS);
+
+    let granted: u64 = cluster.explain(0, "k").unwrap().replicas.iter().map(|replica| replica.granted).sum();
+    assert_eq!(granted, 6001);
+}

@@ -60,9 +60,12 @@ impl Replication {
 
     /// Reports the counts of a key at once, because the next item to a peer depends on them. `shard` is the key's
     /// shard.
+    ///
+    /// The key's grants are not dropped, even if they seem refilled. A peer that asks for tokens has made grants that this
+    /// node's level may not show yet.
     pub fn report_key(&mut self, peers: &mut Peers, shard: &mut Shard, key: KeyId, now: Now) {
         shard.note_urgent(key);
-        self.add_to_report(peers, shard, Urgency::Urgent, now);
+        self.add_keys(peers, shard, Urgency::Urgent, Some(key), now);
         self.end_report(peers);
     }
 
@@ -71,6 +74,11 @@ impl Replication {
     /// Stops the reports to each peer whose backlog is too large. Unless `urgency` is `All`, grants that have been
     /// refilled may be dropped, and barely used keys may wait for a later report.
     pub fn add_to_report(&mut self, peers: &mut Peers, shard: &mut Shard, urgency: Urgency, now: Now) {
+        self.add_keys(peers, shard, urgency, None, now);
+    }
+
+    /// Like [`Self::add_to_report`], but drops no grant of the key that is `needed`.
+    fn add_keys(&mut self, peers: &mut Peers, shard: &mut Shard, urgency: Urgency, needed: Option<KeyId>, now: Now) {
         let Some(keys) = shard.take_dirty(urgency) else { return };
         for peer in peers.all() {
             let most = if peers.is_live(peer, now.at) { peers.backlog_max() } else { SILENT_BACKLOG_MAX };
@@ -91,7 +99,7 @@ impl Replication {
 
         for (key, listed) in keys {
             let Some(entry) = shard.find(key, now) else { continue };
-            if may_drop {
+            if may_drop && needed != Some(key) {
                 entry.drop_refilled(now);
                 let may_wait = listed == Urgency::Regular && urgency == Urgency::Regular;
                 if may_wait && entry.is_barely_used(REPORT_ALL_EVERY, now) {
