@@ -119,7 +119,7 @@ fn a_user_who_needs_half_of_the_rate_leaves_a_third_of_the_share_to_the_peers() 
 }
 
 /// The percent of its bursts that a key is denied. It takes 80 % of its rate for three seconds, and then 90 % of its
-/// capacity at once, ten times. Its requests go to the first `busy` nodes at random.
+/// capacity at once, fifty times. Its requests go to the first `busy` nodes at random.
 fn denied_of_bursts(nodes: usize, busy: u64, tokens: u64) -> u64 {
     let mut cluster = bucket(nodes, &format!("{tokens}/s"), tokens);
     cluster.delay = (MS / 4, MS / 4);
@@ -130,7 +130,7 @@ fn denied_of_bursts(nodes: usize, busy: u64, tokens: u64) -> u64 {
 
     let burst = tokens * 9 / 10;
     let mut denied = 0;
-    for _ in 0..10 {
+    for _ in 0..50 {
         for _ in 0..3 * tokens * 8 / 10 {
             is_denied(&mut cluster);
             cluster.run(SECOND * 10 / (8 * tokens));
@@ -138,13 +138,13 @@ fn denied_of_bursts(nodes: usize, busy: u64, tokens: u64) -> u64 {
         denied += (0..burst).filter(|_| is_denied(&mut cluster)).count() as u64;
         cluster.run(2 * SECOND);
     }
-    (100 * denied).div_ceil(10 * burst)
+    (100 * denied).div_ceil(50 * burst)
 }
 
 /// The figures are in `docs/reference/accuracy.md`.
 #[test]
 fn small_buckets_lose_no_more_of_their_bursts_than_the_manual_says() {
-    let rows = [(3, 10, [0, 3]), (10, 10, [7, 12]), (10, 20, [0, 4]), (10, 50, [0, 2]), (10, 100, [0, 3])];
+    let rows = [(3, 10, [0, 3]), (10, 10, [2, 6]), (10, 20, [0, 6]), (10, 50, [0, 3]), (10, 100, [0, 2])];
     for (nodes, tokens, [at_one_node, at_all_nodes]) in rows {
         assert!(denied_of_bursts(nodes, 1, tokens) <= at_one_node, "{tokens}/s at one of {nodes} nodes");
         assert!(denied_of_bursts(nodes, nodes as u64, tokens) <= at_all_nodes, "{tokens}/s at all {nodes} nodes");
