@@ -126,6 +126,8 @@ def origin(port):
             password = self.rfile.read(int(self.headers["content-length"] or 0))
             if not self.path.startswith("/session") or password == b"right":
                 self.send_response(200)
+                # Without a length, Traefik now and then cuts off a quick response to a request with a body.
+                self.send_header("content-length", "0")
                 self.end_headers()
                 return
 
