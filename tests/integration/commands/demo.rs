@@ -1,11 +1,19 @@
 //! Tests `spillgate demo` as a process: its result, and that all processes of it end.
 
 use rustix::process::Signal;
-use spillgate_harness::command::{Outcome, finish, run};
+use spillgate_harness::command::{Outcome, command, finish, run};
 use spillgate_harness::daemon::{program, until};
 use spillgate_harness::demo::Running;
 use spillgate_harness::processes::runs;
 use tokio::process::Command;
+
+/// How often a demo may run. It measures from outside by the wall clock, so a stall of the machine spoils its figures.
+const TRIES: usize = 3;
+/// The overshoot of a crash, in percent of the burst. The manual allows 5 % for `bounded`, 5 % for the grants that die
+/// with the node, and 5 % for what each of the two survivors has not reported yet.
+const CRASH_OVERSHOOT_MAX: f64 = 20.0;
+/// The part of the limit that a key gets, in percent, as under "Users who keep their limit" in the manual.
+const SERVED_MIN: f64 = 90.0;
 
 /// The figures in the last line.
 #[derive(Debug)]
@@ -42,17 +50,16 @@ impl Verdict {
     }
 }
 
-/// Runs the demo up to three times. One run has to give the guaranteed figures: they are measured from outside by the
-/// wall clock, and are too high when this machine stalls.
+/// Runs the demo until it gives the guaranteed figures. Its limit is so low that even a slow machine overloads it.
 async fn demonstrate(args: &[&str]) {
     let mut seen = Vec::new();
-    for _ in 0..3 {
-        let outcome = run(&[&["demo", "--for", "2s"], args].concat()).await;
+    for _ in 0..TRIES {
+        let outcome = run(&[&["demo", "--for", "3s", "--limit", "100/s"], args].concat()).await;
         let verdict = Verdict::of(&outcome);
         assert!(verdict.admitted <= verdict.offered, "{verdict:?}");
-        // three times the rate for 2 s, less what a busy machine could not send, but more than the 3000 tokens that the
-        // limit allows
-        if (3100..=6001).contains(&verdict.offered) && verdict.holds() {
+        // three times the rate for 3 s is more than twice what the limit allows, unless the machine sends the requests late
+        let is_overloaded = verdict.offered <= 901 && 4 * verdict.admitted < 3 * verdict.offered;
+        if is_overloaded && verdict.holds() {
             return;
         }
         seen.push(verdict);
@@ -111,13 +118,51 @@ async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its
     until("its daemons have ended", async || !after.iter().any(|pid| runs(*pid))).await;
 }
 
-#[tokio::test]
-async fn a_crash_runs_to_its_end_under_a_low_limit_of_open_files() {
-    let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -n 256 && exec "$0" demo --crash --for 6s"#]).arg(program());
+/// Whether the survivors grant the whole limit in the third second after the kill. They have two seconds to take over.
+///
+/// The last line can't show this, because the nodes make up for a dead node's share once it is back.
+fn survivors_take_over(outcome: &Outcome, verdict: &Verdict) -> bool {
+    let (before_restart, _) = outcome.out.split_once("\n  -- b is started again").expect(&outcome.out);
+    let row = before_restart.lines().last().unwrap();
+    let figures: Vec<f64> = row.split_whitespace().map_while(|figure| figure.parse().ok()).collect();
+    let [6.0, _, _, _, total, limit, ..] = figures[..] else { panic!("{}", outcome.out) };
 
-    let verdict = Verdict::of(&finish(limited).await);
-    assert!(verdict.admitted > 0, "{verdict:?}");
+    // a machine that can't send twice the limit may have too few requests in this second
+    let offered_per_second = verdict.offered as f64 / 10.0;
+    total >= (limit * SERVED_MIN / 100.0).min(offered_per_second / 2.0)
+}
+
+/// Runs a `demo --crash` of ten seconds until it gives the figures that the manual promises.
+async fn demonstrate_crash(demo: impl Fn() -> Command) {
+    let mut seen = String::new();
+    for _ in 0..TRIES {
+        let outcome = finish(demo()).await;
+        let verdict = Verdict::of(&outcome);
+        let is_kept = verdict.overshoot_percent <= CRASH_OVERSHOOT_MAX;
+        let is_used = verdict.utilisation_percent >= SERVED_MIN;
+        if is_kept && is_used && survivors_take_over(&outcome, &verdict) {
+            return;
+        }
+        seen += &outcome.out;
+    }
+    panic!("not as promised in any run:\n{seen}");
+}
+
+/// Even a slow machine can overload this limit.
+#[tokio::test]
+async fn the_survivors_of_a_crash_take_over_and_keep_the_limit() {
+    demonstrate_crash(|| command(&["demo", "--crash", "--limit", "100/s"])).await;
+}
+
+/// The default load wants more connections than there are files. A slow machine may not reach the limit with it.
+#[tokio::test]
+async fn the_survivors_of_a_crash_keep_the_default_limit_with_few_open_files() {
+    demonstrate_crash(|| {
+        let mut limited = Command::new("sh");
+        limited.args(["-c", r#"ulimit -n 256 && exec "$0" demo --crash"#]).arg(program());
+        limited
+    })
+    .await;
 }
 
 #[tokio::test]
