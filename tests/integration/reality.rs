@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use spillgate_harness::daemon::{Daemon, until};
 use spillgate_harness::nodes::meet_behind;
-use spillgate_harness::reality::arrivals::{Planned, offer, plan, stream};
-use spillgate_harness::reality::twin::{Tolerance, Twin, figure};
+use spillgate_harness::reality::arrivals::{Planned, machine_delay, offer, plan, stream};
+use spillgate_harness::reality::twin::{Tolerance, Twin};
 use spillgate_harness::reality::{TRIES, turn};
 use spillgate_harness::relay::{Path, Relay};
 use tokio::time::{Instant, sleep_until};
@@ -67,27 +67,31 @@ fn crowd() -> Vec<Planned> {
     ])
 }
 
-/// Compares a real run with its prediction, and describes all differences.
-fn disagreements(what: &str, accuracy: &str, twin: &Twin, phases: &[f64]) -> Vec<String> {
+/// Compares a real run with its prediction, and describes all differences. The machine has delayed responses by up to
+/// `late` seconds.
+fn disagreements(what: &str, accuracy: &str, twin: &Twin, phases: &[f64], late: f64) -> Vec<String> {
     let comparison = twin.compare(accuracy, phases);
-    let late = twin.late(|_| Duration::ZERO);
     println!("{what}, {accuracy}, answers at most {:.1} ms late:\n{comparison}", late * 1000.0);
-    let explained = 1.0 + RATE as f64 * late;
+
     let promised = match accuracy {
-        "strict" => 0.0,
-        "bounded" => MAX_OVERSHOOT * BURST as f64,
-        _ => f64::MAX,
+        "strict" => Some(0.0),
+        "bounded" => Some(MAX_OVERSHOOT * BURST as f64),
+        _ => None,
     };
-    let over = figure(&comparison.real, "overshoot");
     // this invariant holds even on a busy machine
-    assert!(over <= promised + explained, "{accuracy}: {over} over, {explained} explained\n{comparison}");
+    if let Some(promised) = promised {
+        let over = twin.certain_overshoot(RATE as f64, BURST as f64);
+        assert!(over <= promised + 1e-6, "{accuracy}: {over} over for certain\n{comparison}");
+    }
+
+    let explained = 1.0 + RATE as f64 * late;
     // under gossip, the surge also gets the tokens that are granted while messages are late
     let spent = if accuracy == "gossip" { CROWD * (HANDLING + late) } else { 0.0 };
     let points = AGREED + BUSY * late;
     let denied = points + BUSY * late;
     // A node that asks its peers reports the first reason that it finds, which depends on chance. For the same
-    // requests, the simulator's seeds report `over_limit` for 0.6 to 12 %.
-    let reasons = if accuracy == "gossip" { denied } else { f64::INFINITY };
+    // requests, the simulator's seeds report `over_limit` for 0.6 to 12 %. So only the sum of its reasons is compared.
+    let reasons = (accuracy == "gossip").then_some(denied);
     let tolerance = Tolerance { overshoot: explained + spent, utilisation: points, denied, reasons };
     comparison.disagreements(&tolerance)
 }
@@ -102,9 +106,14 @@ async fn three(accuracy: &str) {
         relay.set_all(path);
         let daemons = meet_behind(&mut relay, &["a", "b", "c"], &limit(accuracy)).await;
         warm(&daemons).await;
-        let responses = offer(&daemons, &crowd(), Instant::now()).await;
+
+        let planned = crowd();
+        let start = Instant::now();
+        let probing = machine_delay(&daemons, start + Duration::from_secs_f64(3.5));
+        let (responses, late) = tokio::join!(offer(&daemons, &planned, start), probing);
+
         let twin = Twin::new(&scenario(3, &path), responses);
-        disagreed = disagreements("three daemons", accuracy, &twin, &[1.0, 1.2, 3.5]);
+        disagreed = disagreements("three daemons", accuracy, &twin, &[1.0, 1.2, 3.5], late);
         if disagreed.is_empty() {
             return;
         }
@@ -134,7 +143,8 @@ async fn five(accuracy: &str) {
             relay.heal();
             (cut, start.elapsed() - cut)
         };
-        let (responses, (cut, lasted)) = tokio::join!(offer(&daemons, &planned, start), cutting);
+        let probing = machine_delay(&daemons, start + Duration::from_secs(5));
+        let (responses, (cut, lasted), late) = tokio::join!(offer(&daemons, &planned, start), cutting, probing);
 
         let partition = format!(
             "[[event]]\nat = '{}ns'\nkind = 'partition'\nsides = [['n1', 'n2'], ['n3', 'n4', 'n5']]\nfor = '{}ns'\n",
@@ -143,7 +153,7 @@ async fn five(accuracy: &str) {
         );
         let twin = Twin::new(&(scenario(5, &path) + &partition), responses);
         // the phases: connected, split, reconnecting, connected again
-        disagreed = disagreements("five daemons", accuracy, &twin, &[1.0, 3.0, 4.0, 5.0]);
+        disagreed = disagreements("five daemons", accuracy, &twin, &[1.0, 3.0, 4.0, 5.0], late);
         if disagreed.is_empty() {
             return;
         }

@@ -47,7 +47,8 @@ async fn a_real_redis_matches_the_simulation() {
         assert!(comparison.overshoot_max() > 90.0, "{comparison}");
         // one request at each end, and the tokens that were refilled while the latest reply was in transit
         let overshoot = 2.0 + RATE as f64 * late;
-        disagreed = comparison.disagreements(&Tolerance { overshoot, utilisation: 2.0, denied: 2.0, reasons: 2.0 });
+        let tolerance = Tolerance { overshoot, utilisation: 2.0, denied: 2.0, reasons: Some(2.0) };
+        disagreed = comparison.disagreements(&tolerance);
         if disagreed.is_empty() {
             return;
         }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use spillgate_sim::observe::Reason;
@@ -16,6 +17,8 @@ use crate::http1::request;
 
 /// The number of connections to each daemon, and so of requests that can wait there at once.
 const CONNECTIONS: usize = 32;
+/// The pause between two probes of a daemon.
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
 /// A request to send.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -88,6 +91,24 @@ pub async fn offer(daemons: &[Daemon], planned: &[Planned], start: Instant) -> V
     }
 
     asking.join_all().await.concat()
+}
+
+/// By how many seconds the machine delays a response at worst, until `end`.
+///
+/// The responses to checks can't show this, because a check may wait for peers.
+pub async fn machine_delay(daemons: &[Daemon], end: Instant) -> f64 {
+    let probe = async |daemon: &Daemon| {
+        let mut connection = daemon.connect().await;
+        let mut longest = Duration::ZERO;
+        while Instant::now() < end {
+            let due = Instant::now() + PROBE_PAUSE;
+            sleep_until(due).await;
+            connection.ask("GET", "/healthz", &[], b"").await;
+            longest = longest.max(due.elapsed());
+        }
+        longest
+    };
+    join_all(daemons.iter().map(probe)).await.into_iter().max().unwrap().as_secs_f64()
 }
 
 fn reason(response: &serde_json::Value) -> Reason {

@@ -4,7 +4,7 @@
 //! A real run records on one clock when each request was sent and answered, and the simulator uses these times. The
 //! only difference left is that a busy machine responds late. Overshoot depends on the times of the responses. If a
 //! response is up to `late` seconds late, the bucket may have gained `rate * late` tokens meanwhile, which look like
-//! overshoot. So each run tolerates as much overshoot as its own latest response explains. Late messages between nodes
+//! overshoot. So each run tolerates as much overshoot as the machine's longest delay explains. Late messages between nodes
 //! also change utilisation and denials; the tests state by how much. A run with larger differences may be repeated,
 //! but the invariants of each accuracy must hold in every run.
 

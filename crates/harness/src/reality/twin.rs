@@ -5,6 +5,7 @@ use std::fmt::{self, Write as _};
 use std::ops::Range;
 use std::time::Duration;
 
+use spillgate::cli::demo::measure::Sample;
 use spillgate_core::time::Nanos;
 use spillgate_sim::measure::{Measure, Measures};
 use spillgate_sim::observe::{Decided, Observation, Reason, Request, Verdict};
@@ -13,9 +14,10 @@ use spillgate_sim::scenario::{RecordedRequest, Scenario};
 use spillgate_sim::strategy;
 
 use super::arrivals::Completed;
+use crate::overshoot::certain_overshoot;
 
 /// How many seeds are simulated, to see how much chance changes the result.
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 24;
 
 /// The scenario of a real run.
 pub struct Twin {
@@ -94,6 +96,15 @@ impl Twin {
         (1..=SEEDS).map(|seed| run(&self.scenario, strategy, seed).measures).collect()
     }
 
+    /// The overshoot of the real run that no delay of a response can explain, in tokens.
+    pub fn certain_overshoot(&self, rate: f64, burst: f64) -> f64 {
+        let tokens = self.responses.iter().flat_map(|a| {
+            let allowed = a.reason == Reason::Granted;
+            (0..a.cost).map(move |_| Sample { node: a.node, sent: a.sent, answered: a.answered, allowed })
+        });
+        certain_overshoot(&Vec::from_iter(tokens), rate, burst)
+    }
+
     /// By how many seconds the latest grant was later than the delay of its path explains.
     pub fn late(&self, way: impl Fn(&Completed) -> Duration) -> f64 {
         let granted = self.responses.iter().filter(|a| a.reason == Reason::Granted);
@@ -112,8 +123,8 @@ pub struct Tolerance {
     pub utilisation: f64,
     /// In percentage points of the requests that were denied for any reason.
     pub denied: f64,
-    /// The same for each reason for which limits deny requests.
-    pub reasons: f64,
+    /// The same for each reason for which limits deny requests. With `None`, only their sum is compared.
+    pub reasons: Option<f64>,
 }
 
 /// A real run and its predictions.
@@ -151,8 +162,10 @@ impl Comparison {
         let reasons = [Reason::OverLimit, Reason::Unconfirmed, Reason::Partition, Reason::Unreachable];
         row("refused, % of requests".into(), tolerance.denied, &|m| reasons.iter().map(|r| part(m, *r)).sum());
         for reason in reasons {
-            let by = if reason == Reason::Unreachable { tolerance.denied } else { tolerance.reasons };
-            row(format!("{}, % of requests", reason.as_str()), by, &|m| part(m, reason));
+            let by = if reason == Reason::Unreachable { Some(tolerance.denied) } else { tolerance.reasons };
+            if let Some(by) = by {
+                row(format!("{}, % of requests", reason.as_str()), by, &|m| part(m, reason));
+            }
         }
 
         for (n, until) in self.phases.iter().enumerate() {
@@ -176,7 +189,7 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let none = Tolerance { overshoot: 0.0, utilisation: 0.0, denied: 0.0, reasons: 0.0 };
+        let none = Tolerance { overshoot: 0.0, utilisation: 0.0, denied: 0.0, reasons: Some(0.0) };
         self.rows(&none).iter().try_for_each(|(name, real, least, most, _)| {
             writeln!(f, "  {name}: {real:.2}, predicted {least:.2} to {most:.2}")
         })
