@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, start_cluster, until};
 use spillgate_harness::nodes::{all_see, behind, exhaust, meet_behind, member, spend, start_behind, take_one};
 use spillgate_harness::relay::{Path, Relay};
@@ -20,15 +21,21 @@ const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1000/s\"\n";
 pub const LEFT_OVER: u64 = 2;
 
 /// Takes a bit more than a twentieth of the hundred tokens at the first node, again and again. Returns the median time
-/// until all other nodes show it.
+/// from the grant until all other nodes show it, less the time that this machine needs to ask them.
 async fn spreading_time(daemons: &[Daemon], rounds: u64) -> Duration {
     let mut times = Vec::new();
     for round in 1..=rounds {
-        let start = Instant::now();
         let body = serde_json::json!({"limit": "api", "key": "k", "cost": 6, "wait_ms": 10_000});
         assert_eq!(daemons[0].post("/v1/check", body).await.unwrap()["allowed"], true);
-        all_see(&daemons[1..], "k", 100.0 - 6.0 * round as f64).await;
-        times.push(start.elapsed());
+
+        let time_to_see = async || {
+            let start = Instant::now();
+            all_see(&daemons[1..], "k", 100.0 - 6.0 * round as f64).await;
+            start.elapsed()
+        };
+        let spreading_and_asking = time_to_see().await;
+        let asking = time_to_see().await;
+        times.push(spreading_and_asking.saturating_sub(asking));
     }
     times.sort_unstable();
     times[times.len() / 2]
@@ -51,7 +58,7 @@ async fn seeds_that_have_met_each_other_wait_a_second_for_a_running_cluster() {
 async fn a_charge_is_known_everywhere_within_a_few_ticks() {
     let daemons = start_cluster(3, HUNDRED).await;
     let median = spreading_time(&daemons, 15).await;
-    // ten intervals of 10 ms: one or two for the message, the rest for requests to both nodes over new connections
+    // ten intervals of 10 ms: one or two for the message, the rest for nodes that wait for a CPU
     assert!(median < Duration::from_millis(100), "{median:?}");
     // smaller changes take a little longer
     assert_eq!(daemons[0].check("k", 1).await["allowed"], true);
@@ -81,9 +88,8 @@ async fn a_limit_of_fewer_tokens_than_nodes_is_granted_exactly_at_any_node() {
     all_see(&daemons, "k", 0.0).await;
     assert_eq!(take_one(&daemons[2], "k").await["reason"], "over_limit");
     // requests at all nodes at once, some of them repeated
-    for key in 0..10 {
-        assert_eq!(exhaust(&daemons, &format!("at once {key}")).await, 2);
-    }
+    let keys = (0..10).map(async |key| exhaust(&daemons, &format!("at once {key}")).await);
+    assert_eq!(join_all(keys).await, [2; 10]);
 }
 
 /// Requests tokens from the daemon until `done`. Returns the longest time without a granted one.
