@@ -114,8 +114,10 @@ async fn the_response_lists_the_statuses_of_the_entries_that_match() {
 #[tokio::test]
 async fn a_report_takes_what_is_left_of_its_cost_and_a_key_that_lacks_the_cost_is_denied() {
     let daemon = start(CONFIG).await;
-    let statuses = [500, 503, 200];
-    assert_eq!(join_all(statuses.map(|status| visit(&daemon, "/search", status))).await, statuses);
+    for status in [200, 500, 503] {
+        assert_eq!(visit(&daemon, "/search", status).await, status);
+    }
+
     assert_eq!([visit(&daemon, "/search", 200).await, visit(&daemon, "/login", 200).await], [429, 200]);
 
     assert_eq!(report(&daemon, "web/500", &headers(VISITOR, "/search")).await, 200);
@@ -141,7 +143,7 @@ async fn reports_that_arrive_together_at_three_nodes_make_no_debt() {
 
 #[tokio::test]
 async fn reports_use_a_key_up_although_silent_peers_have_most_of_its_tokens() {
-    for on_partition in ["share", "continue", "deny"] {
+    let use_up = async |on_partition: &str| {
         let mut relay = Relay::new(1);
         let config = CONFIG.replace("5/d\"", &format!("5/d\"\non_partition = '{on_partition}'"));
         let nodes = meet_behind(&mut relay, &["a", "b", "c"], &config.replace("100/d", "1000/s")).await;
@@ -152,7 +154,9 @@ async fn reports_use_a_key_up_although_silent_peers_have_most_of_its_tokens() {
             passed += 1;
             assert!(passed <= 5, "{on_partition}");
         }
-    }
+        assert_eq!([passed, used(&nodes[0], "api").await], [5, 5], "{on_partition}");
+    };
+    join_all(["share", "continue", "deny"].map(use_up)).await;
 }
 
 #[tokio::test]
