@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
 use spillgate_harness::data_dir::{data_dir, keeping};
@@ -128,7 +129,7 @@ async fn a_backup_that_hides_the_total_of_a_stopped_node_reports_those_tokens() 
 
 #[tokio::test]
 async fn a_backup_that_replaces_the_cluster_right_after_a_stop_bills_no_token_twice() {
-    for imported in [0, 300] {
+    let replace = async |imported: u64| {
         let directory = lose_a_cluster().await;
         let mut cluster = start(&directory, &["a", "b", "d"]).await;
         cluster[1].send("PUT", "/v1/usage/api/acme", json!({"used": imported})).await;
@@ -147,12 +148,13 @@ async fn a_backup_that_replaces_the_cluster_right_after_a_stop_bills_no_token_tw
             is_right && bills.iter().all(|bill| *bill == bills[0])
         })
         .await;
-    }
+    };
+    join_all([0, 300].map(replace)).await;
 }
 
 #[tokio::test]
 async fn a_backup_that_joins_is_not_added_to_a_recent_import_and_each_node_says_so() {
-    for (imported, tokens) in [(40, 330), (300, 330), (500, 530)] {
+    let join_import = async |(imported, tokens): (u64, u64)| {
         let directory = lose_a_cluster().await;
         let mut cluster = start(&directory, &["a", "b"]).await;
         cluster[0].send("PUT", "/v1/usage/api/acme", json!({"used": imported})).await;
@@ -167,7 +169,8 @@ async fn a_backup_that_joins_is_not_added_to_a_recent_import_and_each_node_says_
             until(&finding, async || daemon.command("doctor --json").await.out.contains(&finding)).await;
         }
         until("the log has it", async || cluster.iter().any(|one| one.logged("usage may be missing") == 1)).await;
-    }
+    };
+    join_all([(40, 330), (300, 330), (500, 530)].map(join_import)).await;
 }
 
 #[tokio::test]

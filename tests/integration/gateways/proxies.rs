@@ -1,10 +1,12 @@
 //! Rules behind load balancers and CDNs: the client's address, its network, its priority and its denial.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use serde_json::json;
 use spillgate_harness::command::run;
-use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use tempfile::TempDir;
 
 const TRUSTED: &str = "trusted_proxies = ['10.0.0.0/8', '198.51.100.0/24']\n";
 const CHAIN: &str = "x-forwarded-for";
@@ -13,7 +15,7 @@ const CHAIN: &str = "x-forwarded-for";
 async fn start(entry: &str, settings: &str) -> Daemon {
     let limit = "[[limit]]\nname = 'api'\nrate = '10/365d'\nreserve = { free = 0.5, trial = 0.8 }";
     let config = format!("{limit}\n[[rule]]\nname = 'web'\nlimits = [{{ limit = 'api'{entry} }}]\n{settings}\n");
-    start_cluster(1, &config).await.remove(0)
+    Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&config)).await
 }
 
 async fn assert_counts_under(daemon: &Daemon, headers: &[(&str, &str)], key: &str) {
