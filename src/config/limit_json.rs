@@ -159,13 +159,13 @@ mod tests {
     proptest! {
         /// Text in a string can't add keys or tables.
         #[test]
-        fn no_text_in_json_can_inject_settings(name: String, key: String, text: String) {
-            let fields = json!({"rate": "5/s", key: text, "override": [{"key": text, "burst": 9}]});
-            let read = limit_of_json(&name, fields.as_object().unwrap());
-            if let Ok(limit) = read {
-                prop_assert_eq!(limit.overrides().len(), 1);
-                prop_assert_eq!(&limit.overrides()[0].0, &text);
-            }
+        fn no_text_in_json_can_inject_settings(text in r#"(["'\\\n#=. \[\]]|burst = 1|\[\[limit\]\]|ä){1,20}"#) {
+            let limit = read(&json!({"rate": "5/s", "override": [{"key": text, "burst": 9}]})).unwrap();
+            prop_assert_eq!((limit.rule().capacity(), limit.overrides().len()), (5, 1));
+            prop_assert_eq!(&limit.overrides()[0].0, &text);
+
+            let error = read(&json!({"rate": "5/s", text: 1})).unwrap_err();
+            prop_assert!(error.contains("is not a known key"), "{}", error);
         }
     }
 }

@@ -119,7 +119,7 @@ proptest! {
     }
 
     #[test]
-    fn no_limit_flag_causes_a_panic(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM/smhd:,.]{0,12}") {
+    fn no_limit_flag_causes_a_panic(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM]{0,3}/[smhd][0-9kM/smhd:,.]{0,4}") {
         let _ = parse_limits(&text);
         if let Ok(limits) = parse_limits(&format!("{name}={rate}")).map(|flag| flag.limits) {
             prop_assert!(!limits.is_empty());

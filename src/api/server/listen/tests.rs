@@ -193,7 +193,7 @@ async fn garbage_is_answered_or_closed_and_harms_nobody() {
         let mut response = Vec::new();
         let _ = timeout(DEADLINE, stream.read_to_end(&mut response)).await.expect("still open");
         let response = String::from_utf8_lossy(&response);
-        assert!(response.is_empty() || response.contains(" 4") || !response.starts_with("HTTP/1"), "{response}");
+        assert!(!response.starts_with("HTTP/1") || response.starts_with("HTTP/1.1 4"), "{response}");
     }
     let mut stream = server.connect().await;
     stream.write_all(GET).await.unwrap();
