@@ -97,6 +97,7 @@ fn plain(output: &str) -> String {
 
 #[tokio::test]
 async fn the_commands_that_the_pages_show_work() {
+    let mut outputs_compared = 0;
     for page in pages() {
         let commands = commands(&fs::read_to_string(&page).unwrap());
         if commands.is_empty() {
@@ -132,6 +133,8 @@ async fn the_commands_that_the_pages_show_work() {
 
         for (i, (command, shown)) in commands.iter().enumerate().filter(|(_, (_, shown))| !shown.is_empty()) {
             assert_eq!(read(format!("{i}.out")).trim_end(), plain(shown).trim_end(), "{}: {command}", page.display());
+            outputs_compared += 1;
         }
     }
+    assert!(outputs_compared > 50, "{outputs_compared}");
 }

@@ -8,6 +8,7 @@ mod references;
 mod routes;
 mod schema;
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use spillgate_harness::command::run_in;
@@ -41,13 +42,18 @@ async fn the_configurations_and_scenarios_in_the_manual_are_valid() {
 }
 
 #[test]
-fn every_metric_is_explained() {
+fn the_manual_explains_every_metric_and_no_other() {
     let files = fs::read_dir(root().join("src/telemetry/metrics")).unwrap();
     let source: String = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let page = fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
-    let names = source.split('"').filter(|text| text.starts_with("spillgate_"));
-    let missing: Vec<&str> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert_eq!(missing, Vec::<&str>::new());
+
+    let is_metric = |text: &&str| text.starts_with("spillgate_");
+    let defined: BTreeSet<&str> = source.split('"').filter(is_metric).collect();
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let explained: BTreeSet<&str> = rows.filter(is_metric).collect();
+
+    assert!(defined.len() > 50, "{defined:?}");
+    assert_eq!(Vec::from_iter(defined.symmetric_difference(&explained)), Vec::<&&str>::new());
 }
 
 #[test]

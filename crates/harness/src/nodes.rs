@@ -16,6 +16,8 @@ const WAIT_MS: u64 = 300;
 /// The same for a request that has to get all remaining tokens. On a busy machine, tokens of another node may come
 /// late.
 const DRAIN_WAIT_MS: u64 = 2000;
+/// More tokens than any limit has that a test uses up. A limit that is off then fails the test instead of hanging it.
+const DRAINED_MAX: u64 = 10_000;
 
 /// The setup of a cluster's node in `directory`, without seeds.
 pub fn member(directory: &TempDir, name: &str, limits: &str) -> Setup {
@@ -106,13 +108,13 @@ pub async fn exhaust(daemons: &[Daemon], key: &str) -> u64 {
         spending.spawn(async move {
             let body = json!({"limit": "api", "key": key, "wait_ms": DRAIN_WAIT_MS});
             let wait = Duration::from_millis(DRAIN_WAIT_MS);
-            for granted in 0.. {
+            for granted in 0..DRAINED_MAX {
                 let response = client.post("/v1/check", &body, wait).await;
                 if response.unwrap_or_else(|e| panic!("check at {name}: {e}"))["allowed"] == false {
                     return granted;
                 }
             }
-            unreachable!("a limit that never refuses")
+            panic!("{name} has granted {DRAINED_MAX} tokens of {key} without a denial")
         });
     }
     spending.join_all().await.into_iter().sum()

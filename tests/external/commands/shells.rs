@@ -1,6 +1,7 @@
 //! Runs the scripts and commands that spillgate prints in real shells.
 
 use rustix::process::Signal;
+use serde_json::json;
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{DEADLINE, until};
 use spillgate_harness::demo::Running;
@@ -28,15 +29,14 @@ async fn the_commands_that_the_demo_suggests_work() {
     let children = running.children();
     let lines: Vec<&str> = shown.iter().map(|l| l.trim()).filter(|l| l.starts_with("curl ")).collect();
     assert_eq!(lines.len(), 4, "{shown:?}");
-    for line in &lines {
+    let expected =
+        [("allowed", json!(true)), ("allowed", json!(true)), ("key", json!("me")), ("cluster", json!("demo"))];
+    for (line, (field, value)) in lines.iter().zip(expected) {
         let asked = tokio::process::Command::new("sh").args(["-c", line]).kill_on_drop(true).output();
         let asked = timeout(DEADLINE, asked).await.expect("no answer").unwrap();
         let response: serde_json::Value = serde_json::from_slice(&asked.stdout)
             .unwrap_or_else(|e| panic!("{line}: {e} {}", String::from_utf8_lossy(&asked.stderr)));
-        assert!(
-            response["allowed"] == true || response["key"] == "me" || response["cluster"] == "demo",
-            "{line}: {response}"
-        );
+        assert_eq!(response[field], value, "{line}: {response}");
     }
     let status: Vec<&str> = shown.last().unwrap().split_whitespace().skip(1).collect();
     assert!(run(&status).await.good().starts_with("node a, cluster demo, ready"));

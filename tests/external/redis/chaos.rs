@@ -168,23 +168,24 @@ async fn all_have_counted(daemons: &[Daemon], granted: &Granted, story: &str) {
 
 #[test]
 fn random_faults_of_redis_and_the_network_neither_lose_nor_double_a_charge() {
-    seeds::run(1, 1..2, async |seed| chaos(seed, rounds(ROUNDS), "expiring-counter", round).await);
+    seeds::run(1, 1..2, async |seed| _ = chaos(seed, rounds(ROUNDS), "expiring-counter", round).await);
 }
 
 /// Reconnected peers request each other's tables. A node that knows the others' grants from Redis must not count them
 /// again from a table. A bug with this effect counted 300 to 900 tokens too many within three rounds.
 #[tokio::test]
 async fn grants_learned_from_redis_are_not_counted_again_when_peers_resync() {
-    chaos(1, 4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
+    let by_redis = chaos(1, 4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
+    assert!(by_redis > 0, "no node has used Redis");
 }
 
-/// Runs this many rounds of `faults`. The quota has that `algorithm`.
+/// Runs this many rounds of `faults`. The quota has that `algorithm`. Returns how many checks Redis has allowed.
 async fn chaos(
     seed: u64,
     rounds: u64,
     algorithm: &str,
     mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mut Redis) -> String,
-) {
+) -> u64 {
     let mut chance = StdRng::seed_from_u64(seed);
     let mut redis = Redis::start().await;
     let mut relay = Relay::new(seed);
@@ -245,6 +246,7 @@ async fn chaos(
         by_redis += outcome(daemon, "allowed").await;
     }
     println!("{} granted, {by_redis} by Redis, slowest {slowest:?}; {story}", granted.roomy.load(Relaxed));
+    by_redis
 }
 
 #[test]

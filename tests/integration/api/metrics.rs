@@ -1,4 +1,4 @@
-//! Checks that every documented metric is there, and that no label grows with the number of keys.
+//! Checks the values, types and labels of metrics, and that no label grows with the number of keys.
 
 use serde_json::json;
 use spillgate_harness::daemon::{start_cluster, until};
@@ -70,8 +70,8 @@ async fn requests_that_wait_are_counted_until_they_have_their_tokens() {
     assert_eq!(gauges().await, [0.0, 0.0]);
 }
 
-/// The name, the type and the labels of each metric.
-const DOCUMENTED: [(&str, &str, &[&str]); 24] = [
+/// The name, the type and the labels of the main metrics of a cluster.
+const MAIN_METRICS: [(&str, &str, &[&str]); 24] = [
     ("checks_total", "counter", &["limit", "outcome"]),
     ("check_duration_seconds", "histogram", &["le"]),
     ("unavailable_total", "counter", &["limit"]),
@@ -99,7 +99,7 @@ const DOCUMENTED: [(&str, &str, &[&str]); 24] = [
 ];
 
 #[tokio::test]
-async fn every_documented_metric_is_there_and_none_grows_with_keys() {
+async fn the_main_metrics_have_their_types_and_labels_and_no_metric_grows_with_keys() {
     let daemons = start_cluster(3, LIMIT).await;
     let secret_keys: Vec<String> = (0..50).map(|i| format!("customer-{i}@example.org")).collect();
     for (daemon, key) in daemons.iter().cycle().zip(&secret_keys) {
@@ -114,7 +114,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     .await;
 
     let scraped = Scraped::of(&daemons[0]).await;
-    for (name, kind, labels) in DOCUMENTED {
+    for (name, kind, labels) in MAIN_METRICS {
         let name = format!("spillgate_{name}");
         assert_eq!(scraped.types.get(&name).map(String::as_str), Some(kind), "{name}");
         assert_eq!(scraped.labels(&name), labels.iter().copied().collect(), "{name}");
@@ -131,7 +131,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
 
     // three nodes may exceed the limit by 5 % of the capacity; the bound shows that in advance
     let bound = scraped.value("spillgate_overshoot_bound_tokens{limit=\"api\"}");
-    assert!((1.0..=100.0).contains(&bound), "{bound}");
+    assert!((bound - 5.0).abs() < 0.01, "{bound}");
     assert!(scraped.assert_histogram("spillgate_gossip_convergence_seconds") > 0.0);
     for peer in ["b", "c"] {
         let sent = scraped.value(&format!("spillgate_gossip_frames_total{{peer=\"{peer}\",direction=\"sent\"}}"));

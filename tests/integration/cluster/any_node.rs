@@ -140,9 +140,7 @@ async fn a_request_that_waits_gets_what_another_node_gives_back() {
     exhaust(&daemons, "k").await;
     let waiting = post(&daemons[1], "/v1/check", json!({"limit": "api", "key": "k", "cost": 20, "wait_ms": 20000}));
     let giving = async {
-        // waits until the request waits, because a denial is counted until then
-        until("it waits", async || daemons[1].level("k").await < 20.0).await;
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        until("it waits", async || daemons[1].get("/v1/keys/api/k").await["waiting"] == 1).await;
         post(&daemons[0], "/v1/refund", json!({"limit": "api", "key": "k", "cost": 80})).await
     };
     let (response, _) = tokio::join!(waiting, giving);

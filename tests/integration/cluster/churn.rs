@@ -144,8 +144,7 @@ async fn a_node_rejoins_after_a_restart_with_its_clock_set_back() {
     spend(&daemons[2], "k", 10).await;
     at_rest(&daemons, "k").await;
     let rest = exhaust(&daemons, "k").await;
-    // except for the tokens that it held
-    assert!((36 - LEFT_OVER..=60 + OVER).contains(&rest), "{rest}");
+    assert!((60 - LEFT_OVER..=60 + OVER).contains(&rest), "{rest}");
 }
 
 #[tokio::test]
@@ -232,8 +231,7 @@ async fn a_cluster_that_grows_from_three_to_six_and_shrinks_to_two_keeps_one_lim
     until("two are left", async || peers(&daemons[0]).await == ["f"] && peers(&daemons[1]).await == ["e"]).await;
     all_see(&daemons, "k", 100.0).await;
     let rest = exhaust(&daemons, "k").await;
-    // the killed node had at most a fifth of the 200 tokens; the burst is twice that of the others
-    assert!((100 - 40 - LEFT_OVER..=100 + 2 * OVER).contains(&rest), "{rest}");
+    assert!((100 - LEFT_OVER..=100 + 2 * OVER).contains(&rest), "{rest}");
 }
 
 /// The pause is longer than `forget_after`: the others have taken the node's share, and it does not know that.
@@ -251,8 +249,7 @@ async fn a_node_paused_beyond_forget_after_does_not_grant_its_old_share() {
         until("it is forgotten", forgotten).await;
     }
     let spent = exhaust(&daemons[..2], "k").await;
-    // an even share of a full bucket is lost, because the node may have granted it without reporting that
-    assert!((70 - 34 - LEFT_OVER..=70).contains(&spent), "{spent}");
+    assert!((70 - LEFT_OVER..=70).contains(&spent), "{spent}");
     daemons[2].signal("CONT");
     // from the moment it continues
     let more = exhaust(&daemons[2..], "k").await;
@@ -266,7 +263,7 @@ async fn a_node_paused_beyond_forget_after_does_not_grant_its_old_share() {
 }
 
 #[tokio::test]
-async fn two_clusters_on_one_network_with_one_secret_stay_apart_though_each_has_the_other_as_a_seed() {
+async fn two_clusters_with_one_secret_stay_apart_though_one_has_the_other_as_a_seed() {
     let directory = Arc::new(TempDir::new().unwrap());
     let a = Daemon::start(&directory, member(&directory, "a", HUNDRED)).await;
     let apart = |name: &str, seeds| Setup {

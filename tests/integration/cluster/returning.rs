@@ -123,8 +123,10 @@ async fn a_restarted_node_has_the_counts_of_all_keys_before_its_first_grant() {
     relay.set_all(Path::delayed(30));
     let a = daemons.remove(0).restart().await;
     // keys from all parts of the table
+    let deadline = Instant::now() + DEADLINE;
     let mut granted = 0;
     for i in 0.. {
+        assert!(granted > 0 || Instant::now() < deadline, "a grants nothing: {}", a.log());
         let key = key(i * 7919 % 15_000);
         let body = serde_json::json!({"limit": "api", "key": key, "wait_ms": 1000});
         let response = a.try_check(body).await;

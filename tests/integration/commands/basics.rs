@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use clap::CommandFactory as _;
 use serde_json::{Value, json};
+use spillgate::cli::Cli;
 use spillgate_harness::command::{Outcome, run, run_in};
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
@@ -183,11 +185,18 @@ async fn secret_prints_a_new_valid_secret_each_time() {
     assert!(run_in(directory.path(), &["config", "check", "a.toml"]).await.good().contains("cluster  spillgate on"));
 }
 
+/// The names of all commands that the help lists.
+fn commands() -> Vec<String> {
+    let program = Cli::command();
+    let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
+    shown.map(|command| command.get_name().to_owned()).collect()
+}
+
 #[tokio::test]
 async fn completions_know_every_command() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = run(&["completions", shell]).await.good();
-        for word in ["serve", "demo", "check", "peek", "refund", "reset", "status", "config", "secret", "token-file"] {
+        for word in commands().iter().map(String::as_str).chain(["token-file"]) {
             assert!(script.contains(word), "{word} in {shell}");
         }
     }
@@ -196,23 +205,8 @@ async fn completions_know_every_command() {
 
 #[tokio::test]
 async fn commands_have_help_with_examples_and_reject_bad_arguments() {
-    let commands = [
-        "serve",
-        "demo",
-        "check",
-        "peek",
-        "refund",
-        "reset",
-        "status",
-        "top",
-        "doctor",
-        "config",
-        "secret",
-        "completions",
-    ];
-
     let all = run(&["--help"]).await.good();
-    for command in commands {
+    for command in &commands() {
         assert!(all.contains(&format!("\n  {command} ")), "{command} is not in\n{all}");
         let help = run(&[command, "--help"]).await.good();
         assert!(help.contains(&format!("Usage: spillgate {command}")), "{help}");

@@ -316,6 +316,7 @@ async fn all_lines_of_x_forwarded_for_are_read_from_a_json_log() {
 #[tokio::test]
 async fn a_proxy_at_the_end_of_a_chain_of_addresses_is_named_in_each_format() {
     let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";
+    let mut advice_followed = 0;
     for (head, line) in [
         ("", r#"{"StartUTC":"2026-03-03T09:00:01Z","ClientHost":"CHAIN","ClientAddr":"10.0.0.5:1"}"#),
         ("", r#"CHAIN - - [03/Mar/2026:09:00:01 +0000] "GET / HTTP/1.1" 200 5 "-" "-" 1 "web@file" "-" 0ms"#),
@@ -338,9 +339,11 @@ async fn a_proxy_at_the_end_of_a_chain_of_addresses_is_named_in_each_format() {
             if notes.contains("--address x_forwarded_for") {
                 let advised = folder.replay(&format!("log {flags} --address x_forwarded_for")).await;
                 assert_eq!(advised["limits"][0]["keys"], 20, "{line} {flags}");
+                advice_followed += 1;
             }
         }
     }
+    assert_eq!(advice_followed, 2);
 }
 
 #[tokio::test]

@@ -170,7 +170,9 @@ async fn no_address_is_blamed_for_the_denials_of_another() {
 
     let found = daemon.get("/v1/denials?key=acme").await;
     assert_eq!(found["most_denied"][0]["denied"], 99);
-    for row in found["denials"].as_array().unwrap() {
+    let rows = found["denials"].as_array().unwrap();
+    assert_eq!(rows.iter().map(|row| row["count"].as_u64().unwrap()).sum::<u64>(), 99);
+    for row in rows {
         let expected = match row["address"].as_str() {
             Some("192.0.2.0") => 10,
             Some("192.0.2.99") => 42,

@@ -43,8 +43,8 @@ async fn secrets_appear_in_no_trace_log_response_or_data_file() {
     let right = format!("Bearer {TOKEN}");
     let headers = [("content-type", "application/json"), ("authorization", right.as_str())];
     let mut connection = b.connect().await;
-    until("both have met", async || connection.ask("GET", "/v1/cluster", &headers, b"").await.text().contains("alive"))
-        .await;
+    let is_ready = async || connection.ask("GET", "/readyz", &[], b"").await.status == 200;
+    until("b has joined a", is_ready).await;
 
     let body = json!({"limit": "api", "key": "k"}).to_string();
     let mut said = String::new();

@@ -146,12 +146,17 @@ impl Run {
         switched
     }
 
-    /// Waits until every node grants requests again.
+    /// Waits until every node and every limit grants requests again.
     async fn all_grant(&self) {
         let since = self.load.now();
         let granted = |node| move |g: &&Grant| g.node == node && g.limit == Limit::Roomy && g.sent > since;
         until("all nodes grant again", async || (0..self.daemons.len()).all(|node| self.load.count(granted(node)) > 0))
             .await;
+
+        for limit in LIMITS {
+            let is_new = |g: &&Grant| g.limit == limit && g.sent > since;
+            until(&format!("{} grants again", limit.name()), async || self.load.count(is_new) > 0).await;
+        }
     }
 
     fn check_invariants(&mut self, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
