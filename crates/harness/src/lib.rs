@@ -26,4 +26,5 @@ pub mod redis_server;
 pub mod relay;
 pub mod signals;
 pub mod terminal;
+mod threads;
 pub mod world;
