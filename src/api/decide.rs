@@ -1,4 +1,7 @@
 //! Runs checks for all protocols: rejects them while the node drains, asks the driver, and reports errors.
+//!
+//! A single check begins in [`Api::begin_check`], which decides most checks at once. [`Api::finish_check`] awaits the
+//! others.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -10,6 +13,7 @@ use spillgate_core::time::Nanos;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 use super::gate::Operation;
+use super::hold::Hold;
 use super::limit_kind::LimitKind;
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
@@ -63,14 +67,38 @@ impl Api {
         Arc::clone(&self.hold_permits).try_acquire_owned().ok()
     }
 
-    /// Decides a check, and holds the response if more tokens may arrive in time. After `eof`, only the limit's own
-    /// `confirm_wait` counts.
-    pub(super) async fn check(&self, wanted: &CheckRequest<'_>, eof: Option<&Eof>) -> Result<Decision, Problem> {
-        self.finish(wanted, self.begin(wanted)?, eof).await
+    /// Decides a check at once, unless it has to wait for the store or for tokens. `hold` applies unless the check
+    /// itself asks to wait.
+    pub(super) fn begin_check(&self, wanted: &CheckRequest<'_>, hold: Hold) -> Result<FirstResult, Problem> {
+        self.reject_if_draining()?;
+
+        let decides_alone = self.driver.decides_alone();
+        if !decides_alone {
+            // the driver bounds the requests that wait for tokens
+            if wanted.wait > Nanos::ZERO {
+                return Ok(FirstResult::Open(None, None));
+            }
+            // without a permit, the node decides in place of the store
+            if let Some(permit) = self.permit() {
+                return Ok(FirstResult::Open(Some(permit), None));
+            }
+        }
+
+        let check = wanted.check();
+        let mut decision = self.driver.check_locally(&check).map_err(|e| self.problem(&e))?;
+        if decides_alone && worth_holding(&decision, wanted.wait) {
+            if wanted.wait == Nanos::ZERO {
+                self.obey_hold(hold, &check, &mut decision)?;
+            }
+            return Ok(FirstResult::Open(None, Some(decision)));
+        }
+
+        self.require_decision(self.driver.conclude(&check, decision)).map(FirstResult::Decided)
     }
 
-    /// Like [`Self::check`], for a check that has [begun](Self::begin) with the result `first`.
-    pub(super) async fn finish(
+    /// Returns the final decision on a check that has [begun](Self::begin_check) with the result `first`. Holds the
+    /// response if more tokens may arrive in time. After `eof`, only the limit's own `confirm_wait` counts.
+    pub(super) async fn finish_check(
         &self,
         wanted: &CheckRequest<'_>,
         first: FirstResult,
@@ -112,7 +140,8 @@ impl Api {
         }
     }
 
-    /// Like [`Self::check`], but counts no denial toward a ban. `decided` is this node's decision, if it has made one.
+    /// Decides a check, and holds the response like [`Self::finish_check`]. Counts no denial toward a ban. `decided` is
+    /// this node's decision, if it has made one.
     pub(super) async fn check_without_ban(
         &self,
         check: Check<'_>,
@@ -123,11 +152,11 @@ impl Api {
         let mut held = [Held { check, wait, outcome: decided.map(Ok) }];
         self.decide_until_eof(&mut held, reached(eof)).await;
         let [Held { outcome, .. }] = held;
-        outcome.unwrap_or_else(|| self.driver.check_now(&check))
+        outcome.unwrap_or_else(|| self.driver.check_locally(&check))
     }
 
-    /// Decides several checks, and holds the response like [`Self::check`]. `wait` returns how long the check at an
-    /// index may wait. The caller has `waited` that long already.
+    /// Decides several checks, and holds the response like [`Self::finish_check`]. `wait` returns how long the check
+    /// at an index may wait. The caller has `waited` that long already.
     pub(super) async fn checks(
         &self,
         checks: &[Check<'_>],
@@ -202,7 +231,7 @@ impl Api {
         Ok(decisions)
     }
 
-    /// Like [`Self::finish`], for several checks that are decided each by itself.
+    /// Like [`Self::finish_check`], for several checks that are decided each by itself.
     pub(super) async fn finish_each(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
         let mut has_timed_out = false;
         if held.iter().any(|held| held.wait > Nanos::ZERO) {
@@ -230,28 +259,6 @@ impl Api {
         }
         held.iter_mut().for_each(|held| held.wait = Nanos::ZERO);
         self.driver.decide_each(held).await;
-    }
-
-    /// Decides at once, unless Redis decides.
-    pub(super) fn begin(&self, wanted: &CheckRequest<'_>) -> Result<FirstResult, Problem> {
-        self.reject_if_draining()?;
-        let decided = if self.driver.decides_alone() { Some(self.decide(wanted)?) } else { None };
-        let conclude =
-            |decision| self.require_decision(self.driver.conclude(&wanted.check(), decision)).map(FirstResult::Decided);
-        match decided {
-            Some(decision) if !worth_holding(&decision, wanted.wait) => conclude(decision),
-            // the driver bounds the requests that wait for tokens
-            _ if decided.is_some() || wanted.wait > Nanos::ZERO => Ok(FirstResult::Open(None, decided)),
-            _ => match self.permit() {
-                Some(permit) => Ok(FirstResult::Open(Some(permit), None)),
-                None => self.decide(wanted).and_then(conclude),
-            },
-        }
-    }
-
-    /// Decides at once, without Redis.
-    fn decide(&self, wanted: &CheckRequest<'_>) -> Result<Decision, Problem> {
-        self.driver.check_now(&wanted.check()).map_err(|e| self.problem(&e))
     }
 
     /// The kind of a limit. All connections share the table of named limits, so don't call this for every response.

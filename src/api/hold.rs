@@ -9,9 +9,7 @@ use spillgate_core::node::Attempt;
 use spillgate_core::time::Nanos;
 
 use super::Api;
-use super::decide::FirstResult;
 use super::problem::{Kind, Problem};
-use super::request::CheckRequest;
 use crate::driver::{shorten_wait, worth_holding};
 
 pub const HOLD: HeaderName = HeaderName::from_static("spillgate-hold");
@@ -54,20 +52,15 @@ impl Hold {
 }
 
 impl Api {
-    /// Like [`Self::begin`], but obeys `hold` unless the check itself asks to wait.
-    #[inline]
-    pub(super) fn begin_with(&self, wanted: &CheckRequest<'_>, hold: Hold) -> Result<FirstResult, Problem> {
-        let mut first = self.begin(wanted)?;
-        if let FirstResult::Open(_, Some(decision)) = &mut first
-            && wanted.wait == Nanos::ZERO
-        {
-            if hold == Hold::Never && waits_for_peers(decision) {
-                self.driver.node().table().forget_attempt(&wanted.check(), decision, self.driver.now());
-                return Err(would_wait());
-            }
-            shorten_wait(decision, hold.waited());
+    /// Applies `hold` to a `denial` whose response is about to be held. Returns an error if the check must not wait.
+    pub(super) fn obey_hold(&self, hold: Hold, check: &Check<'_>, denial: &mut Decision) -> Result<(), Problem> {
+        if hold == Hold::Never && waits_for_peers(denial) {
+            self.driver.node().table().forget_attempt(check, denial, self.driver.now());
+            return Err(would_wait());
         }
-        Ok(first)
+
+        shorten_wait(denial, hold.waited());
+        Ok(())
     }
 
     /// Returns an error if any check of a batch would wait for peers. Takes no tokens.

@@ -199,7 +199,7 @@ impl Driver {
         self.0.node.store().map(|store| store.status()).unwrap_or_default()
     }
 
-    /// Whether the node decides by itself now. If so, [`Driver::check_now`] returns the final decision.
+    /// Whether the node decides by itself now. If so, [`Driver::check_locally`] returns the final decision.
     #[must_use]
     pub fn decides_alone(&self) -> bool {
         self.active_store().is_none()
@@ -239,7 +239,7 @@ impl Driver {
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
-    pub fn check_now(&self, check: &Check<'_>) -> Result<Decision, CheckError> {
+    pub fn check_locally(&self, check: &Check<'_>) -> Result<Decision, CheckError> {
         if let Some(store) = self.active_store() {
             store.note_skipped(self, check);
         }

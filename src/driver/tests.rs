@@ -34,7 +34,7 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     let limits = [("api", true), ("dry", false)].map(|(name, enforce)| Limit::new(name, spec(enforce), &[]).unwrap());
     let driver = single_node(limits);
     let check = |name, cost| Check { limit: LimitRef::Named(name), key: "k", cost, priority: "normal" };
-    let granted = driver.check_now(&check("api", 1)).unwrap();
+    let granted = driver.check_locally(&check("api", 1)).unwrap();
     let open = Decision { reason: Some(Reason::Unconfirmed), confirm_wait: Nanos::SECOND, ..granted };
     let store = Arc::new(Fixed(AtomicU64::new(0), vec![Some(granted), Some(open)]));
     driver.set_central_store(store.clone(), When::Always { join_timeout: Nanos::ZERO });
@@ -43,7 +43,7 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO, Nanos::ZERO).await.unwrap();
     assert!(decisions.iter().all(|decision| decision.allowed && decision.reason.is_none()), "{decisions:?}");
     assert_eq!(store.0.load(Relaxed), 1);
-    assert_eq!(driver.check_now(&check("api", 0)).unwrap().remaining, granted.remaining);
+    assert_eq!(driver.check_locally(&check("api", 0)).unwrap().remaining, granted.remaining);
 }
 
 #[tokio::test]
@@ -53,11 +53,11 @@ async fn a_node_that_becomes_available_during_a_batch_decides_every_check_once()
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
 
     driver.set_suspended(Suspension::Rejected, true);
-    let early = driver.check_now(&check).unwrap();
+    let early = driver.check_locally(&check).unwrap();
     assert!(early.is_unavailable());
 
     driver.set_suspended(Suspension::Rejected, false);
-    let mut decisions = [early, driver.check_now(&check).unwrap()];
+    let mut decisions = [early, driver.check_locally(&check).unwrap()];
     driver.retry_unavailable(&[check, check], &mut decisions, Nanos::ZERO).await;
     assert_eq!(decisions.map(|decision| (decision.allowed, decision.remaining)), [(true, 80), (true, 90)]);
 }
@@ -67,7 +67,7 @@ fn the_denials_of_ended_bans_take_bounded_memory_even_if_nobody_lists_them() {
     let spec = RuleSpec::new(Algorithm::TokenBucket, "1/s".parse().unwrap());
     let driver = single_node([Limit::new("api", spec, &[]).unwrap()]);
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
-    let denial = Decision { allowed: false, reason: Some(Reason::Banned), ..driver.check_now(&check).unwrap() };
+    let denial = Decision { allowed: false, reason: Some(Reason::Banned), ..driver.check_locally(&check).unwrap() };
     // none of these keys has a ban any more
     for key in 0..20_000 {
         driver.count_if_banned(&Check { key: &key.to_string(), ..check }, &denial);

@@ -3,7 +3,7 @@
 //!
 //! | call | decides |
 //! | --- | --- |
-//! | [`Driver::check_now`] | one check, without waiting and without a central store |
+//! | [`Driver::check_locally`] | one check, without waiting and without a central store |
 //! | [`Driver::check_one`] | one check |
 //! | [`Driver::check_all`] | several checks, all or none |
 //! | [`Driver::check_each`], [`Driver::decide_each`] | several checks, each by itself. The second can be cancelled |

@@ -80,7 +80,7 @@ pub(super) async fn decide<'b>(
         wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
     }
 
-    let decision = api.finish(&wanted, first.map_or_else(|| api.begin_with(&wanted, hold), Ok)?, eof).await?;
+    let decision = api.finish_check(&wanted, first.map_or_else(|| api.begin_check(&wanted, hold), Ok)?, eof).await?;
     api.record(&wanted.check(), &decision);
     api.reject_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))
@@ -145,7 +145,7 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult 
 
     // a node that stops waits for the charge of a denial too
     let _under_way = api.driver.admit_change();
-    let mut decision = api.finish(&wanted, api.begin_with(&wanted, hold)?, None).await?;
+    let mut decision = api.finish_check(&wanted, api.begin_check(&wanted, hold)?, None).await?;
     let countable = api.countable(&wanted.check(), decision);
     if let Some(denial) = countable.filter(|decision| decision.reason.is_some() && cost > 0) {
         decision = api.confirm(api.driver.count_denied(&wanted.check(), &denial).await)?;

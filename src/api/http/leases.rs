@@ -135,7 +135,7 @@ async fn check_rate(
     let needs_permit = request.wait == Nanos::ZERO && !api.driver.decides_alone();
     let permit = if needs_permit { api.permit() } else { None };
     if needs_permit && permit.is_none() {
-        return api.driver.check_now(&request.check);
+        return api.driver.check_locally(&request.check);
     }
     api.check_without_ban(request.check, request.wait, None, eof).await
 }

@@ -13,6 +13,7 @@ use super::counts::BatchCounts;
 use super::reply::Reply;
 use crate::api::Api;
 use crate::api::decide::{FirstResult, draining};
+use crate::api::hold::Hold;
 use crate::api::pipeline::{KeyUse, Pipeline, Size};
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
@@ -194,7 +195,7 @@ async fn decide(
     let mut open = Vec::new();
     let mut held = Vec::new();
     for (index, (Waiting { wanted, first, .. }, _)) in group.iter_mut().enumerate() {
-        decided.push(match first.take().map_or_else(|| api.begin(wanted), Ok) {
+        decided.push(match first.take().map_or_else(|| api.begin_check(wanted, Hold::default()), Ok) {
             Ok(FirstResult::Decided(decision)) => Some(Ok(decision)),
             Ok(FirstResult::Open(permit, decision)) => {
                 open.push((index, permit));

@@ -11,6 +11,7 @@ use super::transaction::Transaction;
 use super::wire::Args;
 use super::{Resp, about, data_commands};
 use crate::api::decide::FirstResult;
+use crate::api::hold::Hold;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
 use crate::api::server::listen::Remote;
@@ -157,7 +158,7 @@ impl Session {
     }
 
     fn decide(&self, form: Form, wanted: CheckRequest<'_>, out: &mut Vec<u8>) -> Then {
-        let decided = match self.resp.api.begin(&wanted) {
+        let decided = match self.resp.api.begin_check(&wanted, Hold::default()) {
             Ok(FirstResult::Decided(decision)) => Ok(decision),
             Ok(open) => return Then::Hold(Box::new(Command::Check(self.waiting(form, wanted, Some(open))))),
             Err(problem) => Err(problem),

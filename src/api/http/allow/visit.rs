@@ -14,6 +14,7 @@ use spillgate_gateways::{Effect, Forwarded, GatewayRule, Gateways, Listed, Statu
 use tokio::time::timeout;
 
 use crate::api::decide::reached;
+use crate::api::hold::Hold;
 use crate::api::render::{self, Decided, LimitKind};
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::cork::Eof;
@@ -195,7 +196,10 @@ impl<'r> Visit<'r> {
         let checks: SmallVec<[Check<'_>; 2]> = wanted.iter().map(CheckRequest::check).collect();
         let decisions = match wanted {
             [] => return Ok(Vec::new()),
-            [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
+            [one] => {
+                let first = api.begin_check(one, Hold::default()).map_err(|_| Undecided)?;
+                api.finish_check(one, first, eof).await.ok().map(|decision| vec![decision])
+            }
             _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
         };
 

@@ -81,7 +81,7 @@ impl Handlers<'_> {
             return Continue(None);
         }
 
-        let next = wanted.and_then(|wanted| match self.api.begin_with(&wanted, request.hold)? {
+        let next = wanted.and_then(|wanted| match self.api.begin_check(&wanted, request.hold)? {
             FirstResult::Decided(decision) => {
                 self.api.record(&wanted.check(), &decision);
                 self.api.reject_too_large(wanted.limit.as_ref(), &decision)?;
