@@ -36,7 +36,7 @@ impl Node {
         let mut cluster = self.lock();
         let acquired =
             cluster.with_queues(&self.limiter, |queues, leases, cx| queues.acquire(leases, cx, request, ticket, now));
-        self.finish_quickly(cluster, now, outbox);
+        self.send_urgent(cluster, now, outbox);
         acquired
     }
 
@@ -234,7 +234,7 @@ impl Node {
     ) -> T {
         let mut cluster = self.lock();
         let result = cluster.with_leases(&self.limiter, call);
-        self.finish_quickly(cluster, now, outbox);
+        self.send_urgent(cluster, now, outbox);
         result
     }
 }

@@ -1,14 +1,10 @@
-//! The calls that tell a node of its peers, and the work that ends every call.
+//! The calls that tell a node of its peers.
 
-use parking_lot::MutexGuard;
-
-use super::cluster::Cluster;
-use super::{Knowledge, Node, Outbox, Suspension};
+use super::{Node, Outbox, Suspension};
 use crate::cluster::view::ReplicaId;
 use crate::model::limit::OnPartition;
 use crate::model::records::PulledFrom;
 use crate::model::time::{Instant, Now};
-use crate::requests::leases::Outcomes;
 use crate::table::Urgency;
 
 impl Node {
@@ -24,7 +20,7 @@ impl Node {
             cluster.startup.note_pulled(&peer.node, PulledFrom::Running);
         }
         cluster.peers.note_up(peer, now.at);
-        self.finish_call(cluster, now, outbox);
+        self.advance_and_send(cluster, now, outbox);
     }
 
     /// Whether the peer has sent its revision of the protocol, and this node has accepted it. Until then, the caller
@@ -51,14 +47,14 @@ impl Node {
         self.exchange.peer_down(peer);
         let mut cluster = self.lock();
         cluster.peers.note_ended(peer, now.at);
-        self.finish_call(cluster, now, outbox);
+        self.advance_and_send(cluster, now, outbox);
     }
 
     /// Sets whether this node still expects to meet other nodes. While it does, no member begins a new cluster.
     pub fn set_discovering(&self, is_discovering: bool, now: Now, outbox: &mut impl Outbox) {
         let mut cluster = self.lock();
         cluster.peers.membership_mut().set_discovering(is_discovering);
-        self.finish_call(cluster, now, outbox);
+        self.advance_and_send(cluster, now, outbox);
     }
 
     /// Whether a starting node may stop waiting for nodes that don't respond.
@@ -100,7 +96,7 @@ impl Node {
         cluster.is_leaving = true;
         cluster.publish(&self.limiter, now.at);
         cluster.replication.report(&mut cluster.peers, self.table(), Urgency::All, now);
-        self.finish_call(guard, now, outbox);
+        self.advance_and_send(guard, now, outbox);
     }
 
     /// Whether the process may end after [`Self::leave`]: all peers that can be reached have its counts, and know that
@@ -109,57 +105,5 @@ impl Node {
     pub fn has_left(&self, now: Instant) -> bool {
         let cluster = self.lock();
         cluster.peers.membership().has_left() && cluster.peers.have_confirmed(now)
-    }
-
-    /// Ends a call: does what has become due, tries the waiting requests that may have tokens now, and sends all queued
-    /// messages.
-    pub(super) fn finish_call(&self, mut guard: MutexGuard<'_, Cluster>, now: Now, outbox: &mut impl Outbox) {
-        let cluster = &mut *guard;
-        let limiter = &self.limiter;
-        cluster.advance(limiter, now);
-        cluster.startup.advance(&cluster.peers, now.at);
-        if cluster.startup.knowledge() >= Knowledge::Records {
-            self.exchange.note_started();
-        }
-        let has_standing_changed = cluster.publish(limiter, now.at);
-        let have_slices_changed = std::mem::take(&mut cluster.must_retry);
-        if has_standing_changed || have_slices_changed {
-            cluster.queues.wake_all();
-        }
-        let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, &mut cluster.replication, now);
-        cluster.queues.wake(refunded);
-        let outcomes = cluster.serve(limiter, now);
-        cluster.send(false, now, outbox);
-        self.unlock(guard, outcomes, outbox);
-    }
-
-    /// Ends a call that can't have changed the members. Only the messages that can't wait for the next tick are sent.
-    /// If refunds are pending, this does the same as `finish_call`.
-    pub(super) fn finish_quickly(&self, mut cluster: MutexGuard<'_, Cluster>, now: Now, outbox: &mut impl Outbox) {
-        if !cluster.refunds.is_empty() {
-            return self.finish_call(cluster, now, outbox);
-        }
-        let outcomes = cluster.serve(&self.limiter, now);
-        cluster.send(true, now, outbox);
-        self.unlock(cluster, outcomes, outbox);
-    }
-
-    /// Unlocks the cluster. Then passes the decisions on waiting requests to `outbox`, and tells it of new settlements
-    /// for the central store.
-    pub(super) fn unlock(&self, mut cluster: MutexGuard<'_, Cluster>, outcomes: Outcomes, outbox: &mut impl Outbox) {
-        let answers = cluster.queues.take_answers();
-        let events = cluster.peers.membership_mut().take_events();
-        self.note_next_due(&cluster);
-        drop(cluster);
-
-        for event in events {
-            outbox.note_event(event);
-        }
-        if outcomes.has_settlements {
-            outbox.note_settlements();
-        }
-        for (ticket, decisions) in answers {
-            outbox.answer(ticket, decisions);
-        }
     }
 }

@@ -30,6 +30,7 @@ mod records;
 mod recount;
 mod requests;
 mod saved_usage;
+mod send;
 mod snapshots;
 mod startup;
 mod store;

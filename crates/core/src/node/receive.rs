@@ -67,9 +67,9 @@ impl Node {
         cluster.queues.wake(gained);
         let may_have_steps_due = may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving;
         if may_have_steps_due {
-            self.finish_call(guard, now, outbox);
+            self.advance_and_send(guard, now, outbox);
         } else {
-            self.finish_quickly(guard, now, outbox);
+            self.send_urgent(guard, now, outbox);
         }
         result
     }

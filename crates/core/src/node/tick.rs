@@ -27,7 +27,7 @@ impl Node {
         cluster.with_leases(limiter, |leases, cx| leases.tick(cx, now));
         cluster.return_shares(limiter, now);
         cluster.sweep(limiter, now);
-        self.finish_call(guard, now, outbox);
+        self.advance_and_send(guard, now, outbox);
         if self.needs_peers() {
             self.ask_peers(now, outbox);
         }
@@ -41,9 +41,9 @@ impl Node {
         if self.limiter.is_clustered() {
             let cluster = &mut *guard;
             cluster.replication.report(&mut cluster.peers, self.table(), Urgency::Urgent, now);
-            self.finish_call(guard, now, outbox);
+            self.advance_and_send(guard, now, outbox);
         } else {
-            self.finish_quickly(guard, now, outbox);
+            self.send_urgent(guard, now, outbox);
         }
     }
 }
