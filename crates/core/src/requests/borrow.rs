@@ -181,54 +181,66 @@ impl<'a> Searcher<'a> {
 
     /// Asks the next peers of a search. Returns false if the search has ended instead.
     ///
-    /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails,
-    /// which may begin a throttle.
+    /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails.
     fn ask_some(&mut self, entry: &mut Entry, partners: &[PeerIndex], now: Now) -> bool {
-        let Levels { own, total } = entry.levels(now);
-        let membership = self.peers.membership();
-        let need = entry.search().need();
-        // a silent member may hold tokens, and during a recount some tokens are in no slice
-        let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
-        // If the key still has enough tokens, the search has missed some that were in transit or held back, or it has asked
-        // for too few.
-        let known = known_tokens(entry, membership.members(), now);
-        let has_missed = need > Amount::ZERO && known.is_some_and(|known| known.covers(need));
-
-        let search = entry.search_mut();
-        let trip = self.peers.longest_trip(partners.iter().copied());
-        search.note_available(partners.len(), are_all);
-        // unless all members can be asked, the tokens may be out of reach, so one more round has to do
-        let may_repeat = are_all || !search.has_repeated();
-        if has_missed && may_repeat {
-            search.repeat_if_done(partners.len(), trip, now.at);
-        }
+        self.repeat_if_needed(entry, partners, now);
 
         let next = self.next_peers(entry, partners, now);
-        let search = entry.search_mut();
-        let expects_responses = search.has_late_responses() && !partners.is_empty();
-        if next.is_empty() && expects_responses {
-            search.await_late_responses();
+        if !next.is_empty() {
+            self.ask(entry, &next, false, now);
             return true;
         }
 
-        if next.is_empty() {
-            if let Some(seen) = search.note_failure(are_all.then_some(own), now.at) {
-                // If less than one token is left, the level is accurate enough to use. Unlike the peers' responses, it
-                // also includes the fractions of a token that are in transit.
-                let unseen = if total < need && need <= Amount::TOKEN { total - seen } else { Amount::ZERO };
-                self.begin_throttle(entry, Found { seen, unseen: unseen.max(Amount::ZERO) }, trip, now.at);
-            }
-            self.end(entry, trip, now.at);
-            // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
-            // this process was suspended, all peers seem silent until their messages have been read.
-            if self.peers.live_members(now.at).count() + 1 < membership.members() {
-                entry.search_mut().note_unanswered();
-            }
-            return false;
+        if entry.search().has_late_responses() && !partners.is_empty() {
+            entry.search_mut().await_late_responses();
+            return true;
         }
 
-        self.ask(entry, &next, false, now);
-        true
+        self.fail(entry, partners, now);
+        false
+    }
+
+    /// Whether this node and its `partners` hold all tokens. A silent member may hold some, and during a recount some are
+    /// in no slice.
+    fn reaches_all_tokens(&self, partners: &[PeerIndex]) -> bool {
+        let membership = self.peers.membership();
+        partners.len() + 1 == membership.members() && membership.is_settled()
+    }
+
+    /// Begins another round of the search if a peer has returned, or if all `partners` have been asked and the key still
+    /// has enough tokens. The search has then missed some that were in transit or held back, or it has asked for too few.
+    fn repeat_if_needed(&self, entry: &mut Entry, partners: &[PeerIndex], now: Now) {
+        let need = entry.search().need();
+        let known = known_tokens(entry, self.peers.membership().members(), now);
+        let has_missed = need > Amount::ZERO && known.is_some_and(|known| known.covers(need));
+
+        let are_all = self.reaches_all_tokens(partners);
+        let search = entry.search_mut();
+        search.note_available(partners.len(), are_all);
+
+        // unless all members can be asked, the tokens may be out of reach, so one more round has to do
+        let may_repeat = are_all || !search.has_repeated();
+        if has_missed && may_repeat {
+            search.repeat_if_done(partners.len(), self.peers.longest_trip(partners.iter().copied()), now.at);
+        }
+    }
+
+    /// Ends a search that has found too few tokens at its `partners`. That may begin a throttle.
+    fn fail(&self, entry: &mut Entry, partners: &[PeerIndex], now: Now) {
+        let Levels { own, total } = entry.levels(now);
+        let need = entry.search().need();
+        let trip = self.peers.longest_trip(partners.iter().copied());
+
+        if let Some(seen) = entry.search_mut().note_failure(self.reaches_all_tokens(partners).then_some(own), now.at) {
+            self.begin_throttle(entry, found(seen, total, need), trip, now.at);
+        }
+        self.end(entry, trip, now.at);
+
+        // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
+        // this process was suspended, all peers seem silent until their messages have been read.
+        if self.peers.live_members(now.at).count() + 1 < self.peers.membership().members() {
+            entry.search_mut().note_unanswered();
+        }
     }
 
     /// The partners that the entry's search asks next. Empty if it has asked all.
@@ -318,6 +330,15 @@ impl<'a> Searcher<'a> {
         let longest = policy::longest_pause(entry.rule(), membership.members());
         entry.search_mut().end(now, trip, longest, !membership.is_settled());
     }
+}
+
+/// The tokens from which a throttle begins. A failed search for `need` tokens has `seen` some, and the key's level is
+/// `total`.
+fn found(seen: Amount, total: Amount, need: Amount) -> Found {
+    // If less than one token is left, the level is accurate enough to use. Unlike the peers' responses, it also
+    // includes the fractions of a token that are in transit.
+    let unseen = if total < need && need <= Amount::TOKEN { total - seen } else { Amount::ZERO };
+    Found { seen, unseen: unseen.max(Amount::ZERO) }
 }
 
 /// Whether a bucket refills too fast for a throttle, if a search takes `search_time`. It does if it gains a quarter of
