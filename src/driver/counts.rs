@@ -1,4 +1,4 @@
-//! The requests other than checks that read or change a count. While another decider is active, they go there first.
+//! The requests other than checks that read or change a count. While a store decides, they go there first.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::Driver;
 pub(super) const CHANGES_MAX: u32 = 1 << 28;
 /// How long a node waits for the changes under way before it leaves its cluster.
 const CHANGES_AWAITED: Duration = Duration::from_secs(1);
-/// The most imported keys that wait for the other decider at once, so that checks still get their turn.
+/// The most imported keys that wait for the store at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;
 /// How long an import waits for the peers' reports, and how often it looks. The reports of a crashed node never come.
 const REPORTS_AWAITED: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ const fn request<'a>(limit: LimitRef<'a>, key: &'a str, cost: u64) -> Check<'a> 
 }
 
 impl Driver {
-    /// A permit to hold during a charge, a refund, a reset, or a check at the other decider. `None` if the node's peers
+    /// A permit to hold during a charge, a refund, a reset, or a check at the store. `None` if the node's peers
     /// would no longer hear of it.
     pub fn admit_change(&self) -> Option<SemaphorePermit<'_>> {
         self.0.changes.try_acquire().ok()
@@ -148,7 +148,7 @@ impl Driver {
         self.change(&check, StoreOp::Reset, finish).await
     }
 
-    /// The state of a key in the other decider. `None` if the node's own counts apply.
+    /// The state of a key in the store. `None` if the node's own counts apply.
     ///
     /// # Errors
     /// [`CheckError`].
@@ -168,11 +168,11 @@ impl Driver {
         self.0.node.store().is_some() && self.0.node.limiter().store_decides() && self.0.node.reset_stage().is_none()
     }
 
-    /// Must precede an import of usage. A node without peers gets the keys' counts from the other decider. A node with
-    /// peers waits until they have reported what that decider has counted.
+    /// Must precede an import of usage. A node without peers gets the keys' counts from the store. A node with
+    /// peers waits until they have reported what the store has counted.
     ///
     /// An import adds what the node's count lacks. So a grant that the node heard of only afterwards would come on top of
-    /// the import, although the other decider has it below.
+    /// the import, although the store has it below.
     pub async fn before_import(&self, limit: &str, keys: &[Import<'_>]) {
         let stored = self.for_imports(limit, keys, StoreOp::ChargeLease, |_| {}).await;
         if self.0.node.summary().members <= 1 {
@@ -192,14 +192,14 @@ impl Driver {
         }
     }
 
-    /// Must follow an import of usage. Raises the counts in the other decider too.
+    /// Must follow an import of usage. Raises the counts in the store too.
     pub async fn after_import(&self, limit: &str, keys: &[Import<'_>]) {
         let Some(store) = self.0.node.store() else { return };
         self.for_imports(limit, keys, StoreOp::Read, |check| store.note_import(check, self.now())).await;
     }
 
-    /// Passes each key with its imported usage to `first`, and then lets the other decider carry out `op` at no cost.
-    /// Returns the keys for which that decider has responded, each with its usage there.
+    /// Passes each key with its imported usage to `first`, and then lets the store carry out `op` at no cost.
+    /// Returns the keys for which the store has responded, each with its usage there.
     async fn for_imports<'a>(
         &self,
         limit: &str,
@@ -230,13 +230,13 @@ impl Driver {
         stored
     }
 
-    /// The plan of the key's last check, if the other decider needs it.
+    /// The plan of the key's last check, if the store needs it.
     fn last_plan(&self, limit: LimitRef<'_>, key: &str, changes: bool) -> Option<Arc<str>> {
         self.active_store()?;
         self.0.node.limiter().last_plan(limit, key, changes, self.now())
     }
 
-    /// Lets the other decider count each settlement that this node has to book, until dropped.
+    /// Lets the store count each settlement that this node has to book, until dropped.
     pub async fn run_settlements(&self) {
         let mut settling = FuturesUnordered::new();
         loop {
@@ -257,8 +257,8 @@ impl Driver {
         self.wake_after_decision();
     }
 
-    /// Lets the other decider carry out a request, and passes its result to `finish`. The result is `None` if there is no
-    /// other decider, or if it fails.
+    /// Lets the store carry out a request, and passes its result to `finish`. The result is `None` if there is no
+    /// store, or if it fails.
     async fn change<T>(
         &self,
         check: &Check<'_>,

@@ -180,7 +180,7 @@ impl Driver {
         self.0.node.limiter().set_store_decides(true);
     }
 
-    /// Sets another decider, and says when it decides. Only the first call has an effect.
+    /// Sets a store, and says when it decides. Only the first call has an effect.
     pub fn set_central_store(&self, store: Arc<dyn CentralStore>, when: When) {
         if self.0.store.set(store).is_err() {
             tracing::error!("a second store was set and is ignored");
@@ -193,7 +193,7 @@ impl Driver {
         if self.0.node.limiter().store_decides() { Some(store) } else { None }
     }
 
-    /// How the node stands with the other decider.
+    /// How the node stands with the store.
     #[must_use]
     pub fn store_status(&self) -> Status {
         self.0.node.store().map(|store| store.status()).unwrap_or_default()
@@ -205,13 +205,13 @@ impl Driver {
         self.active_store().is_none()
     }
 
-    /// Whether another decider may have counted a request that this node could not decide.
+    /// Whether a store may have counted a request that this node could not decide.
     #[must_use]
     pub fn may_have_asked_store(&self) -> bool {
         self.0.store.get().is_some() && !self.store_status().is_awaited
     }
 
-    /// Whether the other decider has as many requests as it can serve in time. Requests that can wait should do so.
+    /// Whether the store has as many requests as it can serve in time. Requests that can wait should do so.
     #[must_use]
     pub fn is_store_busy(&self) -> bool {
         self.active_store().is_some_and(|store| !store.has_room() && self.store_status().is_up)
@@ -235,7 +235,7 @@ impl Driver {
         self.0.node.now(self.0.clock.at())
     }
 
-    /// Decides at once and at this node, even while another decider is active. That decider hears of a grant later.
+    /// Decides at once and at this node, even while a store decides. The store hears of a grant later.
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.

@@ -1,4 +1,4 @@
-//! What the driver needs of a decider that can take the node's place.
+//! What the driver needs of a store that can decide in the node's place.
 
 use std::pin::Pin;
 
@@ -14,7 +14,7 @@ pub type StoreDecisions = Result<Vec<Option<Decision>>, BatchError>;
 /// A response of the store that has yet to come.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Another decider that can take the node's place: Redis or Memcached.
+/// A store that can decide in the node's place: Redis or Memcached.
 pub trait CentralStore: Send + Sync {
     /// Decides `checks`, each by itself or, with `all`, all or none. Takes the tokens that it grants. `attempts` says
     /// for each check whether it was tried before.

@@ -1,5 +1,5 @@
 //! Holds the responses to requests that wait for tokens. The node keeps these requests and decides them again by
-//! itself. Another decider is asked again at intervals.
+//! itself. A store is asked again at intervals.
 //!
 //! | call | decides |
 //! | --- | --- |
@@ -214,7 +214,7 @@ impl Driver {
         response.await.unwrap_or(denied)
     }
 
-    /// Decides once, through the other decider if it is active and can decide, and through the node otherwise.
+    /// Decides once, through the store if it is active and can decide, and through the node otherwise.
     async fn decide(&self, check: &Check<'_>, attempt: Attempt) -> Result<Decision, CheckError> {
         if let Some(outcome) = self.decide_early(std::slice::from_ref(check), || self.attempt(check, attempt)) {
             return outcome;
@@ -284,7 +284,7 @@ impl Driver {
         .await;
     }
 
-    /// Decides the requests that have no decision yet, through the other decider if it is active, and through the node
+    /// Decides the requests that have no decision yet, through the store if it is active, and through the node
     /// otherwise.
     async fn decide_new(&self, held: &mut [Held<'_>]) {
         if self.store_status().is_awaited {

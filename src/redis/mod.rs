@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError};
-use spillgate_core::internals::store::{StoreOp, StoreResult, When};
+use spillgate_core::internals::store::{StoreOp, StoreResult, Switches, When};
 use spillgate_core::node::{Attempt, Store};
 use spillgate_core::time::Now;
 use spillgate_redis::Caller;
@@ -83,7 +83,7 @@ pub struct View {
     /// Whether other nodes decide without Redis. This node then grants only what its own share allows, too.
     pub shares: bool,
     /// How often deciding has switched to Redis, and back to the nodes.
-    pub switches: (u64, u64),
+    pub switches: Switches,
     /// The last error, while Redis is down.
     pub last_error: Option<String>,
     /// The error that Redis keeps giving to requests, although it replies to heartbeats.

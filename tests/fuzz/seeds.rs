@@ -155,17 +155,17 @@ fn messages() -> Vec<Vec<u8>> {
 }
 
 fn used(algorithm: u8) -> Used {
-    if algorithm < 2 { Used::Bucket(12_000_000_000) } else { Used::Window(MINUTE, 20, 5) }
+    if algorithm < 2 { Used::Bucket(12_000_000_000) } else { Used::Window { number: MINUTE, current: 20, previous: 5 } }
 }
 
 /// The ends of the ranges, each with its index in [`LIMITS`]. Mutations seldom set eight bytes at once.
 const EDGES: [(usize, Used); 6] = [
     (0, Used::Bucket(u64::MAX)),
     (1, Used::Bucket(1)),
-    (2, Used::Window(u64::MAX, 1 << 62, 0)),
-    (3, Used::Window(0, 1, 1 << 62)),
+    (2, Used::Window { number: u64::MAX, current: 1 << 62, previous: 0 }),
+    (3, Used::Window { number: 0, current: 1, previous: 1 << 62 }),
     (4, Used::Bucket(0)),
-    (5, Used::Window(u64::MAX, 1 << 62, 0)),
+    (5, Used::Window { number: u64::MAX, current: 1 << 62, previous: 0 }),
 ];
 
 fn replicas() -> Vec<(String, u64)> {

@@ -82,8 +82,8 @@ fn deciding(sample: &Sample<'_>) {
     for (outcome, n) in redis.outcomes {
         counter!("spillgate_redis_requests_total", "outcome" => outcome.as_str()).absolute(n);
     }
-    counter!("spillgate_redis_switches_total", "to" => "redis").absolute(redis.switches.0);
-    counter!("spillgate_redis_switches_total", "to" => "local").absolute(redis.switches.1);
+    counter!("spillgate_redis_switches_total", "to" => "redis").absolute(redis.switches.to_store);
+    counter!("spillgate_redis_switches_total", "to" => "local").absolute(redis.switches.to_nodes);
     gauge!("spillgate_redis_up").set(f64::from(u8::from(redis.is_up)));
 }
 

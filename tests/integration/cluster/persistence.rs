@@ -134,7 +134,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
 
     let wall = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos()).unwrap();
     let bucket = Used::Bucket(YEAR / 1000 * used);
-    let window = Used::Window(wall / YEAR, used, 0);
+    let window = Used::Window { number: wall / YEAR, current: used, previous: 0 };
     let part = |(limit, algorithm, used): (&str, u8, Used)| {
         let rule = WireRule {
             limit: limit.to_owned(),

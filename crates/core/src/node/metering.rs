@@ -26,14 +26,14 @@ const TOP_UP_KEPT: Nanos = Nanos::from_secs(2 * 86_400);
 pub struct Metering<'a>(pub(super) &'a Node);
 
 /// The state from which it follows whether a row is final.
-struct Finality {
+struct RowFinality {
     /// All members have reported their counts up to this wall-clock time.
     complete_until: u64,
     /// For each key, the grant time of its oldest lease that may still change its usage.
     open_since: BTreeMap<Arc<str>, u64>,
 }
 
-impl Finality {
+impl RowFinality {
     fn mark(&self, key: &str, row: &mut Row) {
         let is_settled = self.open_since.get(key).is_none_or(|granted| *granted >= row.period.ends);
         let has_all_counts = row.age != Age::Current && row.period.ends <= self.complete_until;
@@ -108,7 +108,7 @@ impl Metering<'_> {
         self.0.lock().cells_kept = time;
     }
 
-    fn finality(&self, limit: &str, now: Now) -> Finality {
+    fn finality(&self, limit: &str, now: Now) -> RowFinality {
         let complete_until =
             if self.0.limiter.is_clustered() { self.0.lock().replication.complete_until() } else { now.wall };
         let mut open_since = BTreeMap::<Arc<str>, u64>::new();
@@ -127,7 +127,7 @@ impl Metering<'_> {
                 }
             }
         });
-        Finality { complete_until, open_since }
+        RowFinality { complete_until, open_since }
     }
 
     /// Returns the rule of the count that an administrator's request is about.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::MutexGuard;
 
 use super::Limiter;
-use super::check::{Attempt, Draft, Request, count, draft, reserved};
+use super::check::{Attempt, Draft, Request, WithoutEntry, count, draft, reserved};
 use super::response::Outcome;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, Reason, validate};
@@ -17,8 +17,8 @@ use crate::table::{Entry, EntryIndex, Shard, ShardIndex};
 /// The drafted outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
 #[derive(Clone, Copy, Debug)]
 enum Drafted {
-    /// The check needs no entry. The fields are the decision, the limit's tally, and whether the rule is enforced.
-    Decided(Decision, u16, bool),
+    /// The check needs no entry.
+    Decided(WithoutEntry),
     /// The check has an entry. `enforced` says whether a denial of this check denies the batch. `has_other_rule` says
     /// whether the check was drafted on a copy of the entry, because the entry has another rule than the check.
     /// `awaits_peers` says whether the check is denied only until tokens come from peers.
@@ -28,7 +28,7 @@ enum Drafted {
 impl Drafted {
     const fn is_allowed(&self) -> bool {
         match self {
-            Self::Decided(decision, ..) => decision.allowed,
+            Self::Decided(decided) => decided.decision.allowed,
             Self::Entry { draft, enforced, .. } => draft.result.is_ok() || !*enforced,
         }
     }
@@ -150,9 +150,9 @@ impl Limiter {
     fn draft_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Drafted, CheckError> {
         let Request { check, now, .. } = *request;
         if request.usable_entry(shard).is_none()
-            && let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)?
+            && let Some(decided) = self.check_without_entry(shard, request)?
         {
-            return Ok(Drafted::Decided(decision, tally, enforced));
+            return Ok(Drafted::Decided(decided));
         }
         let (index, copy) = self.locate_or_copy(shard, request)?;
         let (entry, queued) = shard.at_with_queued(index, now);
@@ -204,7 +204,7 @@ impl Limiter {
     ) -> Result<Decision, CheckError> {
         let Request { check, id, now, attempt, summary, .. } = *request;
         let (decision, tally, enforced) = match drafted {
-            Drafted::Decided(decision, tally, enforced) => (decision, tally, enforced),
+            Drafted::Decided(WithoutEntry { decision, tally, enforced }) => (decision, tally, enforced),
             Drafted::Entry { mut draft, enforced, has_other_rule, awaits_peers } => {
                 // If another check denies the batch, nobody waits for the peers. So they have not failed to respond.
                 if is_ruled_out && awaits_peers && draft.result == Err(Reason::Unconfirmed) {

@@ -91,6 +91,22 @@ pub(super) struct Draft {
     pub counts_denial: bool,
 }
 
+/// The decision on a request that needs no entry, with what the limit's statistics need to count it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WithoutEntry {
+    pub decision: Decision,
+    /// The id of the limit's tally.
+    pub tally: u16,
+    /// Whether the rule is enforced.
+    pub enforced: bool,
+}
+
+impl WithoutEntry {
+    fn new(decision: Decision, shard: &Shard, rule: &Rule) -> Self {
+        Self { decision, tally: shard.catalog().tally(rule), enforced: rule.spec().enforce }
+    }
+}
+
 impl Limiter {
     /// Decides a request, and takes its tokens if it is granted. After an error, nothing has changed.
     #[inline]
@@ -114,7 +130,7 @@ impl Limiter {
         let index = match request.usable_entry(shard) {
             Some(index) => index,
             None => match self.check_without_entry(shard, &request)? {
-                Some((decision, tally, enforced)) => {
+                Some(WithoutEntry { decision, tally, enforced }) => {
                     count(shard, tally, &decision, attempt, enforced);
                     return Ok(decision);
                 }
@@ -142,10 +158,7 @@ impl Limiter {
         })
     }
 
-    /// Decides a request for which no entry has to be created or changed.
-    ///
-    /// Returns the decision, the id of the limit's tally, and whether the rule is enforced. Returns `None` if the
-    /// request needs an entry.
+    /// Decides a request for which no entry has to be created or changed. Returns `None` for any other request.
     ///
     /// A request needs no entry if its key is banned, if its rule counts nothing (a blocked or unlimited rate), if the
     /// limit is a concurrency limit, if it [changes nothing](Self::decide_unchanged), or if the node is starting.
@@ -155,16 +168,12 @@ impl Limiter {
         &self,
         shard: &mut Shard,
         request @ &Request { check, id, now, .. }: &Request<'_>,
-    ) -> Result<Option<(Decision, u16, bool)>, CheckError> {
+    ) -> Result<Option<WithoutEntry>, CheckError> {
         let rule = &shard.rule(id, check.limit, check.key, now)?.into_owned();
         let cost = check.cost;
         let reserved = reserved(rule, check.priority)?;
         if request.summary.is_starting() {
-            return Ok(Some((
-                undecided(rule, cost, request.summary),
-                shard.catalog().tally(rule),
-                rule.spec().enforce,
-            )));
+            return Ok(Some(WithoutEntry::new(undecided(rule, cost, request.summary), shard, rule)));
         }
 
         if metering::must_count(rule, cost) {
@@ -195,7 +204,7 @@ impl Limiter {
         if cost == 0 {
             shard.note_peek(id, rule, now);
         }
-        Ok(Some((decision, shard.catalog().tally(rule), rule.spec().enforce)))
+        Ok(Some(WithoutEntry::new(decision, shard, rule)))
     }
 
     /// Decides a peek or a denied request without changing the key's rule or creating an entry. Returns `None` for any

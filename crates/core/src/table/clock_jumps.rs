@@ -23,7 +23,7 @@ const DISTRUSTED_FOR: Nanos = Nanos::from_secs(86_400);
 
 /// The level that a key had when the clock left its period.
 #[derive(Debug)]
-struct Period {
+struct LeftPeriod {
     rule: Arc<Rule>,
     level: Gauge,
     /// How much of the usage in the key's entry is already included in `level`. `catch_up` adds only the rest.
@@ -32,7 +32,7 @@ struct Period {
     until: Instant,
 }
 
-impl Period {
+impl LeftPeriod {
     /// Whether the clock is in this period again.
     fn counts_at(&self, now: Now) -> bool {
         now.at < self.until && self.level.counts_at(&self.rule, now)
@@ -51,7 +51,7 @@ impl Period {
 /// The periods that the clock has left, by key, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct LeftPeriods {
-    by_key: BTreeMap<KeyId, Vec<Period>>,
+    by_key: BTreeMap<KeyId, Vec<LeftPeriod>>,
     /// Each metered key with the period that it was in under the wrong time. `leave_periods` fills this list when a
     /// jump undoes an earlier one, and `return_to_periods` empties it.
     wrong: Vec<(KeyId, limit::Period)>,
@@ -133,7 +133,7 @@ impl Shard {
         let periods = self.left_periods.by_key.entry(key).or_default();
         periods.drain(..periods.len().saturating_sub(PERIODS_MAX - 1));
         let included = whole - level.level(rule, whole, after);
-        periods.push(Period { rule: Arc::clone(rule), level: level.clone(), included, until });
+        periods.push(LeftPeriod { rule: Arc::clone(rule), level: level.clone(), included, until });
     }
 
     /// Forgets the usage that was kept for a key in case the clock returns, for example because the key is reset.

@@ -56,7 +56,7 @@ impl Table {
         let passed = Nanos(now.wall).since(Nanos(saved));
         let used = match state.used {
             Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(passed).0),
-            window @ Used::Window(..) => window,
+            window @ Used::Window { .. } => window,
         };
 
         let mut shard = self.lock(key);

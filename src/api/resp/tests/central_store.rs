@@ -1,4 +1,4 @@
-//! Tests with another decider in place of the node. It gets every check, and the checks of a pipeline together.
+//! Tests with a store in place of the node. It gets every check, and the checks of a pipeline together.
 
 use std::pin::Pin;
 

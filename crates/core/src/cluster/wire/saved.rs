@@ -154,14 +154,14 @@ pub struct Unsent {
     /// The lineage of the table that the counts come from.
     pub lineage: Lineage,
     /// The keys.
-    pub keys: Vec<SavedCells>,
+    pub keys: Vec<UnsentCounts>,
     /// Whether the cluster may also lack the leases of the snapshot, because the node was cut off.
     pub has_leases: bool,
 }
 
 /// The unsent counts of one key. The runs in the counts are indices into [`Part::replicas`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct SavedCells {
+pub struct UnsentCounts {
     /// Hash of limit and key.
     pub key: [u8; 16],
     /// The index of the key's rule in [`Part::rules`].
@@ -305,7 +305,7 @@ pub fn decode_all(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>, Option<Unsent>
         if key.unheard > COUNT_MAX {
             return Err(DecodeError::Value("unheard"));
         }
-        if matches!(key.used, Used::Window(_, used, previous) if used.max(previous) > COUNT_MAX) {
+        if matches!(key.used, Used::Window { current, previous, .. } if current.max(previous) > COUNT_MAX) {
             return Err(DecodeError::Value("used"));
         }
     }

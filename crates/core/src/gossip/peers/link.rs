@@ -41,13 +41,20 @@ pub struct Link {
     pub(super) channel: Channel,
     pub(super) names: Names,
     pub(super) feed: Feed,
-    /// What the peer was last sent of this node's status: the [`Membership::version`], the list, and the
-    /// [`Essentials`].
-    pub(super) told: (u64, Arc<List>, Essentials),
+    pub(super) told: ToldStatus,
     /// The unheard members and the clock correction that this node last told the peer. `None` if it is unknown what the
     /// peer has.
     pub(super) told_hearing: Option<Arc<Hearing>>,
     pub(super) told_correction: Option<i64>,
+}
+
+/// What a peer was last sent of this node's status.
+#[derive(Debug, Default)]
+pub(super) struct ToldStatus {
+    /// See [`Membership::version`].
+    version: u64,
+    list: Arc<List>,
+    essentials: Essentials,
 }
 
 impl Link {
@@ -69,7 +76,7 @@ impl Link {
             channel,
             names: Names::default(),
             feed: Feed::default(),
-            told: Default::default(),
+            told: ToldStatus::default(),
             told_hearing: Some(Arc::default()),
             told_correction: Some(0),
         }
@@ -208,25 +215,26 @@ impl Link {
 
     /// Whether this node's current status has been queued.
     pub(super) const fn is_told(&self, membership: &Membership) -> bool {
-        self.told.0 == membership.version()
+        self.told.version == membership.version()
     }
 
     /// Whether the last queued status has this node's current run, table and division.
     pub(super) fn is_told_essentials(&self, membership: &Membership) -> bool {
-        self.has_told() && self.told.2 == membership.essentials()
+        self.has_told() && self.told.essentials == membership.essentials()
     }
 
     /// Whether any status has been queued.
     pub(super) const fn has_told(&self) -> bool {
-        self.told.0 > 0
+        self.told.version > 0
     }
 
     /// Queues this node's status.
     pub(super) fn tell(&mut self, membership: &Membership, now: Instant) {
         let list = membership.list();
-        let listing = (!Arc::ptr_eq(list, &self.told.1)).then(|| list.listing(now));
+        let listing = (!Arc::ptr_eq(list, &self.told.list)).then(|| list.listing(now));
         self.channel.queue(&Item::Status(listing, Box::new(membership.status())));
-        self.told = (membership.version(), Arc::clone(list), membership.essentials());
+        self.told =
+            ToldStatus { version: membership.version(), list: Arc::clone(list), essentials: membership.essentials() };
     }
 
     /// Queues this node's unheard members and its clock correction, unless the peer already has them.

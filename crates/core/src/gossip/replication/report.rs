@@ -95,7 +95,7 @@ impl Replication {
         let heard = peers.membership().heard_all();
         let has_left = peers.membership().has_left();
         let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard, has_left };
-        let mut sender = Sender::new(peers, &self.runs);
+        let mut broadcast = Broadcast::new(peers, &self.runs);
 
         for (key, listed) in keys {
             let Some(entry) = shard.find(key, now) else { continue };
@@ -109,13 +109,15 @@ impl Replication {
             }
 
             entry.follow_longest_unreported(now);
-            metering::before_report(entry, &mut reporter, now, |rule, item| sender.send(RuledKey { key, rule }, item));
+            metering::before_report(entry, &mut reporter, now, |rule, item| {
+                broadcast.send(RuledKey { key, rule }, item)
+            });
             entry.report(&mut reporter, now, |entry, count| {
-                sender.send(RuledKey { key, rule: entry.rule() }, &KeyItem::CellUpdate(count))
+                broadcast.send(RuledKey { key, rule: entry.rule() }, &KeyItem::CellUpdate(count))
             });
         }
 
-        if sender.has_sent {
+        if broadcast.has_sent {
             self.runs.note(self.own, report);
         }
     }
@@ -190,13 +192,13 @@ impl Replication {
 }
 
 /// Queues the items of a report for all peers that get reports.
-struct Sender<'a> {
+struct Broadcast<'a> {
     peers: &'a mut Peers,
     runs: &'a Runs,
     has_sent: bool,
 }
 
-impl<'a> Sender<'a> {
+impl<'a> Broadcast<'a> {
     fn new(peers: &'a mut Peers, runs: &'a Runs) -> Self {
         Self { peers, runs, has_sent: false }
     }

@@ -11,7 +11,7 @@ use super::metering::hidden::Totals;
 use super::metering::saved_cells::{DroppedCells, MeteredAddition};
 use super::report::has_announcement;
 use super::{Replication, reset_stage};
-use crate::cluster::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, SavedCells, Unsent, decode_all};
+use crate::cluster::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, Unsent, UnsentCounts, decode_all};
 use crate::crdt::{AWAY_MAX, Addition, Cell, CellUpdate, Counted, Pending, RunId, RunIndex};
 use crate::gossip::peers::Peers;
 use crate::metering::{Ended, Numbered};
@@ -222,7 +222,7 @@ impl Replication {
 
         let runs = self.runs_of(&part);
         let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
-        for SavedCells { key, rule, reset, mut counts } in keys {
+        for UnsentCounts { key, rule, reset, mut counts } in keys {
             let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
             let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
             // a snapshot names no stays, so it can't tell which cells a reset has cancelled
@@ -317,7 +317,7 @@ impl Replication {
                 let LastReset { mark, carrier } = entry.reset().last();
                 let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
                 let key = entry.key().key_hash(entry.rule().count_tag()).to_bytes();
-                keys.push(SavedCells { key, rule: part.number_rule(&some[0].0), reset, counts });
+                keys.push(UnsentCounts { key, rule: part.number_rule(&some[0].0), reset, counts });
             }
         }
 

@@ -54,9 +54,15 @@ pub enum Used {
     /// For a bucket, the nanoseconds until it is full again. A time also preserves fractions of a token, which a number
     /// of tokens would not.
     Bucket(u64),
-    /// For a window: the window's number, the tokens used in the window, and the tokens used in the previous window.
-    /// The number of an expiring counter's window is its [`Span`].
-    Window(u64, u64, u64),
+    /// For a window, its used tokens.
+    Window {
+        /// The window's number. For an expiring counter, this is its [`Span`].
+        number: u64,
+        /// The tokens used in that window.
+        current: u64,
+        /// The tokens used in the window before it.
+        previous: u64,
+    },
 }
 
 /// The usage of a limit whose `gauge` shows `level`.
@@ -67,12 +73,12 @@ pub fn used(gauge: &Gauge, rule: &Rule, now: Now, level: Amount) -> Used {
     let number = now.wall / period;
     match gauge {
         Gauge::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
-        Gauge::Fixed(_) => Used::Window(rule.part_at(now.wall), missing.ceil(), 0),
-        Gauge::Expiring(m) => Used::Window(m.span.0, missing.ceil(), 0),
+        Gauge::Fixed(_) => Used::Window { number: rule.part_at(now.wall), current: missing.ceil(), previous: 0 },
+        Gauge::Expiring(m) => Used::Window { number: m.span.0, current: missing.ceil(), previous: 0 },
         Gauge::Sliding(m) => {
             let first = (number * period).div_ceil(rule.part());
             let present = m.used_from(rule, now, first).min(missing);
-            Used::Window(number, present.ceil(), (missing - present).ceil())
+            Used::Window { number, current: present.ceil(), previous: (missing - present).ceil() }
         }
     }
 }
@@ -86,10 +92,10 @@ pub fn gauge_for(rule: &Rule, now: Now, used: Used) -> Option<Gauge> {
         (Gauge::Bucket(m), Used::Bucket(full_in)) => {
             *m = Bucket::new(whole - rule.fill().refilled(whole, Nanos(full_in)), now.at);
         }
-        (Gauge::Fixed(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
-        (Gauge::Sliding(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
-        (Gauge::Expiring(m), Used::Window(span, used, _)) => {
-            *m = Expiring::new(Span(span).at(rule, now), Amount::tokens(used));
+        (Gauge::Fixed(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
+        (Gauge::Sliding(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
+        (Gauge::Expiring(m), Used::Window { number, current, .. }) => {
+            *m = Expiring::new(Span(number).at(rule, now), Amount::tokens(current));
         }
         _ => return None,
     }

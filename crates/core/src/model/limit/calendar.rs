@@ -26,7 +26,7 @@ const SECOND_BIAS: i64 = 1 << 33;
 /// A period is `count` months or days long. `first` is the month or the day in which period 0 begins, counted from
 /// January 1, 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum Stride {
     Months {
         count: i64,
         first: i64,
@@ -49,7 +49,7 @@ enum Step {
 /// The periods of a rate in a time zone.
 #[derive(Debug)]
 pub struct Calendar {
-    step: Step,
+    step: Stride,
     zone: Zone,
     /// The most recently used boundaries. Each check needs two boundaries, and computing them takes longer than the
     /// rest of the check.
@@ -75,14 +75,14 @@ impl Calendar {
         let step = if rate.months() > 0 {
             let count = rate.months().into();
             let month = i64::from(starts.year() - 1970) * 12 + i64::from(starts.month()) - 1;
-            Step::Months { count, first: first(month, count), day: starts.day(), time: starts.time() }
+            Stride::Months { count, first: first(month, count), day: starts.day(), time: starts.time() }
         } else if length.is_multiple_of(day) {
             let count = (length / day).cast_signed();
             let day = starts.date().duration_since(EPOCH).as_secs() / DAY_SECONDS;
-            Step::Days { count, first: first(day, count), time: starts.time() }
+            Stride::Days { count, first: first(day, count), time: starts.time() }
         } else {
             let begins = i128::from(anchor.zone.second_of(starts).unwrap_or(0)) * i128::from(Nanos::SECOND.0);
-            Step::Fixed { length, before: (-begins).rem_euclid(length.into()) as u64 }
+            Stride::Fixed { length, before: (-begins).rem_euclid(length.into()) as u64 }
         };
         Self { step, zone: anchor.zone.clone(), cached: Default::default() }
     }
@@ -92,7 +92,7 @@ impl Calendar {
     #[inline]
     pub fn start(&self, number: u64) -> u64 {
         match self.step {
-            Step::Fixed { length, before } => number.saturating_mul(length).saturating_sub(before),
+            Stride::Fixed { length, before } => number.saturating_mul(length).saturating_sub(before),
             _ => Nanos::SECOND.times(self.second(number).max(0).unsigned_abs()).0,
         }
     }
@@ -102,9 +102,9 @@ impl Calendar {
     pub fn number_at(&self, wall: u64) -> u64 {
         let second = (wall / Nanos::SECOND.0).cast_signed();
         let estimate = match self.step {
-            Step::Fixed { length, before } => return wall.saturating_add(before) / length,
-            Step::Months { count, first, .. } => (second / MONTH_SECONDS - first) / count,
-            Step::Days { count, first, .. } => (second / DAY_SECONDS - first) / count,
+            Stride::Fixed { length, before } => return wall.saturating_add(before) / length,
+            Stride::Months { count, first, .. } => (second / MONTH_SECONDS - first) / count,
+            Stride::Days { count, first, .. } => (second / DAY_SECONDS - first) / count,
         };
         let mut number = estimate.unsigned_abs();
         while number > 0 && self.second(number) > second {
@@ -137,17 +137,17 @@ impl Calendar {
     fn local_start(&self, number: u64) -> Option<DateTime> {
         let number = i64::from(i32::try_from(number).ok()?);
         match self.step {
-            Step::Months { count, first, day, time } => {
+            Stride::Months { count, first, day, time } => {
                 let month = first + number * count;
                 let year = i16::try_from(1970 + month.div_euclid(12)).ok()?;
                 let begin = Date::new(year, month.rem_euclid(12) as i8 + 1, 1).ok()?;
                 Some(Date::new(year, begin.month(), day.min(begin.days_in_month())).ok()?.to_datetime(time))
             }
-            Step::Days { count, first, time } => {
+            Stride::Days { count, first, time } => {
                 let since = SignedDuration::from_secs((first + number * count) * DAY_SECONDS);
                 Some(EPOCH.checked_add(since).ok()?.to_datetime(time))
             }
-            Step::Fixed { .. } => None,
+            Stride::Fixed { .. } => None,
         }
     }
 }

@@ -22,7 +22,7 @@ pub struct Counts {
 pub type KeysByPlan = BTreeMap<(String, Option<String>), usize>;
 
 #[derive(Debug, Default)]
-pub(super) struct Bucket {
+pub(super) struct RecordBucket {
     /// Encoded values by name.
     records: BTreeMap<Box<[u8]>, Box<[u8]>>,
     /// The times at which records end or are forgotten, each with the record's name.
@@ -44,7 +44,7 @@ pub(super) struct Bucket {
     changed: Vec<Record>,
 }
 
-impl Bucket {
+impl RecordBucket {
     pub const fn digest(&self) -> u64 {
         self.digest
     }

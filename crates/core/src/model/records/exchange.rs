@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-use super::message::{Cursor, Label, Message};
-use super::pull::{Pull, Step};
+use super::message::{Label, Message, PullCursor};
+use super::pull::{Pull, PullStep};
 use super::record::{Record, batches};
 use super::{Merged, Records};
 use crate::model::time::{Instant, Nanos};
@@ -116,7 +116,7 @@ impl<P: Ord + Clone> Exchange<P> {
     pub fn tick(&self, records: &Records, now: Instant, mut send: impl Transmit<P>) {
         self.flush(&mut send);
         let mut state = self.state.lock();
-        let has_timed_out = |pull: &mut Pull<P>| pull.step != Step::Queued && now.since(pull.since) >= PULL_TIMEOUT;
+        let has_timed_out = |pull: &mut Pull<P>| pull.step != PullStep::Queued && now.since(pull.since) >= PULL_TIMEOUT;
         let failed: Vec<_> = state.pulls.extract_if(.., has_timed_out).collect();
         if self.is_starting() {
             for pull in failed {
@@ -125,7 +125,7 @@ impl<P: Ord + Clone> Exchange<P> {
         }
         self.fetch_next(&mut state, records, now, &mut send);
         // Pulls that are only waiting for a digest don't hold up the rotation, because their peer may be silent.
-        let are_all_comparing = state.pulls.iter().all(|pull| pull.step == Step::Comparing);
+        let are_all_comparing = state.pulls.iter().all(|pull| pull.step == PullStep::Comparing);
         let is_turn_due = now.since(state.last_turn_at) >= COMPARE_EVERY;
         if is_turn_due && are_all_comparing {
             let later = state.peers.range((Bound::Excluded(&state.last_turn), Bound::Unbounded));
@@ -159,7 +159,9 @@ impl<P: Ord + Clone> Exchange<P> {
                 let merged = merge(part);
                 return (merged, self.continue_pull(records, from, label, next, now, &mut send));
             }
-            Message::Compare(digest) => Message::Part(Vec::new(), (digest != records.digest()).then(Cursor::default)),
+            Message::Compare(digest) => {
+                Message::Part(Vec::new(), (digest != records.digest()).then(PullCursor::default))
+            }
             Message::Pull(cursor, digests) => Message::part(records, &cursor, &digests),
         };
         send(Some(from), response.with_label(Label { is_starting, ..label.unwrap_or_default() }));
@@ -175,7 +177,7 @@ impl<P: Ord + Clone> Exchange<P> {
         }
         state.pulls_begun += 1;
         // a comparison keeps its number, so that a late response still counts
-        let comparing = earlier.filter(|pull| pull.step == Step::Comparing);
+        let comparing = earlier.filter(|pull| pull.step == PullStep::Comparing);
         let (pull, request) = Pull::begin(records, peer, comparing.map_or(state.pulls_begun, |pull| pull.number), now);
         if send(Some(&pull.peer), request) {
             state.pulls.push(pull);
@@ -188,7 +190,7 @@ impl<P: Ord + Clone> Exchange<P> {
         records: &Records,
         peer: &P,
         label: Option<Label>,
-        next: Option<Cursor>,
+        next: Option<PullCursor>,
         now: Instant,
         send: &mut impl Transmit<P>,
     ) -> Option<PulledFrom> {
@@ -197,7 +199,7 @@ impl<P: Ord + Clone> Exchange<P> {
         if let Some(request) = pull.handle_response(records, label, next, now) {
             send(Some(peer), request);
         }
-        let finished = state.pulls.extract_if(.., |pull| pull.step == Step::Finished).next();
+        let finished = state.pulls.extract_if(.., |pull| pull.step == PullStep::Finished).next();
         self.fetch_next(&mut state, records, now, send);
         let was_starting = finished?.first_label.is_some_and(|label| label.is_starting);
         Some(if was_starting { PulledFrom::Starting } else { PulledFrom::Running })
@@ -205,10 +207,10 @@ impl<P: Ord + Clone> Exchange<P> {
 
     /// Lets a queued pull fetch if no other pull is fetching.
     fn fetch_next(&self, state: &mut State<P>, records: &Records, now: Instant, send: &mut impl Transmit<P>) {
-        let fetching = state.pulls.iter().filter(|pull| pull.step == Step::Fetching).count();
+        let fetching = state.pulls.iter().filter(|pull| pull.step == PullStep::Fetching).count();
         debug_assert!(fetching <= 1, "only one pull fetches at a time");
         if fetching == 0
-            && let Some(pull) = state.pulls.iter_mut().find(|pull| pull.step == Step::Queued)
+            && let Some(pull) = state.pulls.iter_mut().find(|pull| pull.step == PullStep::Queued)
         {
             for request in pull.fetch(records, self.is_starting(), now) {
                 send(Some(&pull.peer), request);

@@ -14,13 +14,13 @@ use super::record::{BATCH_BYTES, Record, RecordError, decode, decode_first, enco
 
 /// Where a pull continues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Cursor {
+pub(super) struct PullCursor {
     bucket: u32,
     /// The name of the last record of `bucket` that was sent.
     after: Box<[u8]>,
 }
 
-impl Cursor {
+impl PullCursor {
     /// The cursor before the first record of a bucket.
     pub fn at(bucket: usize) -> Self {
         Self { bucket: bucket as u32, after: Box::default() }
@@ -45,9 +45,9 @@ pub(super) enum Message {
     Compare(u64),
     /// A request for the part at the cursor, with the digests of the sender's buckets. Buckets beyond that list are not
     /// sent.
-    Pull(Cursor, Vec<u64>),
+    Pull(PullCursor, Vec<u64>),
     /// Records of buckets that differ, and where to continue. `None` ends the pull.
-    Part(Vec<Record>, Option<Cursor>),
+    Part(Vec<Record>, Option<PullCursor>),
 }
 
 impl Message {
@@ -73,14 +73,14 @@ impl Message {
     }
 
     /// The request for the part of these `buckets` at `cursor`.
-    pub fn pull(records: &Records, buckets: Range<usize>, cursor: Cursor) -> Self {
+    pub fn pull(records: &Records, buckets: Range<usize>, cursor: PullCursor) -> Self {
         let mut digests = vec![0; buckets.start];
         digests.extend(records.buckets[buckets].iter().map(|bucket| bucket.read().digest()));
         Self::Pull(cursor, digests)
     }
 
     /// The response to [`Self::Pull`].
-    pub fn part(records: &Records, cursor: &Cursor, digests: &[u64]) -> Self {
+    pub fn part(records: &Records, cursor: &PullCursor, digests: &[u64]) -> Self {
         let mut part = Vec::new();
         let mut size = 0;
         for (index, (bucket, digest)) in (0..).zip(records.buckets.iter().zip(digests)).skip(cursor.bucket as usize) {
@@ -91,7 +91,7 @@ impl Message {
             for record in bucket.after(if index == cursor.bucket { &cursor.after } else { &[] }) {
                 size += record.size();
                 if size >= BATCH_BYTES {
-                    let next = Cursor { bucket: index, after: record.name.clone() };
+                    let next = PullCursor { bucket: index, after: record.name.clone() };
                     part.push(record);
                     return Self::Part(part, Some(next));
                 }

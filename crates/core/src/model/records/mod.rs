@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 pub use self::ban_steps::BanStep;
-use self::bucket::Bucket;
+use self::bucket::RecordBucket;
 pub use self::bucket::{Counts, KeysByPlan};
 pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};
 pub(crate) use self::exchange::{Exchange, PulledFrom};
@@ -81,11 +81,12 @@ pub struct Merged {
 /// All records of a node.
 #[derive(Debug)]
 pub struct Records {
-    buckets: Box<[RwLock<Bucket>]>,
+    buckets: Box<[RwLock<RecordBucket>]>,
     /// The sums of the buckets' [`Counts`].
     counts: [AtomicUsize; 3],
-    /// A range of wall-clock times, start and end, in which no bucket has work for [`Self::expire`].
-    idle: (AtomicU64, AtomicU64),
+    /// From this wall-clock time until `idle_until`, no bucket has work for [`Self::expire`].
+    idle_from: AtomicU64,
+    idle_until: AtomicU64,
     /// The bucket at which [`Self::expire`] continues.
     next_expired: AtomicUsize,
     banned_prefixes: networks::BannedPrefixes,
@@ -94,11 +95,11 @@ pub struct Records {
 impl Default for Records {
     fn default() -> Self {
         let buckets = (0..=LIMITS_BUCKET).map(|_| RwLock::default()).collect();
-        let idle = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
         Self {
             buckets,
             counts: Default::default(),
-            idle,
+            idle_from: AtomicU64::new(0),
+            idle_until: AtomicU64::new(u64::MAX),
             next_expired: AtomicUsize::new(0),
             banned_prefixes: Default::default(),
         }
@@ -134,12 +135,12 @@ impl Records {
         self.buckets.iter().map(|bucket| bucket.read().bans_under(limit.unwrap_or_default())).sum()
     }
 
-    fn bucket(&self, name: &[u8]) -> &RwLock<Bucket> {
+    fn bucket(&self, name: &[u8]) -> &RwLock<RecordBucket> {
         let index = if record::is_limit(name) { LIMITS_BUCKET } else { record::hash(name, &[]) as usize % KEY_BUCKETS };
         &self.buckets[index]
     }
 
-    fn change<T>(&self, bucket: &RwLock<Bucket>, change: impl FnOnce(&mut Bucket) -> T) -> T {
+    fn change<T>(&self, bucket: &RwLock<RecordBucket>, change: impl FnOnce(&mut RecordBucket) -> T) -> T {
         let mut bucket = bucket.write();
         let numbers = |Counts { settings, bans, records }| [settings, bans, records];
         let before = numbers(bucket.counts());
@@ -152,13 +153,13 @@ impl Records {
     }
 
     fn narrow_idle(&self, of_bucket: &Range<u64>) {
-        self.idle.0.fetch_max(of_bucket.start, Relaxed);
-        self.idle.1.fetch_min(of_bucket.end, Relaxed);
+        self.idle_from.fetch_max(of_bucket.start, Relaxed);
+        self.idle_until.fetch_min(of_bucket.end, Relaxed);
     }
 
     /// Whether [`Self::expire`] has work by that wall-clock time, in milliseconds.
     pub(crate) fn is_expiry_due(&self, by: u64) -> bool {
-        self.idle.1.load(Relaxed) <= by
+        self.idle_until.load(Relaxed) <= by
     }
 
     /// The value that applies to `subject` now.
@@ -276,11 +277,11 @@ impl Records {
     pub(crate) fn expire(&self, now: Now) -> Vec<Record> {
         let mut changed = Vec::new();
         let millis = now.wall_millis();
-        if (self.idle.0.load(Relaxed)..self.idle.1.load(Relaxed)).contains(&millis) {
+        if (self.idle_from.load(Relaxed)..self.idle_until.load(Relaxed)).contains(&millis) {
             return changed;
         }
-        self.idle.0.store(0, Relaxed);
-        self.idle.1.store(u64::MAX, Relaxed);
+        self.idle_from.store(0, Relaxed);
+        self.idle_until.store(u64::MAX, Relaxed);
         let first = self.next_expired.load(Relaxed);
         let records = self.counts().records;
         for index in (first..self.buckets.len()).chain(0..first) {

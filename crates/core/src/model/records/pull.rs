@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::message::{Cursor, Label, Message};
+use super::message::{Label, Message, PullCursor};
 use super::{LIMITS_BUCKET, Records};
 use crate::model::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::model::time::Instant;
 const LANES: u8 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum PullStep {
     Comparing,
     /// The digests differ. Only one pull fetches at a time, because all peers would send the same records.
     Queued,
@@ -25,7 +25,7 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct Pull<P> {
     pub peer: P,
-    pub step: Step,
+    pub step: PullStep,
     /// When the pull last sent a request or got a response.
     pub since: Instant,
     /// The label of the peer's first response. A peer that sends none can't serve several lanes.
@@ -39,18 +39,18 @@ impl<P> Pull<P> {
     /// Begins a pull, and returns it with its first request.
     pub fn begin(records: &Records, peer: P, number: u64, now: Instant) -> (Self, Vec<u8>) {
         let request = Message::Compare(records.digest()).with_label(Label { pull: number, ..Label::default() });
-        (Self { peer, step: Step::Comparing, since: now, first_label: None, number, lanes: Vec::new() }, request)
+        (Self { peer, step: PullStep::Comparing, since: now, first_label: None, number, lanes: Vec::new() }, request)
     }
 
     /// Lets a queued pull fetch, and returns the first request of each lane.
     pub fn fetch(&mut self, records: &Records, is_starting: bool, now: Instant) -> Vec<Vec<u8>> {
-        debug_assert_eq!(self.step, Step::Queued);
+        debug_assert_eq!(self.step, PullStep::Queued);
         let lanes = if is_starting && self.first_label.is_some() { LANES } else { 1 };
         self.lanes = vec![true; lanes.into()];
-        self.step = Step::Fetching;
+        self.step = PullStep::Fetching;
         self.since = now;
         // the last lane has the limits, to which the settings of keys refer
-        (0..lanes).rev().map(|lane| self.request(records, lane, Cursor::at(self.buckets(lane).start))).collect()
+        (0..lanes).rev().map(|lane| self.request(records, lane, PullCursor::at(self.buckets(lane).start))).collect()
     }
 
     /// Takes the peer's response, which says where to continue. Returns the next request, if there is one.
@@ -58,7 +58,7 @@ impl<P> Pull<P> {
         &mut self,
         records: &Records,
         label: Option<Label>,
-        next: Option<Cursor>,
+        next: Option<PullCursor>,
         now: Instant,
     ) -> Option<Vec<u8>> {
         // on a slow link, this pull's responses wait behind those of an earlier one
@@ -66,20 +66,20 @@ impl<P> Pull<P> {
         if label.is_some_and(|label| label.pull != self.number) {
             return None;
         }
-        if self.step == Step::Comparing {
+        if self.step == PullStep::Comparing {
             self.first_label = label;
-            self.step = if next.is_some() { Step::Queued } else { Step::Finished };
+            self.step = if next.is_some() { PullStep::Queued } else { PullStep::Finished };
             return None;
         }
         let lane = label.unwrap_or_default().lane;
         *self.lanes.get_mut(usize::from(lane))? = next.is_some();
         if !self.lanes.contains(&true) {
-            self.step = Step::Finished;
+            self.step = PullStep::Finished;
         }
         Some(self.request(records, lane, next?))
     }
 
-    fn request(&self, records: &Records, lane: u8, cursor: Cursor) -> Vec<u8> {
+    fn request(&self, records: &Records, lane: u8, cursor: PullCursor) -> Vec<u8> {
         Message::pull(records, self.buckets(lane), cursor).with_label(Label {
             pull: self.number,
             lane,

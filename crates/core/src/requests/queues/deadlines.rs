@@ -5,7 +5,7 @@ use crate::model::decision::{Decision, Reason};
 use crate::model::limit::CONFIRM_WAIT_DEFAULT;
 use crate::model::time::{Instant, Nanos};
 
-/// The longest pause between two attempts at another decider. Nothing tells the node of a refund or a reset there.
+/// The longest pause between two attempts at a store. Nothing tells the node of a refund or a reset there.
 pub const PAUSE_MAX: Nanos = Nanos::from_millis(250);
 
 /// The shortest time for which a retry is scheduled. Tokens that arrive from a peer may cause an earlier one.

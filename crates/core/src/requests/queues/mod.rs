@@ -25,7 +25,7 @@ mod waiter;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::queue::{Queue, Wanted};
+use self::queue::{PeerTurn, Queue};
 use self::waiter::{QueueEntry, Waiter};
 use crate::crdt::RunId;
 use crate::crdt::lease_state::{LeaseId, Want};
@@ -215,7 +215,7 @@ impl Queues {
     ) {
         let may_add_queue = want.cost > 0 && self.queues.len() < QUEUES_MAX;
         if self.has_queue(key) || may_add_queue {
-            self.queues.entry(key).or_default().hear(Wanted::new(run, want, reserved, rule, now));
+            self.queues.entry(key).or_default().hear(PeerTurn::new(run, want, reserved, rule, now));
             self.changed.push(key);
         }
     }

@@ -25,7 +25,7 @@ pub type Rank = (u64, u64);
 
 /// A peer's turn.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct PeerTurn {
     pub run: RunId,
     /// What the peer's requests want. This node subtracts the tokens that it gives from `want.need`, and under a window
     /// also from `want.cost`.
@@ -40,7 +40,7 @@ pub struct Wanted {
     pub until: Instant,
 }
 
-impl Wanted {
+impl PeerTurn {
     pub fn new(run: RunId, want: Want, reserved: u64, rule: &Arc<Rule>, now: Instant) -> Self {
         Self { run, want, reserved, rule: Arc::clone(rule), next_gift: now, until: now.plus(REPEAT_EVERY.times(4)) }
     }
@@ -102,7 +102,7 @@ pub struct Queue {
     /// The sum of their costs, by the tokens that they must leave.
     costs: BTreeMap<u64, u64>,
     /// The turn of each peer that has one, in order.
-    pub wanted: Vec<Wanted>,
+    pub peer_turns: Vec<PeerTurn>,
     pub told: Option<Told>,
     /// When the queue next has to announce its turn or to give tokens to a peer.
     pub due: Instant,
@@ -111,7 +111,7 @@ pub struct Queue {
 impl Queue {
     /// Whether no request waits here or at a peer, and the peers know that.
     pub fn is_idle(&self) -> bool {
-        self.here.is_empty() && self.wanted.is_empty() && self.told.is_none()
+        self.here.is_empty() && self.peer_turns.is_empty() && self.told.is_none()
     }
 
     pub fn join(&mut self, ticket: u64, &QueueEntry { reserved, cost, .. }: &QueueEntry, since: u64) {
@@ -165,39 +165,39 @@ impl Queue {
 
     /// The tokens that peers want for turns that precede a request of that `rank`.
     pub fn wanted_before(&self, cx: &Context<'_>, rank: Rank, now: Instant) -> u64 {
-        let earlier = self.of_partners(cx, now).take_while(|wanted| wanted.precedes(rank, cx.peers.me()));
-        earlier.map(Wanted::tokens).fold(0, u64::saturating_add)
+        let earlier = self.of_partners(cx, now).take_while(|turn| turn.precedes(rank, cx.peers.me()));
+        earlier.map(PeerTurn::tokens).fold(0, u64::saturating_add)
     }
 
     /// The tokens that waiting requests want, here and at peers, for each priority. A priority is given as the tokens
     /// that it must leave. See [`crate::table::QueuedTokens`].
     pub fn by_priority(&self, cx: &Context<'_>, now: Instant) -> Vec<(u64, u64)> {
         let mut costs = self.costs.clone();
-        for wanted in self.of_partners(cx, now).filter(|wanted| wanted.holds_up_new_requests()) {
-            let sum = costs.entry(wanted.reserved).or_default();
-            *sum = sum.saturating_add(wanted.tokens());
+        for turn in self.of_partners(cx, now).filter(|turn| turn.holds_up_new_requests()) {
+            let sum = costs.entry(turn.reserved).or_default();
+            *sum = sum.saturating_add(turn.tokens());
         }
         costs.into_iter().collect()
     }
 
     /// The turns of the peers that this node can give tokens to.
-    fn of_partners(&self, cx: &Context<'_>, now: Instant) -> impl Iterator<Item = &Wanted> {
-        self.wanted.iter().filter(move |wanted| now < wanted.until && cx.partner(&wanted.run, now).is_some())
+    fn of_partners(&self, cx: &Context<'_>, now: Instant) -> impl Iterator<Item = &PeerTurn> {
+        self.peer_turns.iter().filter(move |turn| now < turn.until && cx.partner(&turn.run, now).is_some())
     }
 
     /// When this node next has to give tokens to a peer, or to forget a peer's turn.
     pub fn next_gift(&self, now: Instant) -> Instant {
-        let times = self.wanted.iter().flat_map(|wanted| [wanted.next_gift, wanted.until]);
+        let times = self.peer_turns.iter().flat_map(|turn| [turn.next_gift, turn.until]);
         times.filter(|at| *at > now).min().unwrap_or(Instant::NEVER)
     }
 
     /// Replaces the turn of a peer.
-    pub fn hear(&mut self, wanted: Wanted) {
-        self.wanted.retain(|known| known.run.node != wanted.run.node);
-        if wanted.want.cost > 0 {
-            let rank = (wanted.reserved, wanted.want.since);
-            let index = self.wanted.partition_point(|known| known.precedes(rank, &wanted.run.node));
-            self.wanted.insert(index, wanted);
+    pub fn hear(&mut self, turn: PeerTurn) {
+        self.peer_turns.retain(|known| known.run.node != turn.run.node);
+        if turn.want.cost > 0 {
+            let rank = (turn.reserved, turn.want.since);
+            let index = self.peer_turns.partition_point(|known| known.precedes(rank, &turn.run.node));
+            self.peer_turns.insert(index, turn);
         }
     }
 

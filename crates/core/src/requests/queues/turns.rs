@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::Queues;
-use super::queue::{Queue, Queued, REPEAT_EVERY, Told, Wanted};
+use super::queue::{PeerTurn, Queue, Queued, REPEAT_EVERY, Told};
 use super::waiter::{QueueEntry, Waiter};
 use crate::cluster::wire::KeyItem;
 use crate::crdt::lease_state::Want;
@@ -36,7 +36,7 @@ const GIFT_PAUSE_MIN: Nanos = Nanos::from_millis(2);
 impl Queues {
     /// Whether this node or a peer has a turn for the key.
     pub fn has_turns(&self, key: KeyId) -> bool {
-        self.queues.get(&key).is_some_and(|queue| queue.told.is_some() || !queue.wanted.is_empty())
+        self.queues.get(&key).is_some_and(|queue| queue.told.is_some() || !queue.peer_turns.is_empty())
     }
 
     /// Notes that a piece of a key has arrived, and schedules a new announcement of this node's turn.
@@ -54,32 +54,32 @@ impl Queues {
 
 /// Gives this node's free tokens to the peers whose turns precede the first request here.
 pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue, now: Now) {
-    queue.wanted.retain(|wanted| now.at < wanted.until);
+    queue.peer_turns.retain(|turn| now.at < turn.until);
     let rank = queue.requests().next().map_or((u64::MAX, u64::MAX), |first| queue.rank(first));
-    let earlier = queue.wanted.iter().take_while(|wanted| wanted.precedes(rank, cx.peers.me())).count();
+    let earlier = queue.peer_turns.iter().take_while(|turn| turn.precedes(rank, cx.peers.me())).count();
 
-    for wanted in queue.wanted.iter_mut().take(earlier).filter(|wanted| wanted.want.need > Amount::ZERO) {
-        let Some(peer) = cx.partner(&wanted.run, now.at) else { continue };
+    for turn in queue.peer_turns.iter_mut().take(earlier).filter(|turn| turn.want.need > Amount::ZERO) {
+        let Some(peer) = cx.partner(&turn.run, now.at) else { continue };
         let mut shard = cx.table().lock(key);
-        let entry = entry_of(leases, cx, &mut shard, RuledKey { key, rule: &wanted.rule }, now);
+        let entry = entry_of(leases, cx, &mut shard, RuledKey { key, rule: &turn.rule }, now);
         if !entry.rule().is_sliced() {
             return;
         }
 
         let (share, amount) = if entry.rule().algorithm().windowed() {
-            piece_of_window(entry, wanted, now)
+            piece_of_window(entry, turn, now)
         } else {
-            piece_of_bucket(entry, wanted, now)
+            piece_of_bucket(entry, turn, now)
         };
         if share > 0 {
-            wanted.want.need -= amount.min(wanted.want.need);
+            turn.want.need -= amount.min(turn.want.need);
             if has_window(entry.rule()) {
-                wanted.want.cost = wanted.want.cost.saturating_sub(amount.ceil());
+                turn.want.cost = turn.want.cost.saturating_sub(amount.ceil());
             }
             let piece = cut(entry, share, amount, now);
             queue_piece(cx.peers, peer, entry, KeyItem::Piece(piece), now);
         }
-        if wanted.want.need > Amount::ZERO {
+        if turn.want.need > Amount::ZERO {
             return;
         }
     }
@@ -107,35 +107,35 @@ fn entry_of<'a>(
 
 /// Returns the tokens of this node's slice that a peer's turn may take, and the tokens that must stay for higher
 /// priorities or for `max_delay`. The second value is scaled from this slice to the whole limit.
-fn free_and_kept(entry: &Entry, wanted: &Wanted, now: Now) -> (Amount, Amount) {
-    let kept = needed(entry, Amount::ZERO, wanted.reserved);
+fn free_and_kept(entry: &Entry, turn: &PeerTurn, now: Now) -> (Amount, Amount) {
+    let kept = needed(entry, Amount::ZERO, turn.reserved);
     (entry.levels(now).own - kept, kept.scaled(WHOLE, entry.slice().share().max(1)))
 }
 
 /// Returns the share and the tokens of the piece to give under a window or a concurrency limit.
 ///
 /// Only share with unused tokens is given away. The share whose tokens this node has used stays here.
-fn piece_of_window(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
+fn piece_of_window(entry: &Entry, turn: &mut PeerTurn, now: Now) -> (Share, Amount) {
     let whole = entry.rule().whole();
     let own = entry.levels(now).own;
-    let (free, kept) = free_and_kept(entry, wanted, now);
+    let (free, kept) = free_and_kept(entry, turn, now);
     if own + Amount::SLACK < entry.capacity() && !entry.rule().is_concurrency() {
-        wanted.next_gift = now.at.plus(entry.wait_for(own.max(Amount::ZERO) + Amount::SLACK, now));
+        turn.next_gift = now.at.plus(entry.wait_for(own.max(Amount::ZERO) + Amount::SLACK, now));
     }
     let unused = entry.slice().share().saturating_sub(share_for(whole, entry.capacity() - own));
-    let tokens = if kept > Amount::ZERO { wanted.want.need.min(free) } else { wanted.want.need };
+    let tokens = if kept > Amount::ZERO { turn.want.need.min(free) } else { turn.want.need };
     let share = share_for(whole - kept, tokens).min(unused);
     let amount = part_of(whole, share);
     if amount > Amount::ZERO { (share, amount) } else { (0, Amount::ZERO) }
 }
 
 /// The share and the tokens to give under a bucket.
-fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
+fn piece_of_bucket(entry: &Entry, turn: &mut PeerTurn, now: Now) -> (Share, Amount) {
     let whole = entry.rule().whole();
     let own_share = entry.slice().share();
     let own = entry.levels(now).own;
-    let (free, kept) = free_and_kept(entry, wanted, now);
-    let Want { cost, need, .. } = wanted.want;
+    let (free, kept) = free_and_kept(entry, turn, now);
+    let Want { cost, need, .. } = turn.want;
 
     // `room` is the capacity that a piece may fill at first. The rest stays empty, so that the peer's slice is not
     // full, and keeps refilling, before the turn has all its tokens.
@@ -143,18 +143,18 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
     if room < Amount::tokens(cost) && own.covers(Amount::ZERO) {
         // The turn needs so much of the capacity that it gets the whole slice. But a peer that has stopped repeating
         // its turn gets nothing, because it may be dead, and the share would be out of reach.
-        return if wanted.is_fresh(now.at) { (own_share, own.max(Amount::ZERO)) } else { (0, Amount::ZERO) };
+        return if turn.is_fresh(now.at) { (own_share, own.max(Amount::ZERO)) } else { (0, Amount::ZERO) };
     }
 
     // Each node gives its share of the need. The turn then has its tokens at the time when one central bucket would
     // have them.
     let part = part_of(need, own_share);
-    let is_pause_over = now.at >= wanted.next_gift;
+    let is_pause_over = now.at >= turn.next_gift;
     let is_part_due = is_pause_over && free + free >= part;
     let is_due = free >= need || is_part_due;
     if is_due || is_pause_over {
         let pause = entry.rule().fill().time_for(entry.capacity(), if is_due { part } else { part - free });
-        wanted.next_gift = now.at.plus(pause.max(GIFT_PAUSE_MIN));
+        turn.next_gift = now.at.plus(pause.max(GIFT_PAUSE_MIN));
     }
     if !is_due || free <= Amount::ZERO {
         return (0, Amount::ZERO);

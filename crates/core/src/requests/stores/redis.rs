@@ -16,7 +16,7 @@ use crate::model::key::KeyId;
 use crate::model::limit::{Algorithm, Origin, Rule};
 use crate::model::time::Now;
 use crate::requests::Limiter;
-use crate::requests::check::{Attempt, Request, count, reserved};
+use crate::requests::check::{Attempt, Request, WithoutEntry, count, reserved};
 use crate::requests::response::Outcome;
 use crate::store::{
     Account, Agreement, Doubt, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of,
@@ -287,7 +287,7 @@ impl Limiter {
         let mut shard = self.table.lock(id);
         let request =
             Request { check, id, now, attempt: Attempt::First, summary: self.summary.at(now.at), ahead: None };
-        let Some((decision, tally, enforced)) = self.check_without_entry(&mut shard, &request)? else {
+        let Some(WithoutEntry { decision, tally, enforced }) = self.check_without_entry(&mut shard, &request)? else {
             return Ok(None);
         };
         match attempt {

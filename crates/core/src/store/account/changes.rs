@@ -6,7 +6,7 @@ use crate::store::{Handover, StoreReply};
 
 /// What the store has yet to hear of, apart from the owed tokens and the [`Imports`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Pending {
+pub(super) struct Unsynced {
     /// See [`crate::store::StoreQuery::reset`].
     pub reset: u64,
     /// See [`crate::store::StoreQuery::merged`].
@@ -24,25 +24,25 @@ pub(super) struct Pending {
 impl Account {
     /// Whether the store has yet to hear of a refund, a reset or an import.
     pub const fn is_urgent(&self) -> bool {
-        self.pending.is_urgent
+        self.unsynced.is_urgent
     }
 
     /// Whether this node knows of a reset that the store had not made yet when it gave `reply`.
     pub const fn is_reset_after(&self, reply: &StoreReply) -> bool {
-        self.pending.reset > reply.mark
+        self.unsynced.reset > reply.mark
     }
 
     /// Notes that the store has granted a request on which the node decides by itself. The tokens may have to be
     /// returned.
     pub const fn note_unapplied_grant(&mut self) {
-        self.pending.may_withdraw = true;
+        self.unsynced.may_withdraw = true;
     }
 
     /// Notes that the key has been reset with this mark. The grants before it are no longer owed.
     pub fn note_reset(&mut self, mark: u64, granted: i64) {
         self.counted = granted.wrapping_sub(self.queries.under_way);
-        self.pending.reset = mark;
-        self.pending.inherited = None;
+        self.unsynced.reset = mark;
+        self.unsynced.inherited = None;
         self.imports = Imports::default();
     }
 
@@ -50,7 +50,7 @@ impl Account {
     pub fn note_given_back(&mut self, tokens: u64, granted: i64) {
         self.imports.note_refund(tokens, granted);
         self.counted = self.counted.wrapping_add_unsigned(tokens);
-        self.pending.is_urgent = true;
+        self.unsynced.is_urgent = true;
         self.has_lowered = true;
     }
 
@@ -66,19 +66,19 @@ impl Account {
     /// `other` and `tag` are the account and the tag of the other count. `own_tag` is the tag of this one.
     pub fn note_merged(&mut self, other: Option<&Self>, tag: u64, own_tag: u64) {
         if let Some(other) = other {
-            self.pending.merged.extend(&other.pending.merged);
+            self.unsynced.merged.extend(&other.unsynced.merged);
         }
-        self.pending.merged.push(tag);
-        self.pending.merged.retain(|merged| *merged != own_tag);
-        self.pending.merged.sort_unstable();
-        self.pending.merged.dedup();
-        self.pending.is_urgent = true;
+        self.unsynced.merged.push(tag);
+        self.unsynced.merged.retain(|merged| *merged != own_tag);
+        self.unsynced.merged.sort_unstable();
+        self.unsynced.merged.dedup();
+        self.unsynced.is_urgent = true;
     }
 
     /// Allows the key's entry to be dropped, although the store has not heard of its refunds, resets, imports and
     /// returned grants.
     pub const fn forget_urgency(&mut self) {
-        self.pending.is_urgent = false;
-        self.pending.may_withdraw = false;
+        self.unsynced.is_urgent = false;
+        self.unsynced.may_withdraw = false;
     }
 }

@@ -16,10 +16,10 @@ impl Account {
         granted: i64,
         now: Now,
     ) -> Option<Handover> {
-        if !self.pending.is_urgent || !self.has_lowered {
+        if !self.unsynced.is_urgent || !self.has_lowered {
             return None;
         }
-        let handover = self.pending.inherited.as_deref().cloned().unwrap_or_else(|| {
+        let handover = self.unsynced.inherited.as_deref().cloned().unwrap_or_else(|| {
             let Receipt { id, sum, .. } = self.clone().next_receipt(episode, part, now.at);
             let key = key.to_owned();
             let owner = owner.to_owned();
@@ -28,16 +28,16 @@ impl Account {
         });
         Some(Handover {
             owed: handover.owed.wrapping_add(self.uncounted(granted)),
-            reset: self.pending.reset,
+            reset: self.unsynced.reset,
             ..handover
         })
     }
 
     /// Takes over the handover of an earlier process. The next query carries it.
     pub fn inherit(&mut self, handover: Handover) {
-        self.pending.reset = handover.reset;
-        self.pending.is_urgent = true;
+        self.unsynced.reset = handover.reset;
+        self.unsynced.is_urgent = true;
         self.has_lowered = true;
-        self.pending.inherited = Some(Box::new(handover));
+        self.unsynced.inherited = Some(Box::new(handover));
     }
 }

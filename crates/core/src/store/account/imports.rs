@@ -72,7 +72,7 @@ impl Account {
     /// Notes that an import has raised the usage to `used`.
     pub fn note_import(&mut self, used: u64, granted: i64) {
         self.note_raised(used, Amount::ZERO, granted);
-        self.pending.is_urgent = true;
+        self.unsynced.is_urgent = true;
     }
 
     /// Makes the node sync the tokens that its imports have added, instead of the usage that they have set.

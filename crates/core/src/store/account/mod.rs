@@ -11,7 +11,7 @@ mod query;
 mod receipt;
 mod response;
 
-use self::changes::Pending;
+use self::changes::Unsynced;
 use self::imports::Imports;
 pub use self::query::KeyCounts;
 use self::query::Queries;
@@ -35,7 +35,7 @@ pub struct Account {
     counted: i64,
     /// Whether this node has refunded tokens or reset the key.
     has_lowered: bool,
-    pending: Pending,
+    unsynced: Unsynced,
     imports: Imports,
     queries: Queries,
     /// The newest response. `None` until the store has responded.
@@ -83,7 +83,7 @@ impl Account {
             // two episodes can begin at the same instant
             id: last.map_or(new.id, |account| new.id.max(account.id + 1)),
             counted: granted.wrapping_sub(owed),
-            pending: Pending { reset, ..Pending::default() },
+            unsynced: Unsynced { reset, ..Unsynced::default() },
             level,
             ..new
         }
@@ -123,8 +123,8 @@ impl Account {
     /// Whether no query waits for a response, and the store has heard of all refunds, resets, imports and withdrawn
     /// grants.
     pub const fn is_settled(&self, granted: i64) -> bool {
-        let owes_withdrawal = self.pending.may_withdraw && self.uncounted(granted) < 0;
-        self.queries.open == 0 && !self.pending.is_urgent && !owes_withdrawal
+        let owes_withdrawal = self.unsynced.may_withdraw && self.uncounted(granted) < 0;
+        self.queries.open == 0 && !self.unsynced.is_urgent && !owes_withdrawal
     }
 
     /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.

@@ -54,7 +54,7 @@ impl Account {
         self.forget_ended_windows(rule, own, granted);
 
         let is_first = self.response.is_none() && !own.is_stored;
-        let owes_only_grants = self.owed(granted) > 0 && !self.pending.is_urgent;
+        let owes_only_grants = self.owed(granted) > 0 && !self.unsynced.is_urgent;
         if episode.sends_totals && rule.is_slow() && is_first && owes_only_grants {
             self.counted = granted.wrapping_sub(self.queries.under_way);
         }
@@ -72,7 +72,7 @@ impl Account {
         self.queries.server = episode.server;
         self.has_lowered |= query.op.lowers();
 
-        if own.is_stored || self.pending.is_urgent {
+        if own.is_stored || self.unsynced.is_urgent {
             query.agreement = query.agreement.min(Agreement::Later);
         }
         query.compare = self.compare(&episode, has_receipt);
@@ -105,7 +105,7 @@ impl Account {
             // no longer owed.
             self.counted = granted.wrapping_sub(most_owed);
         }
-        let owes_withdrawal = self.owed(granted) < 0 && !self.pending.is_urgent;
+        let owes_withdrawal = self.owed(granted) < 0 && !self.unsynced.is_urgent;
         let is_past = |wall| receipt_part(rule, rule.part_at(wall)) < receipt_part(rule, own.part);
         if owes_withdrawal && self.response.is_some_and(|response| is_past(response.wall)) {
             // The node owes the return of a grant that the store made and the node denied. That grant's window has
@@ -117,8 +117,8 @@ impl Account {
     /// Adds the receipt for the period `part`. That of an inherited handover takes the place of this account's.
     fn add_receipt(&mut self, query: &mut StoreQuery, has_receipt: bool, part: u64, now: Instant) {
         query.receipt = if has_receipt { Some(self.next_receipt(&query.episode, part, now)) } else { None };
-        self.pending.inherited.take_if(|handover| handover.part != part);
-        if let Some(handover) = &self.pending.inherited {
+        self.unsynced.inherited.take_if(|handover| handover.part != part);
+        if let Some(handover) = &self.unsynced.inherited {
             query.receipt = Some(Receipt { id: handover.id, server: handover.server, sum: handover.sum });
             query.inherited = Some(Handover::clone(handover));
         }
@@ -133,8 +133,8 @@ impl Account {
         query.known = own.known.less(unreported);
         // `least` is capped at the current usage, because the period of an import may have ended meanwhile.
         query.least = self.imports.least_at(granted).min(own.missing);
-        query.merged = self.pending.merged.clone();
-        if self.imports.sync_as == SyncAs::AddedTokens && self.pending.merged.is_empty() {
+        query.merged = self.unsynced.merged.clone();
+        if self.imports.sync_as == SyncAs::AddedTokens && self.unsynced.merged.is_empty() {
             // The store adds at most the imported tokens, and stops at the node's total before refunds. Peers may have
             // yet to sync their refunds, so only a count above that total is sure to include the import.
             query.least = own.missing_before_refunds;
@@ -152,9 +152,9 @@ impl Account {
         let mark = reset.mark();
         // The key's reset is sent only if the store needs it: to separate the owed tokens from earlier ones, or because
         // this node's usage replaces the store's count.
-        let store_needs_reset = self.pending.is_urgent || query.owed != 0 || query.compare == Compare::Replace;
+        let store_needs_reset = self.unsynced.is_urgent || query.owed != 0 || query.compare == Compare::Replace;
         if store_needs_reset {
-            query.reset = self.pending.reset;
+            query.reset = self.unsynced.reset;
         }
         // A peer that made a reset may have stopped before it could tell the store, so this node repeats the reset. No
         // usage is lost, because the store then raises its count to the cluster's total since the reset.

@@ -78,21 +78,21 @@ impl Account {
 
     /// Forgets the changes of which the store has heard through `query`.
     fn forget_synced(&mut self, query: &StoreQuery, reply: &StoreReply, granted: i64) {
-        let store_has_reset = reply.mark >= self.pending.reset || self.pending.reset == query.reset;
+        let store_has_reset = reply.mark >= self.unsynced.reset || self.unsynced.reset == query.reset;
         if store_has_reset {
-            self.pending.reset = 0;
+            self.unsynced.reset = 0;
         }
         if query.inherited.is_some() {
-            self.pending.inherited = None;
+            self.unsynced.inherited = None;
         }
         if query.imported == self.imports.usage() {
             self.imports = Imports::default();
         }
-        self.pending.merged.retain(|tag| !query.merged.contains(tag));
-        let has_updates = self.pending.reset > 0 || self.imports.usage().is_some() || !self.pending.merged.is_empty();
+        self.unsynced.merged.retain(|tag| !query.merged.contains(tag));
+        let has_updates = self.unsynced.reset > 0 || self.imports.usage().is_some() || !self.unsynced.merged.is_empty();
         let owes_refund = self.uncounted(granted) < 0;
-        self.pending.is_urgent &= has_updates || owes_refund;
-        self.pending.may_withdraw &= owes_refund;
+        self.unsynced.is_urgent &= has_updates || owes_refund;
+        self.unsynced.may_withdraw &= owes_refund;
     }
 
     fn note_newest(&mut self, query: &StoreQuery, reply: &StoreReply, now: Instant) {

@@ -51,8 +51,17 @@ pub struct Status {
     /// Whether the node should not get traffic yet. The store must decide each check but has yet to respond, and the
     /// time to wait for that is not over.
     pub is_awaited: bool,
-    /// How often deciding has switched to the store, and back to the nodes.
-    pub switches: (u64, u64),
+    /// How often the decider has changed.
+    pub switches: Switches,
+}
+
+/// How often the decider has changed, in each direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Switches {
+    /// From the nodes to the store.
+    pub to_store: u64,
+    /// From the store back to the nodes.
+    pub to_nodes: u64,
 }
 
 /// What a node knows of its cluster.
@@ -114,7 +123,7 @@ pub(crate) struct Connection {
     is_behind: bool,
     /// Whether the table has been scanned for such keys since the store came back.
     has_synced: bool,
-    switches: (u64, u64),
+    switches: Switches,
 }
 
 impl Connection {
@@ -139,7 +148,7 @@ impl Connection {
             awaited_until,
             is_behind: false,
             has_synced: false,
-            switches: (0, 0),
+            switches: Switches::default(),
         }
     }
 
@@ -253,9 +262,9 @@ impl Connection {
         if decider == Decider::Store {
             self.episodes.begin_fallback();
             self.is_behind = true;
-            self.switches.0 += 1;
+            self.switches.to_store += 1;
         } else {
-            self.switches.1 += 1;
+            self.switches.to_nodes += 1;
         }
         Some(decider)
     }

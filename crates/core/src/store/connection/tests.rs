@@ -110,7 +110,8 @@ fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too()
     assert_eq!(trial.connection.heartbeat(&trial.around.peers, false).decider, Decider::Nodes);
     trial.around.peers[0].state = PeerState::Silent;
     trial.run(1300);
-    let status = Status { is_up: true, shares: true, switches: (1, 0), ..Status::default() };
+    let switches = Switches { to_store: 1, to_nodes: 0 };
+    let status = Status { is_up: true, shares: true, switches, ..Status::default() };
     assert_eq!(
         (trial.connection.status(), trial.connection.heartbeat(&trial.around.peers, false).decider),
         (status, Decider::Store)

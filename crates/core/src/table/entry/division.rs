@@ -14,21 +14,31 @@ use crate::model::time::Now;
 /// The bookkeeping for a key's grants that were made during a recount, after some member had closed its slices.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Division {
-    /// The number of a recount, and the level of which that recount will give this node its share.
-    ///
-    /// Unlike the key's level, this level leaves out what peers have granted since they closed their slices. What this
-    /// node has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for these
-    /// grants in full. For example, with a share of a third, a grant of 2 tokens lowers this level by 6, and so the new
-    /// slice by 2.
-    level: Option<(u32, Gauge)>,
-    /// The number of a recount that gives this node no share, and what the node has granted since it closed its slices
-    /// for that recount.
-    owed: (u32, Amount),
+    level: Option<LevelToDivide>,
+    owed: Owed,
+}
+
+/// The level of which a recount will give this node its share.
+///
+/// Unlike the key's level, this level leaves out what peers have granted since they closed their slices. What this node
+/// has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for these grants in
+/// full. For example, with a share of a third, a grant of 2 tokens lowers this level by 6, and so the new slice by 2.
+#[derive(Clone, Debug)]
+struct LevelToDivide {
+    recount: u32,
+    gauge: Gauge,
+}
+
+/// What this node has granted since it closed its slices for a recount that gives it no share.
+#[derive(Clone, Debug, Default)]
+struct Owed {
+    recount: u32,
+    tokens: Amount,
 }
 
 impl Division {
     pub fn is_empty(&self) -> bool {
-        self.level.is_none() && self.owed.1 == Amount::ZERO
+        self.level.is_none() && self.owed.tokens == Amount::ZERO
     }
 
     /// Whether the recount will divide another level than the key's.
@@ -37,7 +47,7 @@ impl Division {
     }
 
     pub fn level_mut(&mut self) -> Option<&mut Gauge> {
-        self.level.as_mut().map(|(_, level)| level)
+        self.level.as_mut().map(|level| &mut level.gauge)
     }
 
     /// Discards the separate level, so that the recount divides the key's own level.
@@ -50,11 +60,11 @@ impl Division {
         match timing {
             // The guard fails if a peer has already closed for a later recount than this node. This node will then
             // close again, so its grant belongs before that recount, and the last arm handles it.
-            Timing::Closed(recount, share) if self.level.as_ref().is_none_or(|(next, _)| *next <= recount) => {
+            Timing::Closed(recount, share) if self.level.as_ref().is_none_or(|level| level.recount <= recount) => {
                 // A refund is ignored here, because its tokens are put into the slices once the recount is over.
                 let amount = used.amount.max(Amount::ZERO);
                 if share == 0 {
-                    self.owed = (recount, self.owed(recount).unwrap_or_default() + amount);
+                    self.owed = Owed { recount, tokens: self.owed(recount).unwrap_or_default() + amount };
                 } else {
                     let scaled = Use { amount: amount.scaled(WHOLE, share), ..used };
                     scaled.apply(self.level_for(recount, whole), rule, now);
@@ -71,17 +81,17 @@ impl Division {
 
     /// The level that the given recount will divide. It begins as a copy of `whole`.
     fn level_for(&mut self, recount: u32, whole: &Gauge) -> &mut Gauge {
-        self.level.take_if(|(of, _)| *of != recount);
-        &mut self.level.get_or_insert_with(|| (recount, whole.clone())).1
+        self.level.take_if(|level| level.recount != recount);
+        &mut self.level.get_or_insert_with(|| LevelToDivide { recount, gauge: whole.clone() }).gauge
     }
 
     /// Takes out the level that the given recount divides. `None` if that is the key's level.
     pub fn take_level(&mut self, recount: u32) -> Option<Gauge> {
-        self.level.take().filter(|(of, _)| *of == recount).map(|(_, level)| level)
+        self.level.take().filter(|level| level.recount == recount).map(|level| level.gauge)
     }
 
     /// What this node has granted since it closed for the given recount, if that gives it no share.
     pub fn owed(&self, recount: u32) -> Option<Amount> {
-        (self.owed.0 == recount).then_some(self.owed.1)
+        (self.owed.recount == recount).then_some(self.owed.tokens)
     }
 }

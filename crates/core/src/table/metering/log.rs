@@ -89,14 +89,14 @@ impl Table {
         let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
         let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
         let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
-        let restored = Restored { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
+        let restored = RestoredCount { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
         self.lock(key).metered().restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
         Some(())
     }
 }
 
 /// A metered count from a node's disk.
-struct Restored<'a> {
+struct RestoredCount<'a> {
     running: Ended,
     ended: Vec<Ended>,
     moves: Vec<Move>,
@@ -156,7 +156,7 @@ impl MeteredKeys<'_> {
     fn restore_usage(
         &mut self,
         key: KeyId,
-        Restored { running, ended, moves, cancellations, reset, name }: &Restored<'_>,
+        RestoredCount { running, ended, moves, cancellations, reset, name }: &RestoredCount<'_>,
         then: Now,
         now: Now,
     ) {

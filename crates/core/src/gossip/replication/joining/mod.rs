@@ -25,7 +25,7 @@ use crate::table::{Entry, Table};
 /// The progress of a node that has no table yet.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
-    stage: Stage,
+    stage: JoinStage,
     /// The number of the last request for a copy.
     attempt: u32,
     /// The wall-clock time at which the previous table was current. 0 if there is no previous table.
@@ -54,7 +54,7 @@ pub(super) struct Joining {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum JoinStage {
     /// No member has been asked.
     #[default]
     Looking,
@@ -122,7 +122,7 @@ impl Replication {
 
     /// Whether the node is adding its previous table. No message drives this work, so the node must keep ticking.
     pub fn is_adding(&self) -> bool {
-        self.joining.as_ref().is_some_and(|joining| matches!(joining.stage, Stage::Adding(..)))
+        self.joining.as_ref().is_some_and(|joining| matches!(joining.stage, JoinStage::Adding(..)))
     }
 
     /// Takes the next steps toward a table, if the node has none. Returns the table's id once the table is complete.
@@ -134,7 +134,7 @@ impl Replication {
             return None;
         }
         let mut joining = self.joining.take()?;
-        if !matches!(joining.stage, Stage::Adding(..)) && has_time {
+        if !matches!(joining.stage, JoinStage::Adding(..)) && has_time {
             self.look_for_table(&mut joining, peers, table, now);
         }
         let Some(id) = self.continue_adding(&mut joining, peers, table, now) else {
@@ -155,7 +155,7 @@ impl Replication {
 
     /// Adds some of the counts that the node brings along. Returns the table's id once nothing is left to add.
     fn continue_adding(&mut self, joining: &mut Joining, peers: &Peers, table: &Table, now: Now) -> Option<TableId> {
-        let Stage::Adding(id, addition) = joining.stage else { return None };
+        let JoinStage::Adding(id, addition) = joining.stage else { return None };
         if !self.add_previous(joining, peers, table, addition, now) {
             return None;
         }
@@ -242,7 +242,7 @@ impl Replication {
             peers.membership_mut().note_absent(&RunId { node: "".into(), number: 0 }, now.at);
         }
 
-        joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
+        joining.stage = JoinStage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }
 
     /// Empties the table so that another table can be loaded, and returns the old contents.
@@ -270,11 +270,11 @@ impl Replication {
         let Some(id) = peers.member(peer).and_then(|member| member.status.table) else { return };
         let donor = peers[peer].run_id();
         let is_asked =
-            |joining: &mut Joining| joining.attempt == head.attempt && joining.stage == Stage::Asked(donor.clone());
+            |joining: &mut Joining| joining.attempt == head.attempt && joining.stage == JoinStage::Asked(donor.clone());
         let Some(mut joining) = self.joining.take_if(is_asked) else { return };
         let replaced = self.replace_table(table, head.hash_key, head.lineage, &head.digest, now);
         joining.previous.get_or_insert(replaced);
-        joining.stage = Stage::Copying(donor, id);
+        joining.stage = JoinStage::Copying(donor, id);
         self.joining = Some(joining);
     }
 
@@ -341,7 +341,7 @@ impl Replication {
         // What the node has granted alone is in its unsent counts. As a part of its totals, the cluster's would hide it.
         let is_behind = previous.is_some_and(|previous| self.lineage.is_ahead_of(&previous.lineage));
         let unmetered = if is_behind && !self.unsent.is_empty() { Some(Addition::Cells) } else { addition };
-        joining.stage = Stage::Adding(id, unmetered.unwrap_or(Addition::Nothing));
+        joining.stage = JoinStage::Adding(id, unmetered.unwrap_or(Addition::Nothing));
         joining.metered = previous
             .zip(addition)
             .map(|(previous, addition)| self.metered_addition(addition, joining.origin_of(previous), table, now));
@@ -371,8 +371,8 @@ impl Replication {
         if peers.membership().table().is_some() {
             joining.saved = saved;
         }
-        if !matches!(joining.stage, Stage::Adding(..)) {
-            joining.stage = Stage::Looking;
+        if !matches!(joining.stage, JoinStage::Adding(..)) {
+            joining.stage = JoinStage::Looking;
         }
         joining.is_rejoining = true;
         self.measured = None;
@@ -396,14 +396,14 @@ impl Joining {
     /// The id of the table that this peer is sending a copy of.
     fn copied_from(&self, peers: &Peers, peer: PeerIndex) -> Option<TableId> {
         match &self.stage {
-            Stage::Copying(donor, id) if peers[peer].is_run(&donor.node, donor.number) => Some(*id),
+            JoinStage::Copying(donor, id) if peers[peer].is_run(&donor.node, donor.number) => Some(*id),
             _ => None,
         }
     }
 
     /// Asks a member for a copy, unless one that still responds has been asked.
     fn ask_for_copy(&mut self, peers: &mut Peers, now: Now) {
-        if let Stage::Asked(donor) | Stage::Copying(donor, _) = &self.stage
+        if let JoinStage::Asked(donor) | JoinStage::Copying(donor, _) = &self.stage
             && peers.find_run(donor).is_some_and(|peer| peers.member(peer).is_some() && peers.expects(peer, now.at))
         {
             return;
@@ -416,7 +416,7 @@ impl Joining {
         // This node's status is sent first, because the peer sends a copy only to a run that it knows as a member.
         peers.tell(now.at);
         self.attempt += 1;
-        self.stage = Stage::Asked(peers[donor].run_id());
+        self.stage = JoinStage::Asked(peers[donor].run_id());
         peers[donor].queue(&Item::AskCopy(self.attempt));
     }
 }

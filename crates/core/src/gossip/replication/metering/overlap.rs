@@ -11,14 +11,14 @@ use crate::model::time::{Now, WallNanos};
 
 /// The limits under which a joining node's previous table and the cluster's may overlap through an import.
 #[derive(Debug, Default)]
-pub(crate) struct Overlap {
+pub(crate) struct ImportOverlap {
     /// The previous table's totals may include the cluster's cells.
     in_previous: BTreeSet<String>,
     /// The cluster's totals may include the previous table's cells.
     in_cluster: BTreeSet<String>,
 }
 
-impl Overlap {
+impl ImportOverlap {
     /// The `previous` table was current at the time `saved`. `has_new_cells` says whether it has reports that the
     /// `cluster` lacks.
     pub fn find(

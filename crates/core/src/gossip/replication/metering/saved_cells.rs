@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::overlap::Overlap;
+use super::overlap::ImportOverlap;
 use crate::cluster::membership::{Status, TableId};
 use crate::cluster::wire::usage::{Counters, SavedDigest};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
@@ -77,7 +77,7 @@ pub(crate) struct MeteredAddition {
     /// Usage that an administrator has imported into the previous table may then already include the usage on that
     /// disk.
     pub is_replaced: bool,
-    pub overlap: Overlap,
+    pub overlap: ImportOverlap,
     /// Set if the cluster may lack usage that the previous table has only as totals.
     possible_loss: Option<PossibleLoss>,
 }
@@ -296,8 +296,14 @@ impl Replication {
 
         let progress = runs().map(|(run, of)| (run, of.clone())).collect();
         let has_new_cells = runs().any(|(run, of)| of.highest > self.runs.known_until(run));
-        let overlap =
-            Overlap::find(&table.catalog().records, &self.lineage, origin.lineage, origin.saved, has_new_cells, now);
+        let overlap = ImportOverlap::find(
+            &table.catalog().records,
+            &self.lineage,
+            origin.lineage,
+            origin.saved,
+            has_new_cells,
+            now,
+        );
 
         // Two clusters that began from the same disks may have different versions of one cell. If this one has folded its
         // version, the other would be added in full.

@@ -70,19 +70,19 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
 }
 
 /// `tokens / scale` in each period, as a rate with a whole number of tokens.
-fn part(tokens: u64, scale: u64, period: Period) -> Option<Rate> {
+fn part(tokens: u64, scale: u64, period: RatePeriod) -> Option<Rate> {
     let divisor = greatest_common_divisor(tokens, scale);
     period.rate(tokens / divisor, scale / divisor).ok()
 }
 
 /// The period of a rate.
 #[derive(Clone, Copy)]
-enum Period {
+enum RatePeriod {
     Fixed(Nanos),
     Months(u64),
 }
 
-impl Period {
+impl RatePeriod {
     /// The rate of `tokens` in that many periods.
     fn rate(self, tokens: u64, periods: u64) -> Result<Rate, RateError> {
         match self {
@@ -93,11 +93,11 @@ impl Period {
 }
 
 /// Reads a duration, or a whole number of months, quarters or years.
-fn read_period(text: &str) -> Result<Period, RateError> {
+fn read_period(text: &str) -> Result<RatePeriod, RateError> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
     match months_of(&unit.to_lowercase()).zip(number.trim().parse::<u64>().ok()) {
-        Some((months, number)) => Ok(Period::Months(months.saturating_mul(number))),
-        None => read_duration(text).map(Period::Fixed),
+        Some((months, number)) => Ok(RatePeriod::Months(months.saturating_mul(number))),
+        None => read_duration(text).map(RatePeriod::Fixed),
     }
 }
 
@@ -119,7 +119,7 @@ fn split(text: &str) -> Option<(&str, &str)> {
 }
 
 /// A number of tokens: `digits * factor / 10^decimals`.
-struct Amount {
+struct Decimal {
     digits: String,
     decimals: u32,
     factor: u64,
@@ -127,7 +127,7 @@ struct Amount {
     is_ambiguous: bool,
 }
 
-fn read_amount(text: &str) -> Option<Amount> {
+fn read_amount(text: &str) -> Option<Decimal> {
     let (number, words) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let mut words = words.split_whitespace().peekable();
     let factor = match words.peek() {
@@ -145,7 +145,7 @@ fn read_amount(text: &str) -> Option<Amount> {
 
     let number = number.trim();
     if let Some(digits) = whole_number(number) {
-        return Some(Amount { digits, decimals: 0, factor, is_ambiguous: false });
+        return Some(Decimal { digits, decimals: 0, factor, is_ambiguous: false });
     }
 
     let at = number.rfind(['.', ','])?;
@@ -155,7 +155,7 @@ fn read_amount(text: &str) -> Option<Amount> {
         return None;
     }
     let may_be_thousands = fraction.len() == 3 && !whole.contains(',');
-    Some(Amount {
+    Some(Decimal {
         digits: whole_number(whole)? + fraction,
         decimals: u32::try_from(fraction.len()).ok()?,
         factor,
