@@ -20,6 +20,7 @@ mod doubts;
 mod expiring;
 mod fairness;
 mod faults;
+mod few;
 mod full_tables;
 mod holders;
 mod idempotency;

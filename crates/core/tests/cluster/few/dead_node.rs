@@ -5,13 +5,13 @@ use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, MAX_OVERSHOOT_DE
 use spillgate_core::node::Attempt;
 use spillgate_core::time::Nanos;
 
-use crate::nodes::Cluster;
+use crate::network::Stepwise;
 
 const TOKENS: u64 = 100;
 
-fn with_dead_node(default: OnPartition) -> Cluster {
+fn with_dead_node(default: OnPartition) -> Stepwise {
     let spec = RuleSpec::new(Algorithm::ExpiringCounter, format!("{TOKENS}/d").parse().unwrap());
-    let mut cluster = Cluster::new(3, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+    let mut cluster = Stepwise::formed(3, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
     for i in 0..3 {
         cluster.call(i, |node, now, _| node.set_on_partition(default, now));
     }
@@ -52,13 +52,13 @@ fn random_counts_beside_a_dead_node_take_only_what_a_central_counter_would() {
 }
 
 /// So many `survivors` grant the tokens of one dead node under a token bucket.
-fn continuing(survivors: usize, rate: &str, accuracy: Accuracy) -> Cluster {
+fn continuing(survivors: usize, rate: &str, accuracy: Accuracy) -> Stepwise {
     continuing_with(survivors, RuleSpec { accuracy, ..RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap()) })
 }
 
-fn continuing_with(survivors: usize, mut spec: RuleSpec) -> Cluster {
+fn continuing_with(survivors: usize, mut spec: RuleSpec) -> Stepwise {
     spec.choose_on_partition(OnPartition::Continue);
-    let mut cluster = Cluster::new(survivors + 1, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+    let mut cluster = Stepwise::formed(survivors + 1, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
 
     cluster.crash(survivors);
     cluster.pass(Nanos::from_secs(2));
@@ -108,10 +108,10 @@ fn random_floods_beside_a_dead_node_get_the_rate_of_one_central_bucket() {
         let accuracy = [Accuracy::Strict, Accuracy::default()][seed as usize % 2];
         let mut cluster = continuing(survivors, "1000/s", accuracy);
         cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let start = cluster.now;
+        let start = cluster.now();
         let mut granted = 0;
 
-        while cluster.now.since(start) < Nanos::from_secs(10) {
+        while cluster.now().since(start) < Nanos::from_secs(10) {
             for i in 0..survivors {
                 let cost = 1 + cluster.chance(30) as u64;
                 let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
@@ -121,7 +121,7 @@ fn random_floods_beside_a_dead_node_get_the_rate_of_one_central_bucket() {
             cluster.pass(Nanos::from_millis(10));
         }
 
-        let central = 1000 + cluster.now.since(start).as_millis_ceil();
+        let central = 1000 + cluster.now().since(start).as_millis_ceil();
         assert!(granted.abs_diff(central) < central / 40, "{granted} in place of {central} under {accuracy:?}");
     });
 }

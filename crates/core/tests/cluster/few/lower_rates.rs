@@ -2,10 +2,9 @@
 
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::Node;
 use spillgate_core::time::Nanos;
 
-use crate::nodes::{Cluster, config};
+use crate::network::{Snapshot, Stepwise};
 
 const API: LimitRef<'_> = LimitRef::Named("api");
 
@@ -20,22 +19,22 @@ fn per_minute(tokens: u64) -> Limits {
     bucket(tokens, None)
 }
 
-fn set_limits(cluster: &mut Cluster, limits: &Limits) {
-    for i in 0..cluster.nodes.len() {
+fn set_limits(cluster: &mut Stepwise, limits: &Limits) {
+    for i in 0..cluster.started {
         cluster.call(i, |node, now, _| node.set_limits(limits.clone(), now));
     }
 }
 
-fn set_rate(cluster: &mut Cluster, tokens: u64) {
+fn set_rate(cluster: &mut Stepwise, tokens: u64) {
     set_limits(cluster, &per_minute(tokens));
 }
 
 /// The key has used 1500 of 6000/m, and so is full 15 s after `used_at`. It must then have 60 tokens, and no more.
 #[track_caller]
-fn assert_lapses(cluster: &mut Cluster, used_at: Nanos) {
-    let all = Vec::from_iter(0..cluster.nodes.len());
+fn assert_lapses(cluster: &mut Stepwise, used_at: Nanos) {
+    let all = Vec::from_iter(0..cluster.started);
     let end = used_at.plus(Nanos::from_secs(15));
-    cluster.pass(end.since(cluster.now).since(Nanos::from_secs(3)));
+    cluster.pass(end.since(cluster.now()).since(Nanos::from_secs(3)));
     for i in &all {
         let denial = cluster.take(*i, 1);
         assert!(!denial.allowed && denial.retry_after < Nanos::from_secs(6), "node {i}: {denial:?}");
@@ -48,15 +47,17 @@ fn assert_lapses(cluster: &mut Cluster, used_at: Nanos) {
 #[test]
 fn old_usage_lapses_at_all_nodes_whenever_they_hear_of_it() {
     for (before_change, is_delayed) in [(0, false), (500, false), (0, true), (100, true)] {
-        let cluster = &mut Cluster::new(3, &per_minute(6000));
-        let used_at = cluster.now;
-        cluster.late = is_delayed.then_some((0, 1));
+        let cluster = &mut Stepwise::formed(3, &per_minute(6000));
+        let used_at = cluster.now();
+        if is_delayed {
+            cluster.network.hold(0, 1);
+        }
         assert!(cluster.take(0, 1500).allowed);
         cluster.pass(Nanos::from_millis(before_change));
 
         set_rate(cluster, 60);
         cluster.pass(Nanos::from_secs(2));
-        cluster.late = None;
+        cluster.network.heal();
         assert_lapses(cluster, used_at);
     }
 }
@@ -69,16 +70,16 @@ fn a_slow_link_during_the_lapse_loses_no_tokens() {
 
     for link in [(0, 1), (1, 0)] {
         for lead in (100..2000).step_by(100).map(Nanos::from_millis) {
-            let cluster = &mut Cluster::new(2, &per_minute(6000));
-            let lapse_at = cluster.now.plus(Nanos::from_secs(15));
+            let cluster = &mut Stepwise::formed(2, &per_minute(6000));
+            let lapse_at = cluster.now().plus(Nanos::from_secs(15));
             assert!(cluster.take(0, 1500).allowed);
             cluster.pass(Nanos::SECOND);
             (0..2).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(per_hour.clone(), now)));
 
-            cluster.pass(lapse_at.since(cluster.now).since(lead));
-            cluster.late = Some(link);
+            cluster.pass(lapse_at.since(cluster.now()).since(lead));
+            cluster.network.hold(link.0, link.1);
             cluster.pass(lead.plus(Nanos::from_millis(300)));
-            cluster.late = None;
+            cluster.network.heal();
 
             cluster.pass(Nanos::from_secs(3));
             assert_eq!(cluster.drain(&[0, 1], 100), 60, "{link:?} is slow from {lead} before the lapse");
@@ -89,7 +90,7 @@ fn a_slow_link_during_the_lapse_loses_no_tokens() {
 #[test]
 fn a_key_that_is_full_again_is_served_although_a_slice_is_not() {
     for is_beside_dead_node in [false, true] {
-        let cluster = &mut Cluster::new(4, &per_minute(6000));
+        let cluster = &mut Stepwise::formed(4, &per_minute(6000));
         assert!(cluster.take(0, 1400).allowed);
         cluster.pass(Nanos::from_secs(15));
         if is_beside_dead_node {
@@ -120,7 +121,7 @@ fn a_full_key_is_served_after_a_smaller_burst_and_after_a_correction() {
     ];
 
     for buckets in changes {
-        let cluster = &mut Cluster::new(3, &per_minute(6000));
+        let cluster = &mut Stepwise::formed(3, &per_minute(6000));
         assert!(cluster.take(0, 1900).allowed);
         cluster.pass(Nanos::from_secs(20));
 
@@ -145,27 +146,31 @@ fn limits_that_take_turns_make_no_tokens_although_reports_are_late() {
 /// None of the `limits` may allow more than 600/m.
 #[track_caller]
 fn assert_turns_make_no_tokens(limits: &[Limits]) {
-    let cluster = &mut Cluster::new(3, &per_minute(600));
-    let start = cluster.now;
+    let cluster = &mut Stepwise::formed(3, &per_minute(600));
+    let start = cluster.now();
     let mut granted = 0;
 
     for turn in 0..40 {
         set_limits(cluster, &limits[turn % limits.len()]);
-        cluster.late = (turn % 8 < 3).then_some((0, 2));
+        if turn % 8 < 3 {
+            cluster.network.hold(0, 2);
+        } else {
+            cluster.network.heal();
+        }
         granted += (0..3).map(|i| 20 * u64::from(cluster.take(i, 20).allowed)).sum::<u64>();
         cluster.pass(Nanos::from_millis(300));
     }
 
-    cluster.late = None;
+    cluster.network.heal();
     set_rate(cluster, 600);
     granted += cluster.drain(&[0, 1, 2], 2000);
-    let most = 600 + cluster.now.since(start).as_millis_ceil() / 100;
+    let most = 600 + cluster.now().since(start).as_millis_ceil() / 100;
     assert!(granted <= most, "{granted} in place of {most}");
 }
 
 #[test]
 fn the_debts_of_several_slices_end_when_the_old_bucket_would_have_been_full() {
-    let cluster = &mut Cluster::new(4, &per_minute(6000));
+    let cluster = &mut Stepwise::formed(4, &per_minute(6000));
     for i in 0..4 {
         cluster.pass(Nanos::from_secs(6));
         assert!(cluster.take(i, 590).allowed);
@@ -181,20 +186,14 @@ fn the_debts_of_several_slices_end_when_the_old_bucket_would_have_been_full() {
 
 #[test]
 fn neither_a_restart_nor_a_new_member_brings_the_debt_back() {
-    let cluster = &mut Cluster::new(1, &per_minute(6000));
-    let used_at = cluster.now;
+    let cluster = &mut Stepwise::formed(1, &per_minute(6000));
+    let used_at = cluster.now();
     assert!(cluster.take(0, 1500).allowed);
     set_rate(cluster, 60);
     cluster.pass(Nanos::SECOND);
 
-    let restarted = Node::new(config(0), per_minute(60));
-    cluster.call(0, |node, now, _| {
-        let mut parts = node.saved_parts();
-        while let Some(part) = parts.next(now) {
-            restarted.restore(&part, now).unwrap();
-        }
-    });
-    cluster.nodes[0] = Some(restarted);
+    let saved = Snapshot { parts: cluster.network.saved(0).parts, ..Snapshot::default() };
+    cluster.boot_from(0, &per_minute(60), &saved);
     cluster.meet();
 
     cluster.join(&per_minute(60));
@@ -207,7 +206,7 @@ fn a_node_that_joins_before_the_lapse_costs_no_tokens() {
     let per_day = Limits::new([Limit::new("api", per_day, &[]).unwrap()]).unwrap();
 
     for dice in 1..40 {
-        let cluster = &mut Cluster::new(3, &per_minute(3000));
+        let cluster = &mut Stepwise::formed(3, &per_minute(3000));
         cluster.dice = dice * 0x9e37_79b9;
         cluster.pass(Nanos::from_millis(dice * 29));
         assert!((0..3).all(|i| cluster.take(i, 100).allowed));
@@ -218,9 +217,9 @@ fn a_node_that_joins_before_the_lapse_costs_no_tokens() {
         cluster.join(&per_day);
 
         cluster.pass(Nanos::SECOND);
-        cluster.output.events.clear();
+        cluster.network.events.clear();
         cluster.pass(Nanos::from_secs(2));
-        assert_eq!(cluster.output.events.len(), 0, "pieces travel between idle nodes");
+        assert_eq!(cluster.network.events.len(), 0, "pieces travel between idle nodes");
 
         cluster.pass(Nanos::from_secs(5));
         assert!(cluster.take(0, 60).allowed, "{dice}");
@@ -233,7 +232,7 @@ fn a_charge_before_the_lapse_of_a_fast_limit_counts_in_full_at_all_nodes() {
         let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap());
         Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap()
     };
-    let cluster = &mut Cluster::new(3, &limits("3000/30s"));
+    let cluster = &mut Stepwise::formed(3, &limits("3000/30s"));
     assert!(cluster.take(0, 900).allowed);
     cluster.pass(Nanos::SECOND);
     (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(limits("30/30s"), now)));
@@ -287,13 +286,13 @@ impl Central {
 
 /// Sets a lower rate, and takes a token once the old bucket would have been full and that token has been refilled. The rate
 /// is sometimes set too low at first.
-fn assert_waits_no_longer_after_lowering(cluster: &mut Cluster, central: &mut Central, tokens: u64) {
+fn assert_waits_no_longer_after_lowering(cluster: &mut Stepwise, central: &mut Central, tokens: u64) {
     let old_full_in = central.full_in();
     if cluster.chance(2) == 0 {
         set_rate(cluster, tokens / 2);
         central.set_rate(tokens / 2);
         cluster.pass(Nanos::from_millis(300));
-        central.pass_until(cluster.now);
+        central.pass_until(cluster.now());
     }
 
     set_rate(cluster, tokens);
@@ -303,7 +302,7 @@ fn assert_waits_no_longer_after_lowering(cluster: &mut Cluster, central: &mut Ce
     let decision = cluster.take(0, 1);
     assert!(decision.allowed, "the lower rate has locked the key out: {decision:?}");
 
-    central.pass_until(cluster.now);
+    central.pass_until(cluster.now());
     central.used += 1.0;
 }
 
@@ -314,14 +313,14 @@ fn random_changes_of_the_rate_leave_the_tokens_of_one_central_limiter() {
     const REPORT_LAG: f64 = 3.0;
 
     spillgate_seeds::run(1..60, |seed| {
-        let cluster = &mut Cluster::new(1 + seed as usize % 3, &per_minute(RATES[0]));
+        let cluster = &mut Stepwise::formed(1 + seed as usize % 3, &per_minute(RATES[0]));
         cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut central = Central { capacity: RATES[0] as f64, used: 0.0, now: 0.0, lapse: None };
         let mut rate = 0;
 
         for step in 0..30 {
-            central.pass_until(cluster.now);
-            let i = cluster.chance(cluster.nodes.len());
+            central.pass_until(cluster.now());
+            let i = cluster.chance(cluster.started);
             let cost = 1 + cluster.chance(RATES[rate] as usize / 2) as u64;
             match cluster.chance(10) {
                 0..=2 => {
@@ -335,7 +334,7 @@ fn random_changes_of_the_rate_leave_the_tokens_of_one_central_limiter() {
                 }
                 4 => central
                     .refund(cluster.call(i, |node, now, _| node.refund(API, "k", cost, now)).unwrap().refunded as f64),
-                5 if cluster.nodes.len() < 4 => cluster.join(&per_minute(RATES[rate])),
+                5 if cluster.started < 4 => cluster.join(&per_minute(RATES[rate])),
                 _ if cluster.take(i, cost).allowed => {
                     central.used += cost as f64;
                     assert!(central.used <= central.capacity + REPORT_LAG, "step {step}: {} are used", central.used);
@@ -346,10 +345,10 @@ fn random_changes_of_the_rate_leave_the_tokens_of_one_central_limiter() {
             let pause = Nanos::from_millis(500 + cluster.chance(6000) as u64);
             cluster.pass(pause);
             // the nodes' lapses differ by the time of a report
-            if central.lapse.is_some_and(|(at, _)| (at - cluster.now.0 as f64 / 1e9).abs() < 1.0) {
+            if central.lapse.is_some_and(|(at, _)| (at - cluster.now().0 as f64 / 1e9).abs() < 1.0) {
                 cluster.pass(Nanos::from_secs(2));
             }
-            central.pass_until(cluster.now);
+            central.pass_until(cluster.now());
             let used = cluster.take(i, 0).used as f64;
             assert!((used - central.used).abs() <= REPORT_LAG, "step {step}: {used} are used, not {}", central.used);
         }

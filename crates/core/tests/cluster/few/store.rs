@@ -5,10 +5,15 @@ use spillgate_core::internals::requests::StoreResponse;
 use spillgate_core::internals::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::metering::Import;
-use spillgate_core::node::{Attempt, Node, NodeConfig};
+use spillgate_core::node::{Attempt, Node};
 use spillgate_core::time::{Nanos, Now};
 
-use crate::nodes::{Cluster, config, limits};
+use super::limits;
+use crate::network::{Cluster, Stepwise};
+
+fn node_without_peers(limits: &Limits) -> Node {
+    Node::new(Cluster::new(1, limits.clone()).config(Stepwise::replica(0)), limits.clone())
+}
 
 fn query(node: &Node, check: &Check<'_>, number: u32, now: Now) -> StoreQuery {
     node.limiter().store_query(check, StoreOp::Check, Episode { number, ..Episode::default() }, now).unwrap().unwrap()
@@ -50,7 +55,7 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
     for algorithm in Algorithm::ALL {
         for nodes in [1, 3] {
-            let mut cluster = Cluster::new(nodes, &limits(algorithm, 300));
+            let mut cluster = Stepwise::formed(nodes, &limits(algorithm, 300));
             let asked = cluster.call(0, |node, now, _| query(node, &check, 1, now));
             cluster.pass(Nanos::from_secs(5));
             assert_eq!(cluster.drain(&[0], 40), 40);
@@ -65,7 +70,7 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
 #[test]
 fn a_grant_that_is_in_flight_when_another_episode_begins_is_not_owed_again() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
-    let mut cluster = Cluster::new(3, &limits(Algorithm::FixedWindow, 300));
+    let mut cluster = Stepwise::formed(3, &limits(Algorithm::FixedWindow, 300));
     let owed = cluster.call(0, |node, now, _| {
         let first = &query(node, &check, 1, now);
         let second = &query(node, &check, 2, now);
@@ -81,7 +86,7 @@ fn a_grant_that_is_in_flight_when_another_episode_begins_is_not_owed_again() {
 #[test]
 fn an_idle_key_stays_until_the_store_has_a_withdrawn_grant_back() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
-    let mut cluster = Cluster::new(3, &limits(Algorithm::TokenBucket, 300));
+    let mut cluster = Stepwise::formed(3, &limits(Algorithm::TokenBucket, 300));
     cluster.call(0, |node, now, _| {
         let asked = query(node, &check, 1, now);
         node.limiter().note_counted(&asked, &reply(&asked, 40, now), now);
@@ -95,7 +100,7 @@ fn an_unused_grant_of_the_store_is_returned_only_within_its_window() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
     let spec = RuleSpec::new(Algorithm::FixedWindow, "100/s".parse().unwrap());
     for (pause, owed) in [(Nanos::ZERO, -40), (Nanos::SECOND, 0)] {
-        let mut cluster = Cluster::new(3, &Limits::new([Limit::new("api", spec.clone(), &[]).unwrap()]).unwrap());
+        let mut cluster = Stepwise::formed(3, &Limits::new([Limit::new("api", spec.clone(), &[]).unwrap()]).unwrap());
         let asked = cluster.call(0, |node, now, _| {
             let asked = query(node, &check, 1, now);
             node.limiter().note_counted(&asked, &reply(&asked, 40, now), now);
@@ -112,7 +117,7 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
     let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 0, priority: "normal" };
     for episode in 1..10 {
-        let mut cluster = Cluster::new(3, &limits);
+        let mut cluster = Stepwise::formed(3, &limits);
         cluster.crash(1);
         cluster.crash(2);
         assert_eq!(cluster.drain(&[0], 5), 5);
@@ -127,7 +132,7 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
 
 #[test]
 fn a_denied_batch_takes_nothing_from_what_the_store_has_reported() {
-    let mut cluster = Cluster::new(2, &limits(Algorithm::FixedWindow, 100));
+    let mut cluster = Stepwise::formed(2, &limits(Algorithm::FixedWindow, 100));
     let check = |key, cost| Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" };
     let first = check("k", 10);
     let remaining = cluster.call(0, |node, now, _| {
@@ -146,7 +151,7 @@ fn a_denied_batch_takes_nothing_from_what_the_store_has_reported() {
 #[test]
 fn a_stale_level_from_a_failed_store_does_not_deny_tokens_that_peers_hold() {
     for (grants, cost) in [([450, 300], 250), ([300, 10], 621)] {
-        let (mut cluster, mut used) = (Cluster::new(2, &limits(Algorithm::FixedWindow, 1000)), 0);
+        let (mut cluster, mut used) = (Stepwise::formed(2, &limits(Algorithm::FixedWindow, 1000)), 0);
         for (i, granted) in grants.into_iter().enumerate() {
             let check = Check { limit: LimitRef::Named("api"), key: "k", cost: granted.into(), priority: "normal" };
             used += granted;
@@ -165,7 +170,7 @@ fn a_stale_level_from_a_failed_store_does_not_deny_tokens_that_peers_hold() {
 #[test]
 fn a_node_with_the_whole_share_does_not_pay_what_the_store_has_granted_to_its_peer() {
     for algorithm in [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow] {
-        let mut cluster = Cluster::new(2, &limits(algorithm, 1000));
+        let mut cluster = Stepwise::formed(2, &limits(algorithm, 1000));
         assert!(cluster.take(0, 1000).allowed);
         cluster.call(0, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).unwrap();
         cluster.pass(Nanos::from_millis(100));
@@ -191,7 +196,7 @@ fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
     let at = |millis| Now::at(Nanos::from_millis(millis));
     for (store_millis, node_millis, store_used) in [(59_999, 60_001, 80), (60_001, 59_999, 40)] {
-        let node = Node::new(NodeConfig { clustered: false, ..config(0) }, limits.clone());
+        let node = node_without_peers(&limits);
         for (store_time, now, used) in [(at(1000), at(1000), 40), (at(store_millis), at(node_millis), store_used)] {
             let query = &query(&node, &check, 1, at(now.wall_millis().min(59_998)));
             let reply = &StoreReply { taken: 40, ..reply(query, used, store_time) };
@@ -205,7 +210,7 @@ fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
 
 #[test]
 fn a_denial_is_uncounted_when_its_retry_fits_but_the_batch_is_denied() {
-    let mut cluster = Cluster::new(1, &limits(Algorithm::FixedWindow, 100));
+    let mut cluster = Stepwise::formed(1, &limits(Algorithm::FixedWindow, 100));
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
     cluster.call(0, |node, now, _| {
         let decide = |granted, attempt| {
@@ -225,10 +230,10 @@ fn a_denial_is_uncounted_when_its_retry_fits_but_the_batch_is_denied() {
 /// The store drops a receipt with its count. If the node kept its sum, the next period would get the last one's tokens.
 #[test]
 fn a_node_begins_another_receipt_before_the_store_drops_the_last_one() {
-    let mut cluster = Cluster::new(1, &limits(Algorithm::FixedWindow, 100));
+    let mut cluster = Stepwise::formed(1, &limits(Algorithm::FixedWindow, 100));
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
     let episode = Episode { server: 1, ..Episode::default() };
-    let ask = |cluster: &mut Cluster| {
+    let ask = |cluster: &mut Stepwise| {
         cluster.call(0, |node, now, _| {
             let query = &node.limiter().store_query(&check, StoreOp::Check, episode, now).unwrap().unwrap();
             let reply = &StoreReply { receipt: 10, receipt_life: Nanos::from_secs(61), ..reply(query, 10, now) };
@@ -248,8 +253,8 @@ fn a_node_begins_another_receipt_before_the_store_drops_the_last_one() {
 #[test]
 fn an_import_outlives_the_response_to_an_earlier_query() {
     let limits = limits(Algorithm::CalendarWindow, 100);
-    let node = Node::new(NodeConfig { clustered: false, ..config(0) }, limits.clone());
-    let now = Cluster::new(1, &limits).present();
+    let node = node_without_peers(&limits);
+    let now = Stepwise::formed(1, &limits).network.present(0);
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
     let earlier = &query(&node, &check, 1, now);
     node.metering().import("api", &[Import { key: "k", plan: None, used: 58 }], now, &mut 0).unwrap();
@@ -263,13 +268,13 @@ fn an_import_outlives_the_response_to_an_earlier_query() {
 
 /// Node 0 of two, which has granted its half of 100 tokens a second for two seconds without hearing its peer. The
 /// limit is strict, so that no overdraft adds to what the slice holds.
-fn cut_off_and_drained() -> Cluster {
+fn cut_off_and_drained() -> Stepwise {
     let spec = RuleSpec {
         burst: Some(100),
         accuracy: Accuracy::Strict,
         ..RuleSpec::new(Algorithm::TokenBucket, "100/s".parse().unwrap())
     };
-    let mut cluster = Cluster::new(2, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+    let mut cluster = Stepwise::formed(2, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
     cluster.crash(1);
     for _ in 0..4 {
         cluster.pass(Nanos::from_millis(500));
@@ -326,7 +331,7 @@ fn a_node_does_not_keep_the_tokens_that_the_store_has_granted_to_its_peer() {
 #[test]
 fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
     let limits = limits(Algorithm::FixedWindow, 100);
-    let mut cluster = Cluster::new(2, &limits);
+    let mut cluster = Stepwise::formed(2, &limits);
     let check = |cost| Check { cost, ..ONE_TOKEN };
     cluster.call(0, |node, now, _| {
         let query = &query(node, &check(30), 1, now);
@@ -336,7 +341,7 @@ fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
     // the recount gives each node a third of the 70 tokens
     cluster.join(&limits);
     cluster.pass(Nanos::from_secs(60));
-    let ask = |cluster: &mut Cluster| {
+    let ask = |cluster: &mut Stepwise| {
         cluster.pass(Nanos::from_millis(5));
         let retry = Attempt::Again(Some(Reason::Unconfirmed));
         cluster.call(0, |node, now, _| node.check(&check(45), now, retry)).unwrap().reason

@@ -1,15 +1,23 @@
 //! A cluster and its network in virtual time. Links deliver messages in order, and may be slow, cut or broken.
+//!
+//! Two schedules choose what happens next. In `timed.rs`, which most tests use, each message and each tick has its own
+//! time. [`Stepwise`] delivers one message at a time, and all of them before the next call.
+
+mod stepwise;
+mod timed;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use spillgate_core::decision::Decision;
 use spillgate_core::gossip::Pace;
+use spillgate_core::internals::events::Event;
 use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Idle, Node, NodeConfig, Outbox};
+use spillgate_core::node::{Node, NodeConfig, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
+pub use self::stepwise::Stepwise;
 pub use crate::disk::Snapshot;
 
 pub const MS: u64 = 1_000_000;
@@ -18,7 +26,7 @@ pub const SECOND: u64 = 1000 * MS;
 pub const FORGET: u64 = 5 * SECOND;
 /// A node that leaves ends after this time, also if its peers have not confirmed its counts.
 pub const LEAVE_MAX: u64 = 3 * SECOND;
-const TICK: u64 = 10 * MS;
+pub const TICK: u64 = 10 * MS;
 /// The wall clock at virtual time 0: long after the Unix epoch, and in the middle of a second.
 pub const EPOCH: u64 = 1_700_000_000_500_000_000;
 
@@ -48,14 +56,12 @@ pub fn limits(spec: RuleSpec) -> Limits {
     Limits::new([Limit::new("api", spec, &[]).expect("a limit")]).expect("limits")
 }
 
-/// An event: its time, its node, and for a message its sender and receiver.
-type Due = (u64, usize, Option<(usize, usize)>);
-
-/// The messages and responses of a call.
+/// The messages, responses and events of a call.
 #[derive(Debug, Default)]
 pub struct Output {
     pub messages: Vec<(ReplicaId, Vec<u8>)>,
     pub answers: Vec<(u64, Vec<Decision>)>,
+    pub events: Vec<Event>,
 }
 
 impl Outbox for Output {
@@ -65,6 +71,10 @@ impl Outbox for Output {
 
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
         self.answers.push((ticket, decisions));
+    }
+
+    fn note_event(&mut self, event: Event) {
+        self.events.push(event);
     }
 }
 
@@ -81,10 +91,20 @@ pub struct Machine {
     ends_by: Option<u64>,
 }
 
+#[derive(Debug)]
+struct Message {
+    /// How many messages the nodes had sent before it.
+    number: u64,
+    arrives: u64,
+    from: ReplicaId,
+    to: ReplicaId,
+    bytes: Vec<u8>,
+}
+
 /// The messages from one machine to another.
 #[derive(Debug, Default)]
 struct Wire {
-    under_way: VecDeque<(u64, ReplicaId, ReplicaId, Vec<u8>)>,
+    under_way: VecDeque<Message>,
     is_cut: bool,
     /// Messages wait, but none is lost.
     is_held: bool,
@@ -98,17 +118,24 @@ pub struct Cluster {
     pub random: Random,
     /// Responses to requests that waited: time, machine, ticket and decisions.
     pub answers: Vec<(u64, usize, u64, Vec<Decision>)>,
+    /// The events that the nodes have noted.
+    pub events: Vec<Event>,
     /// Messages and bytes sent so far.
     pub sent: (u64, u64),
     /// The ticks of all nodes so far.
     pub ticks: u64,
     pub limits: Limits,
     pub max_keys: usize,
+    shards_max: usize,
     pub forget_after: u64,
     /// The key of the hash that a node derives from its secret.
     pub hash_key: [u8; 16],
     /// The incarnation of the last process. The daemon takes it from the wall clock.
     pub incarnations: u64,
+    /// Whether the nodes agree on a time, see [`Node::set_clock`]. Otherwise each call gets its machine's time.
+    has_common_time: bool,
+    /// The machine of each process that has been started.
+    places: BTreeMap<ReplicaId, usize>,
     wires: BTreeMap<(usize, usize), Wire>,
     tickets: u64,
 }
@@ -122,11 +149,15 @@ impl Cluster {
             delay: (MS, 0),
             random: Random(1),
             answers: Vec::new(),
+            events: Vec::new(),
             sent: (0, 0),
             limits,
             max_keys: 10_000,
+            shards_max: 2,
             forget_after: FORGET,
             hash_key: [7; 16],
+            has_common_time: true,
+            places: BTreeMap::new(),
             wires: BTreeMap::new(),
             incarnations: 0,
             tickets: 0,
@@ -175,23 +206,34 @@ impl Cluster {
     /// Starts a node that has not met any other yet.
     pub fn boot(&mut self, i: usize, saved: &Snapshot) {
         self.incarnations += 1;
-        let forget_after = Nanos(self.forget_after);
-        let pace = Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after };
-        let config = NodeConfig {
-            replica: ReplicaId { node: format!("n{i}").into(), incarnation: self.incarnations },
-            hash_key: saved.origin.as_ref().map_or(self.hash_key, |(origin, _)| origin.hash_key),
-            max_keys: self.max_keys,
-            shards_max: 2,
-            clustered: self.machines.len() > 1,
-            pace,
-        };
-        let node = Node::new(config, self.limits.clone());
+        self.boot_as(i, ReplicaId { node: format!("n{i}").into(), incarnation: self.incarnations }, saved);
+    }
+
+    fn boot_as(&mut self, i: usize, replica: ReplicaId, saved: &Snapshot) {
+        self.places.insert(replica.clone(), i);
+        let hash_key = saved.origin.as_ref().map_or(self.hash_key, |(origin, _)| origin.hash_key);
+        let node = Node::new(NodeConfig { hash_key, ..self.config(replica) }, self.limits.clone());
         node.metering().keep_cells_for(Nanos(10 * SECOND));
-        node.set_clock(self.clock(i));
+        if self.has_common_time {
+            node.set_clock(self.clock(i));
+        }
         saved.restore(&node, self.clock(i));
         let ticks = self.now + self.random.below(TICK);
         let ahead = self.machines[i].ahead;
         self.machines[i] = Machine { node: Some(node), ahead, ticks, ..Machine::default() };
+    }
+
+    /// The configuration of a node without a snapshot.
+    pub fn config(&self, replica: ReplicaId) -> NodeConfig {
+        let forget_after = Nanos(self.forget_after);
+        NodeConfig {
+            replica,
+            hash_key: self.hash_key,
+            max_keys: self.max_keys,
+            shards_max: self.shards_max,
+            clustered: self.machines.len() > 1,
+            pace: Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after },
+        }
     }
 
     /// The machines with a running node.
@@ -205,7 +247,8 @@ impl Cluster {
 
     /// The cluster's time at the machine's node.
     pub fn present(&self, i: usize) -> Now {
-        self.machines[i].node.as_ref().map_or(self.clock(i), |node| node.now(self.clock(i).at))
+        let node = self.machines[i].node.as_ref().filter(|_| self.has_common_time);
+        node.map_or(self.clock(i), |node| node.now(self.clock(i).at))
     }
 
     /// The machine's own clocks.
@@ -340,108 +383,61 @@ impl Cluster {
         self.now < self.machines[i].paused
     }
 
-    /// Calls the node, then sends its messages and records its responses.
-    pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output) -> T) -> T {
-        let now = self.present(i);
-        let mut output = Output::default();
-        let node = self.node(i);
-        let result = call(node, now, &mut output);
-        while node.needs_peers() {
-            node.ask_peers(now, &mut output);
-        }
-        let from = node.replica().clone();
-        if self.machines[i].ticks > self.now + TICK && self.sleep(i).is_none() {
-            self.machines[i].ticks = self.now + TICK;
-        }
-        self.answers.extend(output.answers.into_iter().map(|(ticket, decisions)| (self.now, i, ticket, decisions)));
-        for (to, bytes) in output.messages {
-            self.sent = (self.sent.0 + 1, self.sent.1 + bytes.len() as u64);
-            let place = to.node.trim_start_matches('n').parse::<usize>().expect("a machine");
-            let arrives = self.now + self.delay.0 + self.random.below(self.delay.1 + 1);
-            let wire = self.wires.entry((i, place)).or_default();
-            if !wire.is_cut {
-                let after = wire.under_way.back().map_or(0, |last| last.0);
-                wire.under_way.push_back((arrives.max(after), from.clone(), to, bytes));
-            }
-        }
-        result
-    }
-
-    /// For how long the node may sleep.
-    fn sleep(&self, i: usize) -> Option<u64> {
-        // the question takes time, and a small cluster never sleeps
-        let rest = (self.machines.len() > 5).then(|| self.node(i).may_idle()).flatten();
-        if let Some(Idle::Sleep(time)) = rest { Some(time.0) } else { None }
-    }
-
-    /// The next event: a tick, a message, or a waiting request that is due.
-    fn next(&self) -> Option<Due> {
-        let after = |i: usize, at: u64| at.max(self.machines[i].paused).max(self.now);
-        let timers = self.up().into_iter().map(|i| {
-            let due = self.node(i).next_due().map_or(u64::MAX, |due| due.since_start().0);
-            (after(i, self.machines[i].ticks.min(due)), i, None)
-        });
-        let wires = self.wires.iter().filter(|(_, wire)| !wire.is_held);
-        let messages = wires.filter_map(|((from, to), wire)| {
-            let first = wire.under_way.front()?;
-            Some((after(*to, first.0), *to, Some((*from, *to))))
-        });
-        messages.chain(timers).min_by_key(|event| event.0)
-    }
-
-    /// Lets that much time pass.
-    pub fn run(&mut self, nanos: u64) {
-        let end = self.now + nanos;
-        while let Some((at, i, pair)) = self.next().filter(|event| event.0 <= end) {
-            self.now = at;
-            if let Some(pair) = pair {
-                let message = self.wires.get_mut(&pair).and_then(|wire| wire.under_way.pop_front());
-                let Some((_, from, to, bytes)) = message else { continue };
-                if self.machines[i].node.as_ref().is_some_and(|node| *node.replica() == to) {
-                    self.call(i, |node, now, output| node.receive(&from, &bytes, now, output)).expect("a message");
-                }
-            } else if self.machines[i].ticks <= at {
-                self.machines[i].ticks = at + TICK;
-                self.node(i).set_clock(self.clock(i));
-                self.call(i, Node::tick);
-                self.machines[i].ticks = at + self.sleep(i).unwrap_or(TICK);
-                self.ticks += 1;
-                match self.machines[i].ends_by {
-                    Some(latest) if at >= latest || self.node(i).has_left(self.present(i).at) => self.end(i),
-                    None if !self.node(i).summary().has_share => self.update_meeting(i),
-                    _ => {}
-                }
-            } else {
-                self.call(i, Node::retry_due);
-            }
-        }
-        self.now = end;
-    }
-
-    /// Lets time pass until the condition holds, which must be within a second.
-    pub fn run_until(&mut self, condition: impl Fn(&Self) -> bool) {
-        let end = self.now + SECOND;
-        while !condition(self) {
-            assert!(self.now < end, "the condition does not come true");
-            self.run(MS / 10);
-        }
-    }
-
     /// A ticket that no request has had.
     pub const fn ticket(&mut self) -> u64 {
         self.tickets += 1;
         self.tickets
     }
 
-    /// Lets time pass until the request with this ticket has its response.
-    pub fn answer(&mut self, ticket: u64) -> Vec<Decision> {
-        for _ in 0..100_000 {
-            if let Some(place) = self.answers.iter().position(|answer| answer.2 == ticket) {
-                return self.answers.remove(place).3;
-            }
-            let at = self.next().expect("nodes tick").0;
-            self.run(at - self.now);
+    /// Removes and returns the response to the request with this ticket, if there is one.
+    fn take_answer(&mut self, ticket: u64) -> Option<Vec<Decision>> {
+        let place = self.answers.iter().position(|answer| answer.2 == ticket)?;
+        Some(self.answers.remove(place).3)
+    }
+
+    /// Calls the node, puts its messages on their wires, and records its responses and events.
+    fn dispatch<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output) -> T) -> T {
+        let mut output = Output::default();
+        let result = call(self.node(i), self.present(i), &mut output);
+
+        self.events.append(&mut output.events);
+        self.answers.extend(output.answers.into_iter().map(|(ticket, decisions)| (self.now, i, ticket, decisions)));
+        for (to, bytes) in output.messages {
+            self.send(i, to, bytes);
         }
-        panic!("request {ticket} has no response");
+        result
+    }
+
+    fn send(&mut self, i: usize, to: ReplicaId, bytes: Vec<u8>) {
+        let number = self.sent.0;
+        self.sent = (number + 1, self.sent.1 + bytes.len() as u64);
+        let from = self.node(i).replica().clone();
+        let arrives = self.now + self.delay.0 + self.random.below(self.delay.1 + 1);
+
+        let wire = self.wires.entry((i, self.places[&to])).or_default();
+        if !wire.is_cut {
+            let after = wire.under_way.back().map_or(0, |last| last.arrives);
+            wire.under_way.push_back(Message { number, arrives: arrives.max(after), from, to, bytes });
+        }
+    }
+
+    /// The first message of each wire that is not held, with the machines of its sender and its receiver.
+    fn first_messages(&self) -> impl Iterator<Item = ((usize, usize), &Message)> {
+        let wires = self.wires.iter().filter(|(_, wire)| !wire.is_held);
+        wires.filter_map(|(pair, wire)| Some((*pair, wire.under_way.front()?)))
+    }
+
+    /// Takes the first message off a wire. `None` if the process that it is for has ended.
+    fn take_message(&mut self, (from, to): (usize, usize)) -> Option<Message> {
+        let message = self.wires.get_mut(&(from, to))?.under_way.pop_front()?;
+        let receiver = self.machines[to].node.as_ref()?;
+        (*receiver.replica() == message.to).then_some(message)
+    }
+}
+
+/// Lets the node begin its searches, as the daemon does after each call.
+fn ask_peers(node: &Node, now: Now, output: &mut Output) {
+    while node.needs_peers() {
+        node.ask_peers(now, output);
     }
 }
