@@ -26,6 +26,11 @@ USERS = {
     "users-zones": "a limit for each user, one region",
     "users-regions": "a limit for each user, three regions",
 }
+# the scenarios in which the only key keeps its limit, so that just their wrong denials are of interest
+UNEVEN = {
+    "user-stays": "a user stays at one node",
+    "user-moves": "a user moves between nodes",
+}
 SCENARIOS = {
     "steady-even": "even load",
     "moving-node": "the load moves between nodes",
@@ -47,7 +52,7 @@ class Results:
 
     def __init__(self) -> None:
         program = os.environ.get("SPILLGATE", str(page.ROOT / "target/debug/spillgate"))
-        files = [str(page.ROOT / f"simulations/{name}.toml") for name in SCENARIOS]
+        files = [str(page.ROOT / f"simulations/{name}.toml") for name in SCENARIOS | UNEVEN]
         with tempfile.TemporaryDirectory() as out:
             command = [program, "simulate", *files, "--strategy", ",".join(DESIGNS), "--seeds", "1", "--out", out]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -78,7 +83,11 @@ def findings(results: Results) -> dict[str, bool]:
         )
         and all(over[scenario, "strict"] == 0 for scenario in SCENARIOS.keys() - {"monthly-quota"})
         and over["monthly-quota", "strict"] < 0.2,
-        "Users who keep their limit are served": all(results.wrong[name, ours] == 0 for name in USERS for ours in OURS),
+        "Users who keep their limit are served": all(
+            results.wrong[name, ours] == 0 for name in USERS | UNEVEN for ours in OURS
+        )
+        # only a key that keeps its limit can be denied wrongly
+        and all(results.wrong[name, "static"] > 0 for name in USERS | UNEVEN),
         "A central store admits more while a node is down": all(
             90 < used[scenario, "strict"] < used[scenario, "central"] for scenario in ("crash-restart", "gc-pause")
         ),
@@ -98,7 +107,7 @@ def tables(results: Results) -> dict[str, str]:
 
     return {
         "overshoot": of(results.over, SCENARIOS),
-        "wrong denials": of(results.wrong, USERS),
+        "wrong denials": of(results.wrong, USERS | UNEVEN),
         "utilisation": of(results.used, SCENARIOS),
     }
 
