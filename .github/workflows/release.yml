@@ -66,7 +66,7 @@ jobs:
         run: |
           trap 'docker compose logs; docker compose down --volumes' EXIT
           echo "CLUSTER_SECRET=$(docker run --rm "spillgate:${GITHUB_REF_NAME#v}" secret)" >.env
-          echo "API_TOKEN=$(openssl rand -hex 32)" >>.env
+          for name in API READ ADMIN; do echo "${name}_TOKEN=$(openssl rand -hex 32)"; done >>.env
           docker compose up --wait --wait-timeout 120
           docker compose exec -T spillgate-a /spillgate check exports user:42 --cost 3
           docker compose down

@@ -25,7 +25,7 @@ PEERS_HOST = "127.0.84.71"
 
 def read_project() -> Any:
     """The file as Compose reads it. tests/setup/packages installs one of the two programs."""
-    clean = ["env", "-u", "SPILLGATE_IMAGE"]
+    clean = ["env", "-u", "SPILLGATE_IMAGE", "READ_TOKEN=read", "ADMIN_TOKEN=admin"]
     arguments = ["--file", FILE, "--env-file", os.devnull, "config"]
     if (docker := ROOT / "target/docker-compose/bin/docker-compose").exists():
         return read_yaml(run(*clean, docker, *arguments))
@@ -111,6 +111,19 @@ class Container:
         return bool(self.ask("peek", "exports", "user:42")["remaining"] == tokens)
 
 
+def check_rights(container: Container) -> None:
+    """Checks that each access token may do its caller's work, and no other."""
+    commands = {"check": ["api", "user:42"], "status": [], "limit": ["set", "other", "1/s"]}
+    rights = {"api": {"check"}, "read": {"status"}, "admin": set(commands)}
+    for name, expected in rights.items():
+        allowed = set()
+        for command, arguments in commands.items():
+            words = container.command(command, *arguments, "--token-file", f"{container.root}/run/secrets/{name}.token")
+            if subprocess.run(words, capture_output=True, check=False).returncode == 0:
+                allowed.add(command)
+        hold(allowed == expected, f"{name}.token may run {allowed}, not {expected}")
+
+
 def peer_name(name: str, service: Any) -> str:
     return f"{name}:{service['environment']['SPILLGATE_CLUSTER_LISTEN'].rpartition(':')[2]}"
 
@@ -146,10 +159,11 @@ def compose() -> None:
         for name in project["volumes"]:
             (directory / "volumes" / name).mkdir(parents=True)
         for name, secret in project["secrets"].items():
-            hold(f"{secret['environment']}=" in page, f"the manual does not set {secret['environment']}")
+            hold(secret["environment"] in page, f"the manual does not set {secret['environment']}")
             (directory / name).write_text(secrets.token_hex(32))
             (directory / name).chmod(0o400)
         with up(project["services"], directory) as (first, *others):
+            check_rights(first)
             first.ask("check", "exports", "user:42", "--cost", "3")
             for other in others:
                 wait_for("the count at another node", partial(other.has_left, 7))

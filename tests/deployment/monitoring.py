@@ -30,6 +30,10 @@ def scraped_cluster(directory: Path) -> Iterator[Callable[[str], list[Any]]]:
     secret, redis = directory / "secret", directory / "redis.sock"
     secret.write_text(run(PROGRAM, "secret"))
     secret.chmod(0o600)
+    for caller in ("api", "read", "admin"):
+        (directory / caller).touch(0o600)
+        (directory / caller).write_text(run(PROGRAM, "secret"))
+    tokens = 'token_file = "api", read_token_file = "read", admin_token_file = "admin"'
     with ExitStack() as servers:
         store = ["--port", 0, "--unixsocket", redis, "--save", "", "--dir", directory]
         servers.enter_context(server(directory / "redis.log", tool("redis-server"), *store))
@@ -39,7 +43,7 @@ def scraped_cluster(directory: Path) -> Iterator[Callable[[str], list[Any]]]:
         for name in "abc":
             (directory / f"{name}.toml").write_text(f"""
                 node = {{ id = "{name}", data_dir = "{name}" }}
-                http = {{ listen = "127.0.0.1:0", token_file = "secret" }}
+                http = {{ listen = "127.0.0.1:0", {tokens} }}
                 cluster = {{ listen = "127.0.0.1:0", seeds = {json.dumps(seeds)}, secret_file = "secret" }}
                 limit = [{{ name = "api", rate = "100/s" }}]
                 rule = [{{ name = "web", limits = [{{ limit = "api" }}], deny = ["192.0.2.1"] }}]
@@ -54,7 +58,7 @@ def scraped_cluster(directory: Path) -> Iterator[Callable[[str], list[Any]]]:
             global: {{ scrape_interval: 1s }}
             scrape_configs:
               - job_name: spillgate
-                authorization: {{ credentials_file: secret }}
+                authorization: {{ credentials_file: read }}
                 static_configs: [{{ targets: {json.dumps(addresses)} }}]
         """)
         log = servers.enter_context(

@@ -1,6 +1,11 @@
-# Three nodes on one machine, each with a volume for its counts. Needs the image, and two secrets in the file .env beside
+# Three nodes on one machine, each with a volume for its counts. Needs the image, and four secrets in the file .env beside
 # this one: docs/operating/deployment.md#docker-compose
 name: spillgate
+
+# Without this, Compose would miss a secret only after it has stopped the running nodes.
+x-required:
+  - ${READ_TOKEN:?add it to .env, with a value from openssl rand -hex 32}
+  - ${ADMIN_TOKEN:?add it to .env, with a value from openssl rand -hex 32}
 
 x-environment: &environment
   SPILLGATE_CONFIG: /etc/spillgate/spillgate.toml
@@ -11,6 +16,8 @@ x-environment: &environment
   SPILLGATE_ON_PARTITION: continue
   SPILLGATE_SECRET_FILE: /run/secrets/cluster.secret
   SPILLGATE_TOKEN_FILE: /run/secrets/api.token
+  SPILLGATE_READ_TOKEN_FILE: /run/secrets/read.token
+  SPILLGATE_ADMIN_TOKEN_FILE: /run/secrets/admin.token
 
 # a whole directory, because a single file would not show changes
 x-config: &config { type: bind, source: ./config, target: /etc/spillgate, read_only: true }
@@ -25,6 +32,8 @@ x-node: &node
   secrets:
     - { source: cluster.secret, mode: 0440 }
     - { source: api.token, mode: 0440 }
+    - { source: read.token, mode: 0440 }
+    - { source: admin.token, mode: 0440 }
   # The copies belong to root, so the node reads them through root's group. With `uid` or `gid` on a secret, Docker 27
   # looks for the image's numeric user by name, and fails.
   group_add: ["0"]
@@ -63,3 +72,5 @@ volumes:
 secrets:
   cluster.secret: { environment: CLUSTER_SECRET }
   api.token: { environment: API_TOKEN }
+  read.token: { environment: READ_TOKEN }
+  admin.token: { environment: ADMIN_TOKEN }

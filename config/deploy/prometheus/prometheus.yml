@@ -1,5 +1,5 @@
-# Scrapes the nodes of one cluster. A node that listens on an address of other machines needs an access token
-# (docs/operating/deployment.md).
+# Scrapes the nodes of one cluster. The credentials_file is a copy of their read.token, which can change nothing:
+# docs/operating/deployment.md#prometheus-on-another-machine
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
