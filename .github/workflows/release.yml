@@ -45,10 +45,10 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Install the compilers for musl
+      - name: Install the compilers for musl, and rpmbuild
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends musl-tools
+          sudo apt-get install --yes --no-install-recommends musl-tools rpm
           rustup toolchain install stable --profile minimal --no-self-update --target "$TARGET"
       - run: config/deploy/release "$TARGET"
       - name: Check that the packed program runs, and has the tag's version
@@ -60,6 +60,19 @@ jobs:
             echo "the tag is $GITHUB_REF_NAME, but the program is $version; change the version in Cargo.toml" >&2
             exit 1
           fi
+      - run: config/deploy/packages/pack "target/$TARGET/dist/spillgate" "target/$TARGET/dist/notices" target/release-files
+      - name: Check that the package's node runs under systemd, outlasts an upgrade, and stops on removal
+        run: |
+          trap 'sudo journalctl --unit spillgate --no-pager' EXIT
+          sudo dpkg --install target/release-files/*.deb
+          sudo timeout 60 systemctl enable --now spillgate
+          spillgate check api user:42
+          node=$(systemctl show --property MainPID --value spillgate)
+          sudo dpkg --install target/release-files/*.deb
+          test -d "/proc/$node"
+          sudo dpkg --purge spillgate
+          test ! -d "/proc/$node"
+          sudo test -f /var/lib/spillgate/spillgate.snapshot
       - run: config/deploy/container/pack "$TARGET"
       - name: Check that the image runs under Compose, and keeps a count on its volumes
         working-directory: config/deploy/compose
@@ -132,7 +145,7 @@ jobs:
         run: |
           sha256sum --check ./*.sha256
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "spillgate ${GITHUB_REF_NAME#v}" \
-            --notes "" ./*.tar.gz ./*.sha256 ./*.tgz ./*.whl ./*.zip ./*.jar ./*.gem
+            --notes "" ./*.tar.gz ./*.deb ./*.rpm ./*.sha256 ./*.tgz ./*.whl ./*.zip ./*.jar ./*.gem
 
   # A job's condition can't read secrets, so this job passes on whether the image's exists.
   registries:
