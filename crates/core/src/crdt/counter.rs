@@ -54,6 +54,11 @@ impl Counted {
         }
     }
 
+    /// Whether both totals are at least those of `other`.
+    pub(crate) const fn includes(self, other: Self) -> bool {
+        self.granted >= other.granted && self.refunded >= other.refunded
+    }
+
     /// Grants minus refunds.
     #[must_use]
     pub fn net(self) -> Amount {
@@ -207,6 +212,9 @@ impl CmRDT for Counter {
         let counted = known.counted.plus(cell.counted.since(known.counted));
         let later = if cell.report >= known.report { cell } else { known };
         self.0.set(index, Cell { counted, ..later });
+
+        debug_assert!(self.0.get(index).counted.includes(known.counted), "counts only grow");
+        debug_assert!(self.0.get(index).report >= known.report, "a cell never goes back to an earlier report");
     }
 }
 

@@ -56,6 +56,17 @@ impl Slice {
         self.gauge.level(rule, self.capacity(rule), now)
     }
 
+    /// See [`Gauge::exact_level`].
+    #[inline]
+    fn exact_level(&self, rule: &Rule, now: Now) -> Option<Amount> {
+        self.gauge.exact_level(rule, self.capacity(rule), now)
+    }
+
+    /// Whether the slice holds at most `most` tokens, apart from rounding. True if either amount is not exact.
+    fn holds_at_most(&self, rule: &Rule, now: Now, most: Option<Amount>) -> bool {
+        most.zip(self.exact_level(rule, now)).is_none_or(|(most, level)| most.covers(level))
+    }
+
     /// The time until the slice holds `amount`.
     pub fn wait_for(&self, rule: &Rule, now: Now, amount: Amount) -> Nanos {
         self.gauge.wait_for(rule, self.capacity(rule), now, amount)
@@ -64,7 +75,9 @@ impl Slice {
     /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
     #[inline(always)]
     pub fn spend(&mut self, rule: &Rule, now: Now, level: Amount, amount: Amount) {
+        let most = self.exact_level(rule, now).map(|before| before - amount);
         self.gauge.spend(rule, self.capacity(rule), now, level, amount);
+        debug_assert!(self.holds_at_most(rule, now, most), "a grant removes its cost from the slice");
     }
 
     /// Takes `amount`, even if the slice holds less.
@@ -79,7 +92,12 @@ impl Slice {
 
     /// Gives `amount` back, and returns how much of it fits into the slice.
     pub fn give_back(&mut self, rule: &Rule, now: Now, amount: Amount) -> Amount {
-        self.gauge.give_back(rule, self.capacity(rule), now, amount)
+        let before = self.exact_level(rule, now);
+        let given = self.gauge.give_back(rule, self.capacity(rule), now, amount);
+
+        let most = before.map(|before| before + given);
+        debug_assert!(self.holds_at_most(rule, now, most), "a slice gains only the tokens that are given back");
+        given
     }
 
     pub fn set_level(&mut self, rule: &Rule, now: Now, level: Amount) {
@@ -104,7 +122,10 @@ impl Slice {
     /// Removes `share` and `amount` tokens from the slice, to be sent to a peer as a piece. Returns the number of the
     /// window's part that the tokens belong to.
     pub fn cut(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) -> u64 {
-        debug_assert!(share <= self.share && amount <= part_of(rule.whole(), share));
+        debug_assert!(share <= self.share, "a slice lends only share that it has");
+        debug_assert!(amount <= self.level(rule, now).max(Amount::ZERO), "a slice lends only tokens that it holds");
+        debug_assert!(amount <= part_of(rule.whole(), share), "the tokens of a piece fit its share");
+
         self.resize(rule, now, self.share - share, -amount);
         self.gauge.stamp(rule, now)
     }
@@ -112,25 +133,35 @@ impl Slice {
     /// Adds a piece from a peer, which consists of `share` and `amount` tokens. The tokens can't be used before the
     /// window's part with the number `stamp` has begun.
     pub fn add(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount, stamp: u64) {
-        debug_assert!(share <= WHOLE - self.share);
+        debug_assert!(share <= WHOLE - self.share, "no slice has more than the whole limit");
+        debug_assert!(amount <= part_of(rule.whole(), share), "the tokens of a piece fit its share");
+
         self.resize(rule, now, self.share + share, amount);
         self.gauge.keep_for(rule, now, stamp, amount.max(Amount::ZERO));
     }
 
     fn resize(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) {
+        let most = self.exact_level(rule, now).map(|before| before + amount);
         self.gauge.resize(rule, self.capacity(rule), part_of(rule.whole(), share), now, amount);
         self.share = share;
+        debug_assert!(self.holds_at_most(rule, now, most), "a change of share creates no tokens");
     }
 
     /// Closes the slice for a recount: keeps only the fraction `part` of the share and of the tokens. A debt stays as
     /// it is.
     pub fn close(&mut self, rule: &Rule, now: Now, part: Share) {
         let level = self.level(rule, now);
+        let most = self.exact_level(rule, now).map(|before| part_of(before, part).min(before));
+
         self.gauge.scale(rule, self.capacity(rule), now, |amount| part_of(amount, part));
         self.share = ((u64::from(self.share) * u64::from(part)) / u64::from(WHOLE)) as Share;
         if level < Amount::ZERO {
             self.set_level(rule, now, level);
         }
+        debug_assert!(
+            self.holds_at_most(rule, now, most),
+            "a closed slice keeps a part of its tokens, or all its debt"
+        );
     }
 
     /// Undoes the cut that [`Self::close`] has made in the share, but leaves the share at no more than `part`. Adds no
@@ -142,9 +173,12 @@ impl Slice {
 
     /// Replaces the slice with the fraction `share` of `whole`, which is a gauge for the whole limit.
     pub fn divide(&mut self, rule: &Rule, now: Now, share: Share, mut whole: Gauge) {
+        let most = whole.exact_level(rule, rule.whole(), now).map(|level| part_of(level, share));
+
         whole.scale(rule, rule.whole(), now, |amount| part_of(amount, share));
         self.gauge = whole;
         self.share = share;
+        debug_assert!(self.holds_at_most(rule, now, most), "a new slice holds only its share of the level");
     }
 
     /// Takes over the used tokens of `other`, which is a slice under `rule`. The share stays the same.

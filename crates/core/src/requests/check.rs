@@ -350,7 +350,17 @@ pub(super) fn draft(
         result
     };
     let counts_denial = result.is_err() && entry.rule().counts_all();
+    debug_assert!(
+        result.ok().is_none_or(|paid| can_pay(entry.rule(), levels.own, paid, request.summary.members)),
+        "a slice pays only tokens that it holds, or its overdraft"
+    );
+
     Ok(Draft { index, levels, reserved, earlier, ahead, claimed, result, counts_denial })
+}
+
+/// Whether a slice that holds `own` tokens stays within its overdraft if it pays `paid`.
+fn can_pay(rule: &Rule, own: Amount, paid: Amount, members: u16) -> bool {
+    !rule.is_sliced() || paid == Amount::ZERO || (own + policy::overdraft(rule, members)).covers(paid)
 }
 
 /// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left these `levels`.

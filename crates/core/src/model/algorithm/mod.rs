@@ -69,6 +69,20 @@ impl Gauge {
         level.max(-DEBT_MAX)
     }
 
+    /// [`Self::level`] for debug assertions. `None` in a release build, and wherever the level does not follow each change
+    /// exactly: in a very deep debt, after a refund that has overtaken its grant, and while no expiring counter runs.
+    #[inline]
+    pub(crate) fn exact_level(&self, rule: &Rule, capacity: Amount, now: Now) -> Option<Amount> {
+        if !cfg!(debug_assertions) {
+            return None;
+        }
+
+        let has_exact_uses = self.uses().1.iter().all(|used| (Amount::ZERO..DEBT_MAX).contains(used));
+        let is_running = self.span().is_none_or(|span| span.left(now) > Nanos::ZERO);
+        let level = self.level(rule, capacity, now);
+        (has_exact_uses && is_running && level > -DEBT_MAX).then_some(level)
+    }
+
     /// Moves a window forward to the part that the wall clock is in. Does nothing for a bucket.
     ///
     /// A fixed or sliding window moves back only if the clock is before the start of the window's current part by more
@@ -172,6 +186,10 @@ impl Gauge {
             self.set_span(Span::default().begun(to, now));
         }
         self.set(to, new_capacity, now, new_capacity - used);
+        debug_assert!(
+            self.exact_level(to, new_capacity, now).is_none_or(|level| level == new_capacity - used),
+            "used tokens stay used under a new rule"
+        );
     }
 
     /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if `amount` exceeds the

@@ -102,6 +102,8 @@ impl Use {
         {
             left = floor.min(left + error_max(rule));
         }
+        debug_assert!(left <= level || self.amount < Amount::ZERO, "only a refund raises the level");
+
         if left > level {
             gauge.set(rule, rule.whole(), now, left);
         } else {

@@ -66,6 +66,11 @@ impl Entry {
         let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
         let amount = self.added_by(&cell, known, increase, update.missing, now);
+        debug_assert!(
+            amount == Amount::ZERO || known.is_none_or(|known| !known.includes(cell.counted)),
+            "counts that are known already take no tokens"
+        );
+
         self.put_cell(cell, known.is_none(), complete);
         self.note_count_in_search(amount, now.at);
 
@@ -125,6 +130,10 @@ impl Entry {
             counter.retain(|old| old.run != cell.run || old.report > complete);
         }
         counter.apply(cell);
+        debug_assert!(
+            counter.find(&cell).is_some_and(|merged| merged.counted.includes(cell.counted)),
+            "a merge keeps all counts of the update"
+        );
     }
 
     /// Subtracts the `amount` that an update adds from a bucket's level.
