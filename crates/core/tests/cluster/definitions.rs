@@ -111,9 +111,9 @@ fn several_windows(seed: u64) -> Vec<Arc<Rule>> {
 
 #[test]
 fn random_floods_under_several_windows_erase_no_usage() {
-    spillgate_seeds::run(0..126, |seed| {
+    spillgate_seeds::run(0..210, |seed| {
         let rules = several_windows(seed);
-        let (all, own) = flood(&mut cluster(1 + seed as usize / 42, seed), &rules, seed);
+        let (all, own) = flood(&mut cluster(1 + seed as usize / 42 % 5, seed), &rules, seed);
 
         for (rule, grants) in rules.iter().zip(&own) {
             // another window's grant may have begun the counter's
@@ -128,7 +128,7 @@ fn random_floods_under_several_windows_erase_no_usage() {
 fn random_users_who_keep_all_definitions_are_served() {
     spillgate_seeds::run(0..294, |seed| {
         let rules = several_windows(seed);
-        let cluster = &mut cluster(1 + seed as usize / 42, seed);
+        let cluster = &mut cluster(1 + seed as usize / 42 % 7, seed);
         for rule in &rules {
             assert!(is_granted(cluster, 0, rule, 1));
             cluster.run(600 * MS);
