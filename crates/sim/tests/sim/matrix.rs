@@ -18,8 +18,9 @@ fn a_sample_of_the_matrix_meets_its_expectations() {
     let sampled = cells.len();
     cells.extend(Cell::all().into_iter().filter(|cell| HARD_WON.contains(&cell.to_string().as_str())));
     assert_eq!(cells.len(), sampled + HARD_WON.len());
+
     let mut wrong = Vec::new();
-    for cell in spillgate_seeds::sample(cells) {
+    for cell in cells {
         let scenario = cell.scenario(&recorded);
         for strategy in &scenario.strategies {
             wrong.extend(matrix::complaints(&scenario, &run(&scenario, strategy, scenario.seed)));
