@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spillgate_core::limit::OnPartition;
 use spillgate_core::time::Nanos;
 use spillgate_sim::observe::{Decided, Fate, Fault, Observation, Observer, Reason};
 use spillgate_sim::run::{Options, RunResult, run, run_all, run_watched};
@@ -203,7 +202,7 @@ fn arrivals_follow_each_workload_shape() {
     let day = load("rate = '1000/s'\nshape = 'diurnal'\nperiod = '4s'\namplitude = 1");
     assert!(near(day.arrived(0, 2000), 2000.0 * (1.0 + 2.0 / std::f64::consts::PI)), "{}", day.arrived(0, 2000));
     let drawn = load("rate = '1000/s'\nshape = 'on-off'\non = '50ms'\noff = '50ms'\nrandom = true");
-    assert!(near(drawn.arrived(0, 4000), 2000.0) || drawn.arrived(0, 4000) > 1200);
+    assert!((1200..2800).contains(&drawn.arrived(0, 4000)), "{}", drawn.arrived(0, 4000));
     let span = load("rate = '1000/s'\nfrom = '1s'\nuntil = '2s'");
     assert_eq!((span.arrived(0, 1000), span.arrived(2000, 4000)), (0, 0));
     let rows = load("trace = 'rows.csv'");
@@ -343,29 +342,4 @@ fn every_seed_of_a_swarm_draws_a_scenario_that_can_be_read() {
         kinds.extend(drawn.events.iter().map(|e| std::mem::discriminant(&e.what)).map(|d| format!("{d:?}")));
     }
     assert!(kinds.len() >= 7, "{kinds:?}");
-}
-
-fn found() -> Vec<Scenario> {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
-    let files = std::fs::read_dir(folder).expect("the folder is there");
-    let read = |file: std::io::Result<std::fs::DirEntry>| Scenario::load(&file.expect("a file").path());
-    files.map(|file| read(file).expect("it can be read")).collect()
-}
-
-#[test]
-fn swarm_regressions_can_be_replayed() {
-    assert!(found().len() >= 4);
-}
-
-#[test]
-fn swarm_regressions_stay_fixed() {
-    for scenario in found() {
-        let result = run(&scenario, scenario.strategies[0], scenario.seed);
-        assert_eq!(result.violations, [], "{}", scenario.name);
-        // `bounded` may exceed a limit a little, and `continue` also grants what silent peers may still grant
-        let continues = scenario.limits.iter().any(|l| l.own_rule().spec().on_partition == OnPartition::Continue);
-        if scenario.strategies[0].name == "strict" && !continues {
-            assert!(result.measures.value("overshoot") <= result.measures.value("forgotten"), "{}", scenario.name);
-        }
-    }
 }

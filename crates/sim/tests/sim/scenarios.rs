@@ -3,10 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use spillgate_core::limit::OnPartition;
 use spillgate_sim::expectations::failures;
-use spillgate_sim::run::{run, run_all};
+use spillgate_sim::run::{RunResult, run, run_all};
 use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
+
+use crate::matrix_cells::complaints;
 
 /// Scenarios that take a fraction of a second each.
 const QUICK: [&str; 19] = [
@@ -64,9 +67,9 @@ fn load(name: &str) -> Scenario {
     Scenario::load(&path).expect("what is shipped can be read")
 }
 
-fn shipped() -> Vec<String> {
-    let files =
-        std::fs::read_dir(directory()).expect("it is there").map(|entry| entry.expect("it can be listed").path());
+/// The names of the scenarios in a folder, sorted.
+fn names_in(folder: &Path) -> Vec<String> {
+    let files = std::fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("it can be listed").path());
     let files = files.filter(|path| path.extension().is_some_and(|e| e == "toml"));
     let mut names: Vec<String> =
         files.map(|path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned()).collect();
@@ -76,7 +79,7 @@ fn shipped() -> Vec<String> {
 
 #[test]
 fn every_shipped_scenario_can_be_read_says_what_to_expect_and_claims_it() {
-    let names = shipped();
+    let names = names_in(&directory());
     for name in &names {
         let scenario = load(name);
         assert!(!scenario.question.is_empty(), "{name} asks nothing");
@@ -142,23 +145,33 @@ fn expiring_counters_keep_the_invariants_in_a_swarm() {
     }
 }
 
-/// Reduced scenarios that once showed a bug. The files describe the bugs.
+/// Whether all that a run grants beyond the limit must be grants that have died with their node.
+///
+/// `bounded` may exceed a limit a little, and `continue` also grants what silent peers may still grant.
+fn is_exact(scenario: &Scenario, result: &RunResult) -> bool {
+    let continues = scenario.limits.iter().any(|limit| limit.own_rule().spec().on_partition == OnPartition::Continue);
+    result.strategy == "strict" && !continues
+}
+
+/// Replays the reduced scenarios that once showed a bug. The files describe the bugs.
 #[test]
-fn regression_scenarios_stay_fixed() {
-    let reduced = [
-        "join-staggered-news",
-        "heal-two-nodes",
-        "heal-five-costs",
-        "joiner-in-debt",
-        "continue-without-half",
-        "two-fall-back-to-empty-redis",
-        "two-sides-fall-back-to-empty-redis",
-    ];
-    for name in reduced {
-        let scenario = load(&format!("../crates/sim/tests/found/{name}"));
+fn regression_scenarios_keep_the_invariants_and_meet_their_expectations() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
+    let names = names_in(&folder);
+    assert!(!names.is_empty());
+
+    let mut wrong = Vec::new();
+    for name in names {
+        let scenario = Scenario::load(&folder.join(format!("{name}.toml"))).expect("it can be read");
         let seeds = spillgate_seeds::sample(scenario.seed..scenario.seed + scenario.seeds);
-        let results = run_all(&scenario, &scenario.strategies, &seeds, 2, &|_| {});
-        let failed = results.iter().flat_map(|r| failures(&scenario, r)).map(|f| f.to_string());
-        assert_eq!(failed.collect::<Vec<_>>(), Vec::<String>::new(), "{name}");
+        for result in run_all(&scenario, &scenario.strategies, &seeds, 2, &|_| {}) {
+            wrong.extend(complaints(&scenario, &result));
+
+            let [overshoot, forgotten] = ["overshoot", "forgotten"].map(|of| result.measures.value(of).expect(of));
+            if is_exact(&scenario, &result) && overshoot > forgotten {
+                wrong.push(format!("{name}, seed {}: {overshoot} tokens over, {forgotten} forgotten", result.seed));
+            }
+        }
     }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
