@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
-use spillgate_seeds::{is_sample, sample};
+use spillgate_seeds::sample;
 use spillgate_sim::report::{coverage, coverage_table};
 use spillgate_sim::run::{RunResult, run_all};
 use spillgate_sim::scenario::Scenario;
+
+use crate::swarm::reaches;
 
 /// The actions of the customers.
 const REQUESTS: &str = "'charge', 'refund', 'lease', 'name-plan'";
@@ -51,12 +53,10 @@ fn the_first_seeds_lose_no_token_and_have_enough_checker_coverage() {
     let checked: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
     println!("{}", coverage_table(&results));
     assert_eq!(Vec::from_iter(checked.iter().map(|one| one.rule)), FLOORS.map(|(rule, _)| rule));
-    if is_sample() {
-        return;
-    }
 
     for (one, (rule, [runs, cases])) in checked.iter().zip(FLOORS) {
-        assert!(one.runs.percent() >= runs && one.cases.percent() >= cases, "too little is checked by \"{rule}\"");
+        let is_enough = reaches(one.runs.percent(), runs) && reaches(one.cases.percent(), cases);
+        assert!(is_enough, "too little is checked by \"{rule}\"");
     }
 }
 
@@ -119,16 +119,13 @@ fn a_cell_counts_once_although_its_node_has_merged_two_counts() {
 fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
     let results = run_with_redis(&sample(0..40));
     assert_eq!(violations(&results), [""; 0]);
-    if is_sample() {
-        return;
-    }
 
     let (checked, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     for (rule, runs) in [("no token is lost", 97.0), ("Redis lacks no token", 24.0), ("Redis has no other token", 4.0)]
     {
         let one = checked.iter().find(|one| one.rule == rule).expect("the checker has that rule");
-        assert!(one.runs.percent() >= runs, "too little is checked by \"{rule}\"\n{table}");
+        assert!(reaches(one.runs.percent(), runs), "too little is checked by \"{rule}\"\n{table}");
     }
 }
 

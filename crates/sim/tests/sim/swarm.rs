@@ -30,6 +30,15 @@ const FLOORS: [(&str, &str, [f64; 3]); 17] = [
     ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
 ];
 
+/// Whether a checker's coverage reaches its `floor`, both in percent.
+///
+/// A floor holds for all seeds together. In a sample of them, the checker only has to check something, unless its cases
+/// are so rare that the sample may have none.
+pub fn reaches(coverage: f64, floor: f64) -> bool {
+    let is_rare = floor < 5.0;
+    if is_sample() { coverage > 0.0 || is_rare } else { coverage >= floor }
+}
+
 fn load(name: &str) -> Scenario {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../simulations/{name}.toml"));
     Scenario::load(&path).expect("what is shipped can be read")
@@ -53,9 +62,6 @@ fn run_without_violations(scenario: &Scenario, seeds: &[u64], threads: usize) ->
 #[test]
 fn the_first_seeds_break_no_invariant_and_have_enough_checker_coverage() {
     let results = run_without_violations(&swarm_without_users(), &sample(0..120), 2);
-    if is_sample() {
-        return;
-    }
 
     let (coverage, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
@@ -63,8 +69,8 @@ fn the_first_seeds_break_no_invariant_and_have_enough_checker_coverage() {
     assert_eq!(rules, FLOORS.map(|(checker, rule, _)| (checker, rule)), "each rule needs a floor");
     for (one, (checker, rule, floors)) in coverage.iter().zip(FLOORS) {
         let checked = [one.runs, one.time, one.cases].map(|part| part.percent());
-        let is_enough = checked.iter().zip(floors).all(|(checked, floor)| *checked >= floor);
-        assert!(is_enough, "{checker} checks less than {floors:?} by the rule \"{rule}\"");
+        let is_enough = checked.iter().zip(floors).all(|(checked, floor)| reaches(*checked, floor));
+        assert!(is_enough, "{checker} checks {checked:?} by the rule \"{rule}\", and its floors are {floors:?}");
     }
 }
 
@@ -88,13 +94,10 @@ fn random_scenarios_break_no_promise() {
 #[test]
 fn the_first_user_swarms_have_enough_checker_coverage() {
     let results = run_without_violations(&load("swarm-users"), &sample(0..40), 2);
-    if is_sample() {
-        return;
-    }
 
     let coverage = coverage(&results);
     let checked = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");
-    assert!(checked.cases.percent() >= 26.0, "{}", coverage_table(&results));
+    assert!(reaches(checked.cases.percent(), 26.0), "{}", coverage_table(&results));
 }
 
 #[test]
