@@ -33,6 +33,11 @@ const fn check(cost: u64) -> Check<'static> {
     Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" }
 }
 
+/// A stored value with these fields.
+fn value_of(wall: u64, used: &[i64], rest: [u64; 6]) -> Vec<u8> {
+    [b"spillgate\x01", &crate::model::records::encode(&(wall, used.to_vec(), rest))[..]].concat()
+}
+
 proptest! {
     #[test]
     fn a_shared_count_gives_the_results_of_one_node(algorithm in 0..6_usize, steps in vec((0..12_u64, 0..8_u8, 0..13_u64), 1..60)) {
@@ -61,16 +66,14 @@ proptest! {
     }
 
     #[test]
-    fn no_stored_value_causes_a_panic(algorithm in 0..6_usize, fields in any::<(u64, [i64; 2], [u64; 6])>()) {
-        let (wall, used, rest) = fields;
-        let bytes = [b"spillgate\x01", &crate::model::records::encode(&(wall, used.to_vec(), rest))[..]].concat();
+    fn no_stored_value_causes_a_panic(algorithm in 0..6_usize, wall: u64, used in vec(0..=i64::MAX, 2), rest: [u64; 6]) {
+        let bytes = value_of(wall, &used, rest);
         let (node, now) = (node(Algorithm::ALL[algorithm]), Now::at(STEP.times(100_000)));
         for op in [StoreOp::Check, StoreOp::Charge, StoreOp::Refund] {
             let request = node.limiter().shared_request(&check(1), op, now).unwrap().unwrap();
-            if let Ok((mut count, _)) = SharedCount::from_bytes(&bytes) {
-                node.limiter().carry_out_shared(&request, &mut count, now);
-                node.limiter().adopt_shared(&request, &count, true, 0, now);
-            }
+            let (mut count, _) = SharedCount::from_bytes(&bytes).unwrap();
+            node.limiter().carry_out_shared(&request, &mut count, now);
+            node.limiter().adopt_shared(&request, &count, true, 0, now);
         }
     }
 }
@@ -80,6 +83,7 @@ fn foreign_stored_values_are_recognized() {
     let errors =
         [&b"17"[..], b"spillgate\x01\x05", b"spillgate\x02"].map(|bytes| SharedCount::from_bytes(bytes).unwrap_err());
     assert_eq!(errors, [ValueError::Foreign, ValueError::Foreign, ValueError::Version(2)]);
+    assert_eq!(SharedCount::from_bytes(&value_of(0, &[1, -1], [0; 6])), Err(ValueError::Foreign));
 }
 
 /// Carries out a request at this millisecond, and lets the node adopt the result.
