@@ -208,3 +208,32 @@ pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
 
     Piece { share, amount, stamp, reset: entry.reset().mark_to_send(now.at), left: None }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::escrow::Steps;
+    use crate::escrow::share::WHOLE;
+    use crate::gossip::peers::tests::{alone, at};
+    use crate::model::key::KeyId;
+    use crate::model::limit::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+
+    /// Whether half of 100/h must stay at its node if it is `debt` tokens in debt.
+    fn stays(algorithm: Algorithm, accuracy: Accuracy, debt: u64) -> bool {
+        let spec = RuleSpec { accuracy, ..RuleSpec::new(algorithm, "100/h".parse().expect("a rate")) };
+        let rule = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
+        let mut entry = Entry::new(KeyId(1), rule, WHOLE / 2, &Steps::new(WHOLE / 2), at(0));
+        entry.add_to_slice(at(0), 0, -Amount::tokens(50 + debt), 0);
+
+        must_keep_share(&entry, &alone(), at(0))
+    }
+
+    #[test]
+    fn only_a_sliced_bucket_with_a_debt_beyond_its_overdraft_must_keep_its_share() {
+        assert_eq!([0, 1].map(|debt| stays(Algorithm::TokenBucket, Accuracy::Strict, debt)), [false, true]);
+        assert_eq!([5, 6].map(|debt| stays(Algorithm::TokenBucket, Accuracy::default(), debt)), [false, true]);
+
+        assert!(!stays(Algorithm::FixedWindow, Accuracy::Strict, 6));
+        assert!(!stays(Algorithm::TokenBucket, Accuracy::Gossip, 6));
+    }
+}

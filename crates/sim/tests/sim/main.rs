@@ -13,6 +13,7 @@ mod matrix_cells;
 mod redis_nodes;
 mod replacements;
 mod scenarios;
+mod searches;
 mod strategies;
 mod swarm;
 mod tables;
