@@ -17,7 +17,7 @@ pub const VERSION: u8 = 3;
 /// | 0.4.0 | 31 |
 /// | 0.5.0 | 32 |
 /// | 0.6.0, 0.7.0 | 33 |
-/// | 0.8.0 | 34 |
+/// | 0.8.0, 0.9.0 | 34 |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Revision(pub u32);
 
