@@ -81,7 +81,7 @@ fn must_keep_share(entry: &Entry, peers: &Peers, now: Now) -> bool {
 /// Queues an `item` that may have a piece of `entry`.
 pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyItem, now: Now) {
     if let KeyItem::Piece(piece) = &item {
-        debug_assert!(peers.shares_division(peer), "a piece stays within its division");
+        debug_assert!(peers.shares_division(peer), "a piece never leaves its division");
         debug_assert!(!must_keep_share(entry, peers, now), "a slice in debt lends no share");
         peers.note_piece(Event::Lent, peer, RuledKey { key: entry.key(), rule: entry.rule() }, piece);
     }
