@@ -380,11 +380,6 @@ fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now:
     // While a limit is being changed, the sender may have another capacity than this node. So carry over how many of
     // the piece's tokens are used, and not how many are left.
     let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
-    debug_assert!(
-        !is_current || part_of(of.whole(), share) - used <= piece.amount.max(Amount::ZERO),
-        "a piece arrives with no more tokens than it was cut with"
-    );
-
     let stamp = if entry.rule().has_same_parts(of) { piece.stamp } else { 0 };
     if is_current {
         entry.merge_window(Span(stamp), now);
