@@ -84,7 +84,7 @@ pub struct ClusterSummary {
     /// What this node has learned since its start.
     pub knowledge: Knowledge,
     /// The default of the rules that choose none, see [`Rule::on_partition`].
-    pub on_partition: OnPartition,
+    pub on_partition: Option<OnPartition>,
 }
 
 impl ClusterSummary {
@@ -169,7 +169,7 @@ impl ClusterSummary {
             | (self.silent.min(MEMBERS_MASK) as u64) << 12
             | (self.gossip_interval as u64) << 24
             | (self.trip_ms.min(TRIP_MS_MAX) as u64) << 32
-            | (self.on_partition as u64) << 46
+            | self.on_partition.map_or(0, |choice| choice as u64 + 1) << 46
             | (self.has_dead as u64) << 48
             | (self.has_share as u64) << 49
             | (self.is_guest as u64) << 50
@@ -189,9 +189,8 @@ impl ClusterSummary {
             gossip_interval: (word >> 24) as u8,
             trip_ms: (word >> 32) as u16 & TRIP_MS_MAX,
             on_partition: match word >> 46 & 3 {
-                0 => OnPartition::Share,
-                1 => OnPartition::Continue,
-                _ => OnPartition::Deny,
+                0 => None,
+                choice => Some(OnPartition::ALL[choice as usize - 1]),
             },
             has_dead: word >> 48 & 1 == 1,
             has_share: word >> 49 & 1 == 1,

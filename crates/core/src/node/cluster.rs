@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     /// Whether the node has stopped granting for good. Its run ends once the peers have its counts.
     pub is_leaving: bool,
     /// The default of the rules that choose none.
-    pub on_partition: OnPartition,
+    pub on_partition: Option<OnPartition>,
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
     pub last_tick: Option<Now>,
@@ -63,7 +63,7 @@ impl Cluster {
             startup: Startup::new(config.clustered),
             suspensions: Suspensions::default(),
             is_leaving: false,
-            on_partition: OnPartition::default(),
+            on_partition: None,
             must_retry: false,
             last_tick: None,
             allowed_sleep: Nanos::ZERO,

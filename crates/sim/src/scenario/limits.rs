@@ -27,7 +27,7 @@ pub struct ScenarioLimit {
     limit: Limit,
     max_overshoot: f64,
     /// The cluster's default of `on_partition`.
-    default_on_partition: OnPartition,
+    default_on_partition: Option<OnPartition>,
     /// Whether spillgate's nodes get the overrides as the settings of keys, and not from their configuration.
     pub is_imported: bool,
     /// Whether reports show only the ends of its keys.
@@ -65,7 +65,7 @@ impl ScenarioLimit {
     ///
     /// # Errors
     /// The limit does not allow that choice.
-    pub fn with_default_on_partition(mut self, default: OnPartition) -> Result<Self, LimitError> {
+    pub fn with_default_on_partition(mut self, default: Option<OnPartition>) -> Result<Self, LimitError> {
         self.default_on_partition = default;
         self.limit = self.build(self.spec.accuracy, &self.overrides)?;
         Ok(self)
@@ -144,7 +144,7 @@ impl ScenarioLimit {
             overrides,
             limit,
             max_overshoot,
-            default_on_partition: OnPartition::Share,
+            default_on_partition: None,
             is_imported: false,
             is_secret: false,
             unsimulated: Vec::new(),

@@ -14,7 +14,7 @@ use crate::model::time::{Nanos, Now};
 #[derive(Clone, Copy, Debug)]
 pub struct Trim {
     /// The cluster's default.
-    pub on_partition: OnPartition,
+    pub on_partition: Option<OnPartition>,
     /// A slice may exceed the level by the refill of this time, because updates arrive late.
     pub lag: Nanos,
 }

@@ -18,6 +18,10 @@ use super::spec::{Accuracy, Algorithm, OnPartition, RuleSpec};
 use crate::model::amount::Amount;
 use crate::model::time::Nanos;
 
+/// By default, a rule with a longer window does not continue. Waiting for a dead member then does less harm than a second
+/// quota on the other side of a partition.
+const CONTINUES_UP_TO: Nanos = Nanos::from_secs(3600);
+
 /// Where a rule comes from. Rules of different origin never share a key's state, even under the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Origin {
@@ -175,13 +179,15 @@ impl Rule {
         (priority == "normal").then_some(0)
     }
 
-    /// What a node does under this rule while a peer is silent, if the cluster has this `default`.
+    /// What a node does under this rule while a peer is silent. `default` is the cluster's setting, if it has one.
     ///
-    /// The default spares the rules that must never be exceeded: strict ones, metered ones, and those of a concurrency.
+    /// That setting spares the rules that must never be exceeded: strict ones, metered ones, and those of a concurrency.
+    /// Without a setting, the other rules continue, unless they take more than an hour to refill.
     #[must_use]
-    pub fn on_partition(&self, default: OnPartition) -> OnPartition {
+    pub fn on_partition(&self, default: Option<OnPartition>) -> OnPartition {
         let is_spared = self.spec.accuracy == Accuracy::Strict || self.is_metered() || self.is_concurrency();
-        let inherited = if is_spared { OnPartition::Share } else { default };
+        let usual = if self.window > CONTINUES_UP_TO { OnPartition::Share } else { OnPartition::Continue };
+        let inherited = if is_spared { OnPartition::Share } else { default.unwrap_or(usual) };
         self.spec.chosen_on_partition().unwrap_or(inherited)
     }
 }
