@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::Nanos;
 
+use super::contacts::Contacts;
 use super::excuses::Excuses;
 use super::extremes::{longest_way, narrowest, wall_jumps, worst_loss, wrong_clocks};
 use super::fallback::Fallback;
@@ -36,6 +37,7 @@ const ENDED_EARLY_AFTER: Nanos = Nanos::from_secs(3);
 /// - Two running nodes are apart, so each side has all that was left. This happens when a running peer was silent for
 ///   `forget_after` and counts as ended, or for a few seconds while the members changed. It also happens when a process
 ///   reaches no other node and begins alone after `join_timeout`.
+/// - The limit continues, and running nodes take each other for dead. A node that has really died excuses nothing.
 /// - Grants have died with their node.
 /// - A node without room for all keys has evicted some, which begin anew.
 ///
@@ -72,6 +74,11 @@ pub(super) struct ClusterState<'s> {
     sides: (usize, usize),
     /// The most sides at the same time since the cluster last recovered. Each has a whole limit.
     most_sides: usize,
+    contacts: Contacts,
+    /// The same for the limits that continue.
+    most_continuing_sides: usize,
+    /// Whether the strategy makes all limits strict.
+    is_strict: bool,
     fallback: Fallback,
     /// Whether running nodes may be apart, because one was silent for too long or started when it could not reach all
     /// others.
@@ -103,6 +110,9 @@ impl<'s> ClusterState<'s> {
             has_failed: false,
             sides: (0, 0),
             most_sides: 1,
+            contacts: Contacts::default(),
+            most_continuing_sides: 1,
+            is_strict: false,
             fallback: Fallback::default(),
             may_part: false,
             wrong_clocks: wrong_clocks(scenario),
@@ -110,11 +120,23 @@ impl<'s> ClusterState<'s> {
         }
     }
 
+    /// The state for a checker that tells the limits that continue from the others. That depends on the `strategy`.
+    pub fn under(scenario: &'s Scenario, strategy: &str) -> Self {
+        Self { is_strict: strategy == "strict", ..Self::new(scenario) }
+    }
+
     pub fn note(&mut self, seen: &Observation<'_>) {
         match seen {
             Observation::Decided(d) | Observation::Probed(d) if d.verdict.allowed => self.disturbed = d.at,
-            Observation::Links { at, over, .. } => self.trouble(*at, !over),
-            Observation::Fault { at, fault } => self.fault(*at, *fault),
+            Observation::Links { at, over, .. } => {
+                self.trouble(*at, !over);
+                self.count_continuing_sides();
+            }
+            Observation::Fault { at, fault } => {
+                self.fault(*at, *fault);
+                self.contacts.note(*fault);
+                self.count_continuing_sides();
+            }
             Observation::Sides { at, with_share, apart, sides, .. } => {
                 self.most_sides = self.most_sides.max(*sides);
                 self.was_alone |= *with_share <= 1 || *sides > 1;
@@ -142,9 +164,19 @@ impl<'s> ClusterState<'s> {
         }
     }
 
+    /// Nodes that have yet to meet are no sides while all links work. A pause alone is no reason for a takeover, because
+    /// the simulated failure detector does not notice it.
+    fn count_continuing_sides(&mut self) {
+        if self.troubles > 0 {
+            let sides = self.contacts.sides(&self.running, self.any_dead || self.may_part);
+            self.most_continuing_sides = self.most_continuing_sides.max(sides);
+        }
+    }
+
     /// Ends each excuse for an overshoot whose cause is over. The cluster has settled, and has that many `sides`.
     fn end_excuses(&mut self, at: Nanos, sides: usize) {
         self.most_sides = sides.max(1);
+        self.most_continuing_sides = 1;
         self.any_dead &= !self.nobody_missing(at);
         if !self.fallback.is_active() {
             self.fallback = Fallback::default();
@@ -257,7 +289,8 @@ impl<'s> ClusterState<'s> {
     pub fn excuses(&self) -> Excuses {
         Excuses {
             sides: self.most_sides,
-            nodes_that_continue: if self.any_dead { self.scenario.nodes.all.len() } else { 0 },
+            continuing_sides: self.most_continuing_sides,
+            is_strict: self.is_strict,
             redis_doubles_capacity: self.fallback.doubles_capacity(),
             redis_doubles_rate: self.fallback.doubles_rate(),
         }
@@ -325,9 +358,15 @@ impl<'s> ClusterState<'s> {
         self.has_settled(at) && self.nobody_missing(at)
     }
 
-    /// Whether the last fault is over, and all nodes must know which members are dead.
-    pub fn has_noticed_deaths(&self, at: Nanos) -> bool {
-        self.has_settled(at) && at.since(self.troubled) >= self.scenario.membership.death.1
+    /// Whether the nodes that hear each other must have divided the rule's limit among themselves.
+    pub fn has_divided_limit(&self, rule: &Rule, at: Nanos) -> bool {
+        self.has_divided(at) || self.whole() && self.has_taken_over(rule, at)
+    }
+
+    /// Whether the limit continues, and the nodes have had time to notice the last fault and to act on it.
+    pub fn has_taken_over(&self, rule: &Rule, at: Nanos) -> bool {
+        let within = self.settling.unwrap_or(Nanos::MAX).max(self.scenario.membership.death.1);
+        self.excuses().continues(rule) && !rule.is_concurrency() && at.since(self.troubled) >= within
     }
 
     /// Whether nothing has happened to nodes or links since the warm-up.
@@ -342,10 +381,14 @@ impl<'s> ClusterState<'s> {
         self.with_share() == 0 && self.changed.is_some_and(|changed| at.since(changed) <= waits)
     }
 
+    /// Whether the last grant must have been reported.
+    pub fn is_reported(&self, at: Nanos) -> bool {
+        at.since(self.disturbed) >= REPORTED_WITHIN.plus(self.way)
+    }
+
     /// Whether all nodes must have all counts, and must have divided by the present members.
     pub fn has_all_counts(&self, at: Nanos) -> bool {
-        let is_reported = at.since(self.disturbed) >= REPORTED_WITHIN.plus(self.way);
-        is_reported && self.has_divided(at)
+        self.is_reported(at) && self.has_divided(at)
     }
 
     /// How long tokens can be in no slice: as a piece in transit, or from an eviction until its recount.

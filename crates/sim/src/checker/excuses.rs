@@ -5,9 +5,12 @@ use spillgate_core::limit::{OnPartition, Rule};
 /// The reasons for which a limit may be exceeded until the cluster has recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Excuses {
+    /// So many groups of nodes have ended each other's runs.
     pub sides: usize,
-    /// Under `on_partition = "continue"`, so many nodes may each grant what they believe the others to hold.
-    pub nodes_that_continue: usize,
+    /// So many groups of running nodes take each other for dead. Each has the whole of a limit that continues.
+    pub continuing_sides: usize,
+    /// Whether the strategy makes all limits strict.
+    pub is_strict: bool,
     pub redis_doubles_capacity: bool,
     pub redis_doubles_rate: bool,
 }
@@ -15,19 +18,22 @@ pub(super) struct Excuses {
 impl Excuses {
     /// How many times the capacity may be granted.
     pub fn buckets(self, rule: &Rule) -> usize {
-        self.of_nodes(rule) + usize::from(self.redis_doubles_capacity)
+        self.sides_of(rule) + usize::from(self.redis_doubles_capacity)
     }
 
     /// How many times the refill may be granted.
     pub fn refills(self, rule: &Rule) -> usize {
-        self.of_nodes(rule) + usize::from(self.redis_doubles_rate)
+        self.sides_of(rule) + usize::from(self.redis_doubles_rate)
     }
 
-    fn of_nodes(self, rule: &Rule) -> usize {
-        if rule.spec().on_partition == OnPartition::Continue {
-            self.nodes_that_continue.max(self.sides)
-        } else {
-            self.sides
-        }
+    /// Whether the living nodes take over a dead member's share under this rule of the scenario.
+    pub fn continues(self, rule: &Rule) -> bool {
+        let on_partition = if self.is_strict { rule.spec().on_partition } else { rule.on_partition(None) };
+        on_partition == OnPartition::Continue
+    }
+
+    /// How many groups of nodes may each have the whole limit.
+    pub fn sides_of(self, rule: &Rule) -> usize {
+        if self.continues(rule) { self.continuing_sides.max(self.sides) } else { self.sides }
     }
 }

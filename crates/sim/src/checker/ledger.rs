@@ -42,6 +42,8 @@ impl Shares {
 /// Once they have met again, the sum must be right at once. They may be apart only for a reason: a silence of
 /// `forget_after`, a shorter one while the members change, or a start when not all nodes could be reached. A node must
 /// not take its first share before all nodes that it counts as members have heard of it.
+///
+/// Under a limit that continues, each group of running nodes that takes the others for dead may have one whole.
 pub(super) struct Ledger<'s> {
     state: ClusterState<'s>,
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,
@@ -52,10 +54,10 @@ pub(super) struct Ledger<'s> {
 }
 
 impl<'s> Ledger<'s> {
-    pub fn new(scenario: &'s Scenario) -> Self {
+    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let tally = Tally::new(scenario, "shares fit into the whole", Unit::Percent);
         Self {
-            state: ClusterState::new(scenario),
+            state: ClusterState::under(scenario, strategy),
             shares: BTreeMap::new(),
             stopped: BTreeSet::new(),
             tally,
@@ -82,7 +84,10 @@ impl<'s> Ledger<'s> {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });
         }
-        if self.tally.should_check(at, self.state.apart() == 0, 0.0) && sum > u64::from(WHOLE) {
+
+        let excuses = self.state.excuses();
+        let wholes = if excuses.continues(self.state.scenario.rule(of.0, of.1)) { excuses.continuing_sides } else { 1 };
+        if self.tally.should_check(at, self.state.apart() == 0, 0.0) && sum > wholes as u64 * u64::from(WHOLE) {
             let parts = self.shares[&of].by_node.clone();
             self.find(at, Some(of), |_| {
                 let part = |share: u64| share as f64 / f64::from(WHOLE);

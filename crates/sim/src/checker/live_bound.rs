@@ -30,9 +30,9 @@ pub(super) struct LiveBound<'s> {
 }
 
 impl<'s> LiveBound<'s> {
-    pub fn new(scenario: &'s Scenario) -> Self {
+    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         Self {
-            state: ClusterState::new(scenario),
+            state: ClusterState::under(scenario, strategy),
             overshoot: Overshoot::new(scenario),
             stated: vec![Stated::default(); scenario.limits.len()],
             tally: Tally::new(scenario, "a stated bound holds", Unit::Percent),

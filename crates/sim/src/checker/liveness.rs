@@ -51,7 +51,7 @@ impl Shares {
 ///
 /// These denials are excused:
 /// - Links or nodes are still broken.
-/// - A node has crashed, and the others have not forgotten it yet.
+/// - A node has crashed, and the others have neither forgotten it nor taken over its share yet.
 /// - An earlier probe has set a piece in motion, which was in no slice while the node asked its peers. Only under a
 ///   slow limit does a node ask again.
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
@@ -75,7 +75,7 @@ pub(super) struct Liveness<'s> {
 
 impl<'s> Liveness<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
-        let state = ClusterState::new(scenario);
+        let state = ClusterState::under(scenario, strategy);
         let settling = state.settling();
         let excess = ByKey::new(scenario);
         let granted = ByKey::new(scenario);
@@ -112,7 +112,8 @@ impl<'s> Liveness<'s> {
         };
 
         let within = self.settling.unwrap_or(Nanos::MAX).max(self.state.restored_within());
-        let excused = !self.state.whole() || !self.state.nobody_missing(*at) || self.gossip && self.troubled;
+        let has_all_shares = self.state.nobody_missing(*at) || self.state.has_taken_over(rule, request.at);
+        let excused = !self.state.whole() || !has_all_shares || self.gossip && self.troubled;
         let shares = self.shares.at(request.limit, request.key, &Shares::default());
         let may_have_missed = !verdict.allowed
             && request.at > first_probe(scenario)

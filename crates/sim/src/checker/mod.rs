@@ -4,6 +4,7 @@ mod agreement;
 mod available;
 mod bills;
 mod cluster_state;
+mod contacts;
 mod excuses;
 mod extremes;
 mod fallback;
@@ -142,10 +143,10 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
 
     vec![
         Box::new(promise::Promise::new(scenario, strategy)),
-        Box::new(live_bound::LiveBound::new(scenario)),
-        Box::new(ledger::Ledger::new(scenario)),
+        Box::new(live_bound::LiveBound::new(scenario, strategy)),
+        Box::new(ledger::Ledger::new(scenario, strategy)),
         Box::new(forgotten::Forgotten::new(scenario)),
-        Box::new(nothing_lost::NothingLost::new(scenario)),
+        Box::new(nothing_lost::NothingLost::new(scenario, strategy)),
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(liveness::Liveness::new(scenario, strategy)),
         Box::new(within_limit::WithinLimit::new(scenario, strategy)),

@@ -38,6 +38,7 @@ struct Account {
 /// - Once all counts have arrived, all levels are the same. They are higher than the central one by at most what was
 ///   forgotten. A node that has evicted keys may have a higher level, because an evicted key begins anew.
 /// - The slices then hold at least the central level. A piece in transit is in no slice, so only a lasting lack counts.
+///   Under a limit that continues, the slices of the living nodes do so while a member is dead.
 ///
 /// Windows are exact. A bucket may be off by its refill: counts are taken late, and a full slice gains nothing. That
 /// says little about a fast bucket, which `not-for-good` checks. No central window can be compared with nodes that
@@ -58,7 +59,7 @@ fn central_time(at: Nanos) -> Now {
 }
 
 impl<'s> NothingLost<'s> {
-    pub fn new(scenario: &'s Scenario) -> Self {
+    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let account = |(limit, key): Key| {
             let central = Bucket::full(scenario.rule(limit, key), central_time(Nanos::ZERO));
             ((limit, key), Account { central, levels: Vec::new(), slices: BTreeMap::new(), short_since: None })
@@ -66,7 +67,7 @@ impl<'s> NothingLost<'s> {
         let accounts = scenario.watched().into_iter().map(account).collect();
         let rules = ["no level is too low", "levels agree", "slices hold the level"];
         let tallies = rules.map(|rule| Tally::new(scenario, rule, Unit::Percent));
-        Self { state: ClusterState::new(scenario), accounts, at: Nanos::ZERO, tallies, found: None }
+        Self { state: ClusterState::under(scenario, strategy), accounts, at: Nanos::ZERO, tallies, found: None }
     }
 
     /// Checks the last sample, unless that is done.
@@ -128,8 +129,8 @@ impl Account {
         let held: f64 = self.slices.values().sum();
         // under `gossip` there are no slices
         let has_slices = !self.slices.is_empty() && !state.may_await_majority(at);
-        let is_short =
-            slices.should_check(at, has_all_counts && has_slices, part(tolerance)) && held < central - tolerance;
+        let has_divided = is_comparable && state.is_reported(at) && state.has_divided_limit(rule, at);
+        let is_short = slices.should_check(at, has_divided && has_slices, part(tolerance)) && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
         let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))

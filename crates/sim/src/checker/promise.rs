@@ -16,13 +16,14 @@ const ROUNDING: f64 = 1e-4;
 /// The shares add up to at most the whole limit, and no slice holds more than its share of the tokens (see `ledger`).
 /// So all nodes together grant at most what one central bucket would, and a strict limit is never exceeded. Under
 /// `bounded`, a node whose peers do not respond may go into debt by its part of `max_overshoot`, or by one token if
-/// that is more.
+/// that is more and the limit refills in less than a minute.
 ///
 /// The checker allows for these things:
 /// - Nodes refill by their own clocks, so the limit refills as fast as the fastest clock runs.
 /// - Grants that have died with their node can be made again. The checker `forgotten` limits them.
-/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). A side has not heard of
-///   the other's grants since the fault began, so its bucket has had the whole refill since then.
+/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). So do running nodes that
+///   take each other for dead, if the limit continues. A side has not heard of the other's grants since the fault
+///   began, so its bucket has had the whole refill since then.
 /// - Redis as a fallback is one more bucket beside the slices (see `fallback`).
 /// - An evicted key has all its tokens again, once.
 ///
@@ -41,7 +42,7 @@ pub(super) struct Promise<'s> {
 impl<'s> Promise<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         Self {
-            state: ClusterState::new(scenario),
+            state: ClusterState::under(scenario, strategy),
             strict: strategy == "strict",
             promises: strategy != "gossip",
             overshoot: Overshoot::new(scenario),
@@ -79,7 +80,9 @@ impl<'s> Promise<'s> {
         if self.strict {
             return 0.0;
         }
-        (max_overshoot * rule.capacity() as f64).max(self.state.scenario.nodes.all.len() as f64)
+
+        let part = max_overshoot * rule.capacity() as f64;
+        if rule.is_slow() { (part + ROUNDING).floor() } else { part.max(self.state.scenario.nodes.all.len() as f64) }
     }
 }
 

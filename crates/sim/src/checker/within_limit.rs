@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use spillgate_core::limit::{CONFIRM_WAIT_MAX, OnPartition, Rule};
+use spillgate_core::limit::{CONFIRM_WAIT_MAX, Rule};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
@@ -46,7 +46,8 @@ struct Recent {
 ///
 /// These denials are excused:
 /// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it
-///   is too short to count as silence. Under `on_partition = "continue"`, a crash is over once the nodes have noticed it.
+///   is too short to count as silence. Under `on_partition = "continue"`, a crash or a partition is over once the nodes
+///   have noticed it.
 /// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
 /// - The limit sets `confirm_wait` or `max_delay`, which both ask for a denial in place of a wait.
 /// - The key exceeds its limit within the longest wait after the denial, as at the end of a flooded quota. That is no
@@ -54,8 +55,8 @@ struct Recent {
 /// - The accuracy is `gossip`, under which nodes don't search.
 pub(super) struct WithinLimit<'s> {
     state: ClusterState<'s>,
-    /// Whether the strategy makes all limits strict.
-    is_strict: bool,
+    /// Whether the only faults of links and pauses in the run are partitions. All nodes of a side hear each other then.
+    has_only_partitions: bool,
     /// `None` if no request of the run is checked.
     round_trip: Option<Nanos>,
     /// The longest pause of the run. `None` if it has none, or if one may count as silence.
@@ -70,16 +71,15 @@ pub(super) struct WithinLimit<'s> {
 
 impl<'s> WithinLimit<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
-        let state = ClusterState::new(scenario);
+        let state = ClusterState::under(scenario, strategy);
         let may_check = strategy != "gossip" && !scenario.is_crowded();
         let round_trip = state.round_trip().filter(|trip| may_check && *trip <= ROUND_TRIP_MAX);
         let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
         let short_pause = round_trip.and_then(|trip| short_pause(scenario, trip));
-        let is_strict = strategy == "strict";
         let keys = ByKey::new(scenario);
         Self {
             state,
-            is_strict,
+            has_only_partitions: scenario.events.iter().all(|event| leaves_sides_healthy(&event.what)),
             round_trip,
             short_pause,
             keys,
@@ -102,7 +102,7 @@ impl<'s> WithinLimit<'s> {
     }
 
     /// Whether the cluster must grant a key's request because the yardstick has.
-    fn must_keep_up(&self, rule: &Rule, recent: &Recent) -> bool {
+    fn must_keep_up(&self, rule: &Rule, recent: &Recent, reason: Reason) -> bool {
         let one_each = recent.highest_cost.max(1) * self.state.scenario.nodes.all.len() as u64;
         let is_large_bucket = !rule.algorithm().windowed() && rule.capacity() >= REQUESTS_PER_NODE_MIN * one_each;
         let is_within = !recent.has_exceeded_yardstick && recent.yardstick.left(rule) >= one_each as f64;
@@ -110,19 +110,25 @@ impl<'s> WithinLimit<'s> {
 
         // the slices have made up for a fault one window later
         let since = recent.yardstick.full_at().since(rule.window());
+        is_large_bucket && is_near && is_within && self.is_healthy(rule, since, reason)
+    }
+
+    /// Whether the request's node has been part of a healthy cluster `since` that time. Under a limit that continues, the
+    /// living nodes are one, and so is each side of a partition.
+    fn is_healthy(&self, rule: &Rule, since: Nanos, reason: Reason) -> bool {
         let has_recovered = self.state.has_divided(since) && !self.state.may_await_majority(since);
-        is_large_bucket && is_near && is_within && (self.state.is_untroubled() || has_recovered)
+        let is_side_healthy = self.state.whole() || self.has_only_partitions;
+        let has_taken_over = is_side_healthy && reason != Reason::Unavailable && self.state.has_taken_over(rule, since);
+
+        self.state.is_untroubled() || has_recovered || has_taken_over
     }
 
     /// Whether the cluster must grant a key's `request` because the key has never exceeded its capacity.
     fn must_find_tokens(&self, request: &Request, recent: &Recent, reason: Reason) -> bool {
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
-        let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
-        let continues = self.state.scenario.limits[request.limit].on_partition(self.is_strict) == OnPartition::Continue
-            && reason != Reason::Unavailable
-            && self.state.has_noticed_deaths(used_since);
+        let rule = self.state.scenario.rule(request.limit, request.key);
 
-        !recent.has_exceeded && (self.state.is_untroubled() || has_recovered || continues)
+        !recent.has_exceeded && self.is_healthy(rule, used_since, reason)
     }
 
     fn offered(&mut self, request: &Request) {
@@ -154,7 +160,7 @@ impl<'s> WithinLimit<'s> {
         let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
         let Some(recent) = self.keys.get(request.limit, request.key) else { return };
-        let must_keep_up = self.must_keep_up(rule, recent);
+        let must_keep_up = self.must_keep_up(rule, recent, verdict.reason);
         // a node that dies drops its waiting requests before the fault is observed
         if recent.has_exceeded && !must_keep_up || verdict.reason == Reason::Unanswered {
             return;
@@ -184,6 +190,14 @@ impl<'s> WithinLimit<'s> {
         } else {
             self.found.entry((request.limit, request.key)).or_insert(finding);
         }
+    }
+}
+
+fn leaves_sides_healthy(event: &EventKind) -> bool {
+    match event {
+        EventKind::Links(change, _) => change.label.starts_with("partition") || change.label.starts_with("isolate"),
+        EventKind::Pause(..) | EventKind::Suspect { .. } => false,
+        _ => true,
     }
 }
 

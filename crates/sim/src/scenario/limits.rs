@@ -26,7 +26,7 @@ pub struct ScenarioLimit {
     overrides: Vec<OverrideSpec>,
     limit: Limit,
     max_overshoot: f64,
-    /// The cluster's default of `on_partition`.
+    /// The cluster's `on_partition`, if it names one.
     default_on_partition: Option<OnPartition>,
     /// Whether spillgate's nodes get the overrides as the settings of keys, and not from their configuration.
     pub is_imported: bool,
@@ -118,21 +118,15 @@ impl ScenarioLimit {
         self.build(accuracy, overrides)
     }
 
-    /// What the limit does in a partition. A strategy that `is_strict` keeps it from inheriting the cluster's default.
-    pub(crate) fn on_partition(&self, is_strict: bool) -> OnPartition {
-        if is_strict { self.spec.on_partition } else { self.own_rule().spec().on_partition }
-    }
-
-    /// Simulated nodes have no default of `on_partition`, so the limit names the one that it would inherit.
+    /// Simulated nodes have no setting `on_partition`, so the limit names the value that it would inherit from one.
     fn build(&self, accuracy: Accuracy, overrides: &[OverrideSpec]) -> Result<Limit, LimitError> {
         let mut spec = RuleSpec { accuracy, ..self.spec.clone() };
         let limit = Limit::new(&self.name, spec.clone(), overrides)?;
-        let on_partition = limit.rule().on_partition(self.default_on_partition);
-        if on_partition == spec.on_partition {
+        if self.default_on_partition.is_none() {
             return Ok(limit);
         }
 
-        spec.choose_on_partition(on_partition);
+        spec.choose_on_partition(limit.rule().on_partition(self.default_on_partition));
         Limit::new(&self.name, spec, overrides)
     }
 
@@ -214,7 +208,9 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     spec.max_delay = if spec.algorithm == Algorithm::LeakyBucket { max_delay } else { None };
     spec.accuracy = Accuracy::Bounded { max_overshoot };
     spec.confirm_wait = confirm_wait;
-    spec.on_partition = on_partition.map_or(spec.on_partition, |i| policies[i]);
+    if let Some(choice) = on_partition {
+        spec.choose_on_partition(policies[choice]);
+    }
 
     let overrides = overrides.into_iter().collect::<Option<Vec<_>>>()?;
     match ScenarioLimit::new(name, spec, overrides, max_overshoot) {

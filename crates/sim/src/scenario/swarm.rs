@@ -33,6 +33,8 @@ pub struct Swarm {
     pub has_redis: bool,
     /// Whether there is also a small limit for each user, whose requests come in bursts.
     pub has_users: bool,
+    /// Whether the drawn limits have `on_partition = "continue"`, also the daily ones.
+    pub continues: bool,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -71,6 +73,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         billing: billing::read_actions(&table, "billing").unwrap_or_default(),
         has_redis: table.flag("redis").unwrap_or(false),
         has_users: table.flag("users").unwrap_or(false),
+        continues: table.flag("continue").unwrap_or(false),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

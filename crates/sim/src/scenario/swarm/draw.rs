@@ -40,6 +40,7 @@ struct Draw {
     /// Nodes that join later.
     joiners: u64,
     algorithm: Option<Algorithm>,
+    continues: bool,
     /// When the faults end, in milliseconds.
     until: u64,
     text: String,
@@ -51,7 +52,8 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let nodes = random.between(swarm.nodes.0, swarm.nodes.1);
     let has_outages = seed.is_multiple_of(OUTAGES_EVERY) && swarm.faults.1 > 0;
     let until = if has_outages { OUTAGES_UNTIL } else { FAULTS_UNTIL };
-    let mut draw = Draw { random, nodes, joiners: 0, algorithm: swarm.algorithm, until, text: String::new() };
+    let Swarm { algorithm, continues, .. } = *swarm;
+    let mut draw = Draw { random, nodes, joiners: 0, algorithm, continues, until, text: String::new() };
 
     let duration = draw.duration();
     let healed = until + HEALED_AFTER;
@@ -205,6 +207,7 @@ impl Draw {
         }
 
         let policy = self.one_of(&["share", "share", "share", "deny"]);
+        let policy = if self.continues { "continue" } else { policy };
         self.line(format_args!("on_partition = \"{policy}\""));
         if self.random.happens(0.3) {
             let wait = self.one_of(&[0, 5, 50, 200]);
@@ -217,6 +220,9 @@ impl Draw {
     fn quota(&mut self, i: u64, algorithm: &str, rate: u64) -> Limit {
         let capacity = rate * self.duration() / 1000;
         self.line(format_args!("\n[[limit]]\nname = \"l{i}\"\nalgorithm = \"{algorithm}\"\nrate = \"{capacity}/d\""));
+        if self.continues {
+            self.line(format_args!("on_partition = \"continue\""));
+        }
         Limit { windowed: !algorithm.ends_with("bucket"), rate, capacity }
     }
 
