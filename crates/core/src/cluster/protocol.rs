@@ -18,6 +18,7 @@ pub const VERSION: u8 = 3;
 /// | 0.5.0 | 32 |
 /// | 0.6.0, 0.7.0 | 33 |
 /// | 0.8.0, 0.9.0 | 34 |
+/// | 0.10.0 | 35 |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Revision(pub u32);
 
@@ -28,7 +29,7 @@ impl Revision {
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this
     /// one.
-    pub const CURRENT: Self = Self(34);
+    pub const CURRENT: Self = Self(35);
     /// From this revision on, a node obeys a limit's switch and the bans of networks, and responds to its peers' queries.
     pub const OBEYS_SWITCHES: Self = Self(33);
     /// From this revision on, a node writes probes to Memcached, which its peers can read.

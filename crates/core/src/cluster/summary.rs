@@ -18,8 +18,8 @@ const BUSY_PEER: Nanos = Nanos::from_millis(50);
 /// The largest [`ClusterSummary::trip_ms`] that is published. It has all of its 14 bits set.
 const TRIP_MS_MAX: u16 = (1 << 14) - 1;
 
-/// The 12 bits in which a number of members is published. No cluster has that many.
-const MEMBERS_MASK: u16 = (1 << 12) - 1;
+/// The 11 bits in which a number of members is published. No cluster has that many.
+const MEMBERS_MASK: u16 = (1 << 11) - 1;
 
 /// The unit of [`ClusterSummary::stale_after`] and [`ClusterSummary::gossip_interval`].
 const TIME_UNIT: Nanos = Nanos::from_millis(10);
@@ -61,6 +61,12 @@ pub struct ClusterSummary {
     pub is_connecting: bool,
     /// Whether a member is dead: neither this node nor a peer hears it. A broken link is no death.
     pub has_dead: bool,
+    /// Whether the limits that continue have a summary of their own, because of a takeover. That summary describes the
+    /// living members as if they were the whole cluster.
+    pub has_takeover: bool,
+    /// Whether a peer on another side of a takeover may have granted the tokens in this node's slices. Only the summary
+    /// of the limits that continue says so.
+    pub has_overlapped: bool,
     /// Whether this node has a share, and may grant from it. False while the node is suspended, or is leaving a
     /// cluster.
     pub has_share: bool,
@@ -83,7 +89,7 @@ pub struct ClusterSummary {
     pub gossip_interval: u8,
     /// What this node has learned since its start.
     pub knowledge: Knowledge,
-    /// The default of the rules that choose none, see [`Rule::on_partition`].
+    /// The cluster's setting for the rules that choose none, see [`Rule::on_partition`].
     pub on_partition: Option<OnPartition>,
 }
 
@@ -105,12 +111,6 @@ impl ClusterSummary {
     #[must_use]
     pub const fn is_ready(self) -> bool {
         self.has_share || self.has_lender
-    }
-
-    /// Whether the nodes grant a dead member's tokens under `rule`, so that their slices no longer bound their grants.
-    #[inline]
-    pub(crate) fn continues(self, rule: &Rule) -> bool {
-        self.has_dead && rule.on_partition(self.on_partition) == OnPartition::Continue
     }
 
     /// Whether the node may grant now, and can get tokens.
@@ -167,6 +167,8 @@ impl ClusterSummary {
     fn pack(self) -> u64 {
         self.members.min(MEMBERS_MASK) as u64
             | (self.silent.min(MEMBERS_MASK) as u64) << 12
+            | (self.has_takeover as u64) << 11
+            | (self.has_overlapped as u64) << 23
             | (self.gossip_interval as u64) << 24
             | (self.trip_ms.min(TRIP_MS_MAX) as u64) << 32
             | self.on_partition.map_or(0, |choice| choice as u64 + 1) << 46
@@ -186,6 +188,8 @@ impl ClusterSummary {
         Self {
             members: word as u16 & MEMBERS_MASK,
             silent: (word >> 12) as u16 & MEMBERS_MASK,
+            has_takeover: word >> 11 & 1 == 1,
+            has_overlapped: word >> 23 & 1 == 1,
             gossip_interval: (word >> 24) as u8,
             trip_ms: (word >> 32) as u16 & TRIP_MS_MAX,
             on_partition: match word >> 46 & 3 {
@@ -209,6 +213,8 @@ impl ClusterSummary {
 #[derive(Debug)]
 pub(crate) struct SharedSummary {
     packed: AtomicU64,
+    /// The summary of the limits that continue, while [`ClusterSummary::has_takeover`] is set.
+    continuing: AtomicU64,
     /// The node may grant until this many nanoseconds after its start. Each tick extends the time.
     ///
     /// If the process is paused for long, the other members end its run and take over its share. Without this bound,
@@ -228,7 +234,8 @@ impl SharedSummary {
             knowledge: Knowledge::at_start(clustered),
             ..ClusterSummary::default()
         };
-        Self { packed: summary.pack().into(), valid_until: u64::MAX.into(), heard_all: 0.into() }
+        let packed = summary.pack();
+        Self { packed: packed.into(), continuing: packed.into(), valid_until: u64::MAX.into(), heard_all: 0.into() }
     }
 
     #[inline]
@@ -245,6 +252,24 @@ impl SharedSummary {
         ClusterSummary { has_share: summary.has_share && is_valid, is_guest: summary.is_guest && is_valid, ..summary }
     }
 
+    /// The summary for the keys under `rule`. `usual` is the result of [`Self::get`] or [`Self::at`].
+    #[inline]
+    pub fn for_rule(&self, usual: ClusterSummary, rule: &Rule) -> ClusterSummary {
+        if !usual.has_takeover || !rule.continues(usual.on_partition) {
+            return usual;
+        }
+
+        let summary = ClusterSummary::unpack(self.continuing.load(Relaxed));
+        let is_valid = usual.may_grant();
+        ClusterSummary { has_share: summary.has_share && is_valid, is_guest: summary.is_guest && is_valid, ..summary }
+    }
+
+    /// Like [`Self::get`], for the keys under `rule`.
+    #[inline]
+    pub fn of(&self, rule: &Rule) -> ClusterSummary {
+        self.for_rule(self.get(), rule)
+    }
+
     /// When the member that has been silent the longest sent its last message.
     pub fn heard_all(&self) -> Instant {
         Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
@@ -253,6 +278,11 @@ impl SharedSummary {
     /// Replaces the summary, and returns the previous one.
     pub fn publish(&self, summary: ClusterSummary) -> ClusterSummary {
         ClusterSummary::unpack(self.packed.swap(summary.pack(), Relaxed))
+    }
+
+    /// Replaces the summary of the limits that continue, and returns the previous one. Must precede [`Self::publish`].
+    pub fn publish_continuing(&self, summary: ClusterSummary) -> ClusterSummary {
+        ClusterSummary::unpack(self.continuing.swap(summary.pack(), Relaxed))
     }
 
     pub fn set_heard_all(&self, at: Instant) {
@@ -276,7 +306,9 @@ mod tests {
             members: 3,
             silent: 1,
             trip_ms: 9,
-            on_partition: OnPartition::Deny,
+            on_partition: Some(OnPartition::Deny),
+            has_takeover: true,
+            has_overlapped: true,
             stale_after: ClusterSummary::time_units(Nanos::MAX),
             gossip_interval: ClusterSummary::time_units(Nanos::from_millis(500)),
             has_share: true,

@@ -105,13 +105,14 @@ pub fn overdraft(rule: &Rule, members: u16) -> Amount {
 
 /// The most that all members together may grant beyond the limit. Zero unless the accuracy is `bounded`.
 ///
-/// This is `max_overshoot` of the capacity, or one token for each member if that is more. A concurrency limit has no
-/// such minimum, and is rounded down. Otherwise a limit of 1, used as a lock, could have one holder at each node.
+/// This is `max_overshoot` of the capacity, or one token for each member if that is more. A concurrency limit and a slow
+/// limit have no such minimum, and are rounded down. Otherwise a lock could have one holder at each node, and each node
+/// could grant the token of `1/d`.
 #[must_use]
 pub fn overshoot_max(rule: &Rule, members: u16) -> Amount {
     let Accuracy::Bounded { max_overshoot } = rule.spec().accuracy else { return Amount::ZERO };
     let all = Amount::from_f64(max_overshoot * rule.whole().as_f64());
-    if rule.is_concurrency() {
+    if rule.is_concurrency() || rule.is_slow() {
         Amount::tokens(all.floor().unsigned_abs())
     } else {
         all.max(Amount::tokens(members.max(1).into()))

@@ -4,6 +4,9 @@
 //! them down, and stops exchanging pieces. When all members have closed, each node *divides*: it replaces each slice
 //! with its share of the tokens that are left.
 //!
+//! A takeover replaces only the slices of the limits that continue: first with nothing, and then with the node's share
+//! among the living members.
+//!
 //! Steps are applied lazily, so that no step has to walk the table. An entry remembers how many steps it has taken. It
 //! takes the missed steps when it is next used, before anything else is applied to it.
 
@@ -11,7 +14,31 @@ use std::sync::Arc;
 
 use super::portion::Portion;
 use super::share::Share;
+use crate::model::limit::{OnPartition, Rule};
 use crate::model::time::Now;
+
+/// The [`Step::recount`] of a step that belongs to no recount. Recounts are numbered from 1.
+pub const NO_RECOUNT: u32 = 0;
+
+/// The keys to which a step applies. The fields are the cluster's `on_partition`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// The keys whose rule [continues](Rule::continues).
+    Continuing(Option<OnPartition>),
+    /// The keys whose rule does not.
+    Others(Option<OnPartition>),
+}
+
+impl Scope {
+    pub fn includes(self, rule: &Rule) -> bool {
+        match self {
+            Self::All => true,
+            Self::Continuing(default) => rule.continues(default),
+            Self::Others(default) => !rule.continues(default),
+        }
+    }
+}
 
 /// What a step of a recount does to every slice. Below, `share` is the share of the key that the recount gives this
 /// node.
@@ -35,17 +62,29 @@ pub struct Step {
     pub portion: Arc<Portion>,
     /// The number of the recount at this node.
     pub recount: u32,
+    pub scope: Scope,
     pub at: Now,
 }
 
 impl Step {
     /// A step that gives the node `share` of every key, without a recount.
     pub fn uniform(share: Share, at: Now) -> Self {
-        Self { change: StepKind::Divide, portion: Arc::new(Portion::uniform(share)), recount: 0, at }
+        Self::at_once(Arc::new(Portion::uniform(share)), Scope::All, at)
+    }
+
+    /// A step that gives the node its `portion` of the keys in `scope`, without a recount.
+    pub const fn at_once(portion: Arc<Portion>, scope: Scope, at: Now) -> Self {
+        Self { change: StepKind::Divide, portion, recount: NO_RECOUNT, scope, at }
+    }
+
+    /// Whether the step replaces the slices of all keys.
+    pub fn divides_all(&self) -> bool {
+        self.change == StepKind::Divide && self.scope == Scope::All
     }
 }
 
-/// The last step that has divided the limits anew, and the steps of later recounts that have not got that far.
+/// The last step that has divided all limits anew, and the later steps: those of takeovers, and of recounts that have not
+/// got that far.
 #[derive(Clone, Debug)]
 pub struct Steps {
     division: Step,
@@ -65,7 +104,7 @@ impl Steps {
     }
 
     pub fn push(&mut self, step: Step) {
-        if step.change == StepKind::Divide {
+        if step.divides_all() {
             self.division = step;
             self.since.clear();
         } else {
@@ -85,15 +124,28 @@ impl Steps {
         &self.division
     }
 
-    /// The last step, if a recount has closed the slices and has not divided yet.
+    /// The last step that has replaced the slices under `rule`, with the number of steps since [`Self::division`].
     #[inline]
-    pub fn closed(&self) -> Option<&Step> {
-        self.since.last()
+    pub fn division_for(&self, rule: &Rule) -> (&Step, usize) {
+        let is_takeover = |step: &Step| step.change == StepKind::Divide && step.scope.includes(rule);
+        self.since.iter().rposition(is_takeover).map_or((&self.division, 0), |index| (&self.since[index], index + 1))
     }
 
-    /// The steps since the last division.
-    pub fn since_division(&self) -> &[Step] {
-        &self.since
+    /// The steps that apply to `rule` after [`Self::division_for`]. They belong to recounts that have not divided.
+    #[inline]
+    pub fn since_division(&self, rule: &Rule) -> impl DoubleEndedIterator<Item = &Step> {
+        self.since[self.division_for(rule).1..].iter().filter(|step| step.scope.includes(rule))
+    }
+
+    /// The last step, if a recount has closed the slices under `rule` and has not divided yet.
+    #[inline]
+    pub fn closed(&self, rule: &Rule) -> Option<&Step> {
+        if self.since.is_empty() { None } else { self.since_division(rule).next_back() }
+    }
+
+    /// Whether a recount has closed some slices, and has not divided yet.
+    pub fn is_closed(&self) -> bool {
+        self.since.iter().any(|step| step.change == StepKind::Close)
     }
 
     /// The steps that an entry has yet to apply, if it has `taken` steps so far. Steps before the last division are

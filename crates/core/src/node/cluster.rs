@@ -9,7 +9,6 @@ use crate::cluster::clock::Clock;
 use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
-use crate::model::limit::OnPartition;
 use crate::model::time::{Instant, Nanos, Now, WallClock};
 use crate::node::outbox::Outbox;
 use crate::requests::leases::{Context, Leases, Outcomes};
@@ -32,8 +31,6 @@ pub(super) struct Cluster {
     pub suspensions: Suspensions,
     /// Whether the node has stopped granting for good. Its run ends once the peers have its counts.
     pub is_leaving: bool,
-    /// The default of the rules that choose none.
-    pub on_partition: Option<OnPartition>,
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
     pub last_tick: Option<Now>,
@@ -63,7 +60,6 @@ impl Cluster {
             startup: Startup::new(config.clustered),
             suspensions: Suspensions::default(),
             is_leaving: false,
-            on_partition: None,
             must_retry: false,
             last_tick: None,
             allowed_sleep: Nanos::ZERO,
@@ -108,17 +104,24 @@ impl Cluster {
         let is_free = self.suspensions.is_empty();
         if !limiter.is_clustered() {
             // A node without a cluster keeps granting while it leaves, because no peer waits for its last counts.
-            shared.publish(ClusterSummary { has_share: is_free || self.is_leaving, ..shared.get() });
+            let on_partition = self.peers.membership().on_partition();
+            shared.publish(ClusterSummary { has_share: is_free || self.is_leaving, on_partition, ..shared.get() });
             return false;
         }
         let knowledge = self.startup.knowledge();
         let is_serving = is_free && !self.is_leaving && knowledge >= Knowledge::Counts;
-        let summary =
-            ClusterSummary { on_partition: self.on_partition, ..self.peers.summary(is_serving, knowledge, now) };
+        let usual = self.peers.summary(is_serving, knowledge, now);
+        let continuing = self.peers.continuing_summary(usual, now);
+        let has_takeover = continuing.is_some();
+        let summary = ClusterSummary { has_takeover, ..usual };
+        let continuing = ClusterSummary { has_takeover, ..continuing.unwrap_or(usual) };
+
+        let continuing_before = shared.publish_continuing(continuing);
         let before = shared.publish(summary);
         shared.set_heard_all(self.peers.membership().heard_all());
+
         let standing = |of: ClusterSummary| (of.is_starting(), of.is_guest, of.is_recounting);
-        standing(before) != standing(summary)
+        standing(before) != standing(summary) || standing(continuing_before) != standing(continuing)
     }
 
     /// Passes the changes of leases and the queued messages to `outbox`.

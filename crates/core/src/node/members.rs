@@ -85,7 +85,7 @@ impl Node {
     /// Sets the cluster's default, see [`Rule::on_partition`](crate::model::limit::Rule::on_partition).
     pub fn set_on_partition(&self, default: OnPartition, now: Now) {
         let mut cluster = self.lock();
-        cluster.on_partition = Some(default);
+        cluster.peers.membership_mut().set_on_partition(default);
         cluster.publish(&self.limiter, now.at);
     }
 

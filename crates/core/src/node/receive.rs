@@ -9,7 +9,6 @@ use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 use crate::escrow::policy::Ask;
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef};
-use crate::gossip::replication::Sender;
 use crate::metering::{Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
@@ -88,6 +87,7 @@ impl Cluster {
             Item::ClockCorrection(millis) => peers[peer].handle_correction(millis),
             Item::Source(source) => peers[peer].learn_source(source),
             Item::Stay(stay) => peers[peer].learn_stay(stay),
+            Item::OnPartition(choice) => peers[peer].learn_on_partition(choice),
             Item::Rule(number, rule) => peers[peer].learn_rule(number, &rule, &table.catalog()),
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
             Item::Status(listing, status) => self.handle_status(limiter, peer, listing, &status, now),
@@ -183,9 +183,7 @@ impl Cluster {
                 Lender { peers, replication }.handle_ask(peer, &mut table.lock(key), of, ask, has_turns, now);
             }
             KeyItem::Piece(piece) => {
-                let summary = limiter.summary().get();
-                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), of, &piece, summary, now)
-                {
+                if Searcher::new(peers, replication).handle_piece(peer, &mut table.lock(key), of, &piece, now) {
                     self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;
@@ -210,8 +208,7 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                let sender = Sender { peer: PeerRef { peers, index: peer }, cluster: limiter.summary().get() };
-                return replication.handle_update(sender, shard, of, count, now, cover_debt);
+                return replication.handle_update(PeerRef { peers, index: peer }, shard, of, count, now, cover_debt);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {
@@ -237,7 +234,7 @@ impl Cluster {
             KeyItem::Cancel(all) => table.lock(key).metered().cancel(key, rule, &all, now),
             KeyItem::Name(name) => table.lock(key).metered().handle_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
-                if !peers.shares_division(peer) {
+                if !peers.shares_division(peer, rule) {
                     // A recount has come between the sender's division and this node's. The refunded tokens were part
                     // of the level that it divided, so they must not be put into a slice again.
                     refund.unplaced = Amount::ZERO;

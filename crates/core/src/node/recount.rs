@@ -1,10 +1,10 @@
-//! Carries out what the membership decides: joining, the steps of a recount, and the end of a run.
+//! Carries out what the membership decides: joining, the steps of a recount or a takeover, and the end of a run.
 
 use std::sync::Arc;
 
 use super::cluster::Cluster;
-use crate::cluster::membership::{Action, List};
-use crate::escrow::{Step, StepKind};
+use crate::cluster::membership::{Action, Continuing, List};
+use crate::escrow::{Scope, Step, StepKind};
 use crate::gossip::peers::PeerIndex;
 use crate::gossip::replication::Replication;
 use crate::model::time::{Instant, Now, WallNanos};
@@ -27,7 +27,8 @@ impl Cluster {
 
         loop {
             let is_synced = self.peers.membership().preparation().is_some() && self.catch_up(table, now);
-            match self.peers.membership_mut().advance(is_synced, now) {
+            let action = self.peers.membership_mut().advance(is_synced, now).or_else(|| self.advance_takeover(now));
+            match action {
                 Some(Action::Prepare) => self.prepare(table, now.at),
                 Some(Action::Step(step)) => self.apply_step(limiter, &step),
                 Some(Action::Settle) => self.replication.settle(self.peers.membership().list(), now.at),
@@ -51,6 +52,20 @@ impl Cluster {
             self.peers.membership_mut().leave(has_undelivered, now.at);
         }
         self.peers.tell(now.at);
+    }
+
+    fn advance_takeover(&mut self, now: Now) -> Option<Action> {
+        let peers = &mut self.peers;
+        let dead = peers.dead_members(now.at);
+
+        let mut behind = Vec::new();
+        if !dead.is_empty() {
+            let members = peers.all().filter(|peer| peers.member(*peer).is_some());
+            behind.extend(
+                members.filter(|peer| !Replication::has_sent_all(peers, *peer)).map(|peer| peers[peer].run_id()),
+            );
+        }
+        peers.membership_mut().advance_takeover(&dead, &behind, now)
     }
 
     /// Begins a new run if the last tick was at least `forget_after` ago, because the other members must have ended
@@ -95,10 +110,12 @@ impl Cluster {
         membership.prepare(ended, self.replication.lineage().ancestors.clone(), capacities);
     }
 
-    /// Applies a step of a recount to all shards.
+    /// Applies a step of a recount or a takeover to all shards.
     fn apply_step(&mut self, limiter: &Limiter, step: &Step) {
         self.must_retry = true;
-        let is_closing = step.change == StepKind::Close;
+        let is_takeover = matches!(step.scope, Scope::Continuing(_));
+        let is_emptying = is_takeover && matches!(self.peers.membership().continuing(), Continuing::Closed(_));
+        let is_closing = step.change == StepKind::Close || is_emptying;
         if is_closing {
             // Checks must learn that the slices are closed before the step, because a closed slice may overdraw by
             // less.
@@ -114,8 +131,11 @@ impl Cluster {
         }
         if is_closing {
             self.replication.end_report(&mut self.peers);
-            self.refunds.forget_unplaced();
-        } else if step.change == StepKind::Divide {
+        }
+        if is_closing || is_takeover {
+            self.refunds.forget_unplaced(step.scope);
+        }
+        if step.divides_all() {
             self.divide_leases(limiter, step.at);
             self.replication.note_divided(self.peers.membership().list(), step.at.at);
         }

@@ -91,9 +91,9 @@ impl Limiter {
             summary,
             ahead: ahead.get(i).copied().flatten(),
         };
-        let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
+        let mut requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
 
-        let mut decisions = self.decide_all(&requests, false)?;
+        let mut decisions = self.decide_all(&mut requests, false)?;
         if !summary.is_starting() && decisions.iter().any(|decision| !decision.allowed) {
             self.rule_out(checks, &mut decisions);
         }
@@ -120,17 +120,21 @@ impl Limiter {
             summary,
             ahead: None,
         });
-        self.decide_all(&requests.collect::<Vec<_>>(), is_trial)
+        self.decide_all(&mut requests.collect::<Vec<_>>(), is_trial)
     }
 
     /// Drafts all checks before it carries out any, so that nothing has to be undone.
-    fn decide_all(&self, requests: &[Request<'_>], is_trial: bool) -> Result<Vec<Decision>, (usize, CheckError)> {
+    fn decide_all(&self, requests: &mut [Request<'_>], is_trial: bool) -> Result<Vec<Decision>, (usize, CheckError)> {
         let mut indices: Vec<ShardIndex> = requests.iter().map(|request| self.table.shard_of(request.id)).collect();
         // lock the shards in ascending order, so that two batches can't deadlock
         indices.sort_unstable();
         indices.dedup();
         let mut shards: Vec<MutexGuard<'_, Shard>> = indices.iter().filter_map(|p| self.table.lock_shard(*p)).collect();
         let shard_of = |id: KeyId| indices.binary_search(&self.table.shard_of(id)).unwrap_or_default();
+        for request in requests.iter_mut() {
+            *request = self.for_key(&mut shards[shard_of(request.id)], *request);
+        }
+
         let mut wanted = BTreeMap::new();
         let mut drafted = Vec::with_capacity(requests.len());
         for (i, request) in requests.iter().enumerate() {

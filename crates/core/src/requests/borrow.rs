@@ -9,13 +9,12 @@ use std::sync::Arc;
 use super::small_limits::SmallLimits;
 use super::{Limiter, early};
 use crate::cluster::events::Event;
-use crate::cluster::summary::ClusterSummary;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
 use crate::escrow::portion::Portion;
 use crate::escrow::share::{WHOLE, part_of};
 use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
-use crate::gossip::peers::{PeerIndex, Peers};
+use crate::gossip::peers::{PeerIndex, Peers, Sharers};
 use crate::gossip::replication::{Replication, has_announcement, metering, reset_stage};
 use crate::model::algorithm::Span;
 use crate::model::amount::Amount;
@@ -46,20 +45,26 @@ impl<'a> Searcher<'a> {
     /// Returns the keys whose search has ended at once, for example because there is no peer to ask.
     pub fn begin_all(&mut self, limiter: &Limiter, small: &mut SmallLimits, now: Now) -> Vec<KeyId> {
         let mut keys = limiter.take_wanted();
-        let partners = self.peers.partners(now.at);
         keys.retain(|key| {
             let mut shard = limiter.table.lock(*key);
-            let portion = Arc::clone(shard.portion());
-            let catalog = Arc::clone(shard.catalog());
             let Some(entry) = shard.find(*key, now) else { return false };
             entry.follow_search(now);
             if entry.search_mut().skip_responses() {
                 self.go_on(entry, now);
                 return entry.search().is_idle();
             }
-            small.notice(entry.rule(), &portion, &catalog, self.peers.membership_mut());
+
+            let rule = Arc::clone(entry.rule());
+            let sharers = self.peers.sharers(&rule, now.at);
+            let portion = Arc::clone(shard.portion(&rule));
+            if sharers.is_settled && small.notice(&rule, &portion, shard.catalog(), now.at) {
+                self.peers.membership_mut().request_recount();
+            }
+
+            let Some(entry) = shard.find_untouched(*key) else { return false };
             entry.search_mut().begin(now.at);
-            let is_running = self.ask_likely(entry, &portion, &partners, now) || self.ask_some(entry, &partners, now);
+            let is_running =
+                self.ask_likely(entry, &portion, &sharers.partners, now) || self.ask_some(entry, &sharers, now);
             !is_running
         });
         keys
@@ -75,19 +80,16 @@ impl<'a> Searcher<'a> {
         shard: &mut Shard,
         RuledKey { key, rule }: RuledKey<'_>,
         piece: &Piece,
-        summary: ClusterSummary,
         now: Now,
     ) -> bool {
         // A piece is dropped unless the sender's slices come from the same recount as this node's. Its tokens are not
         // lost, because a recount makes all slices anew from the counts.
-        let is_kept = self.peers.shares_division(peer);
+        let is_kept = self.peers.shares_division(peer, rule);
         if is_kept {
             let entry = shard.entry_for(key, rule, now);
             metering::before_adding_piece(entry, piece, rule);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
-            let before = entry.levels(now).own;
             add_piece(entry, piece, rule, is_current, now);
-            entry.trim_after_piece(before, self.replication.trim(summary, now.at), now);
 
             self.peers.note_piece(Event::Borrowed, peer, RuledKey { key, rule }, piece);
             if has_announcement(entry) {
@@ -110,7 +112,8 @@ impl<'a> Searcher<'a> {
     /// Once the whole batch has responded or the slice has enough, the search either ends or asks more peers.
     pub fn handle_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
         entry.follow_search(now);
-        let reaches_all = || self.peers.partners(now.at).len() + 1 == self.peers.membership().members();
+        let continues = self.peers.membership().continues(entry.rule());
+        let reaches_all = || self.peers.sharers_if(continues, now.at).are_all_partners();
         AtStore(entry).after_peer_response(reaches_all);
 
         let own = entry.levels(now).own;
@@ -123,14 +126,15 @@ impl<'a> Searcher<'a> {
     fn go_on(&mut self, entry: &mut Entry, now: Now) {
         let own = entry.levels(now).own;
         let lacks_share = self.lacks_share(entry, now);
+        let sharers = self.peers.sharers(entry.rule(), now.at);
         if entry.search_mut().has_succeeded(own) {
             if !lacks_share {
-                return self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
+                return end(entry, &sharers, self.peers.longest_trip(self.peers.all()), now.at);
             }
             // the rest of the batch may not have responded yet
             entry.search_mut().skip_responses();
         }
-        self.ask_some(entry, &self.peers.partners(now.at), now);
+        self.ask_some(entry, &sharers, now);
     }
 
     /// Whether the slice has too little share to refill a large request, which is granted or still waits.
@@ -148,7 +152,7 @@ impl<'a> Searcher<'a> {
     }
 
     fn may_borrow_early(&self, entry: &Entry, now: Now) -> bool {
-        let members = self.peers.membership().members();
+        let members = self.peers.sharer_count(entry.rule());
         early::is_worthwhile(entry, members, self.peers.longest_trip(self.peers.all()), now.at)
     }
 
@@ -156,7 +160,7 @@ impl<'a> Searcher<'a> {
     pub fn time_out(&self, entry: &mut Entry, now: Instant) {
         if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_response_timeout(now)) {
             entry.search_mut().abandon_responses();
-            self.end(entry, Nanos::ZERO, now);
+            end(entry, &self.peers.sharers(entry.rule(), now), Nanos::ZERO, now);
             entry.search_mut().note_unanswered();
         }
     }
@@ -182,8 +186,9 @@ impl<'a> Searcher<'a> {
     /// Asks the next peers of a search. Returns false if the search has ended instead.
     ///
     /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails.
-    fn ask_some(&mut self, entry: &mut Entry, partners: &[PeerIndex], now: Now) -> bool {
-        self.repeat_if_needed(entry, partners, now);
+    fn ask_some(&mut self, entry: &mut Entry, sharers: &Sharers, now: Now) -> bool {
+        let partners = &sharers.partners;
+        self.repeat_if_needed(entry, sharers, now);
 
         let next = self.next_peers(entry, partners, now);
         if !next.is_empty() {
@@ -196,25 +201,19 @@ impl<'a> Searcher<'a> {
             return true;
         }
 
-        self.fail(entry, partners, now);
+        self.fail(entry, sharers, now);
         false
     }
 
-    /// Whether this node and its `partners` hold all tokens. A silent member may hold some, and during a recount some are
-    /// in no slice.
-    fn reaches_all_tokens(&self, partners: &[PeerIndex]) -> bool {
-        let membership = self.peers.membership();
-        partners.len() + 1 == membership.members() && membership.is_settled()
-    }
-
-    /// Begins another round of the search if a peer has returned, or if all `partners` have been asked and the key still
+    /// Begins another round of the search if a peer has returned, or if all partners have been asked and the key still
     /// has enough tokens. The search has then missed some that were in transit or held back, or it has asked for too few.
-    fn repeat_if_needed(&self, entry: &mut Entry, partners: &[PeerIndex], now: Now) {
+    fn repeat_if_needed(&self, entry: &mut Entry, sharers: &Sharers, now: Now) {
+        let partners = &sharers.partners;
         let need = entry.search().need();
-        let known = known_tokens(entry, self.peers.membership().members(), now);
+        let known = known_tokens(entry, sharers.members, now);
         let has_missed = need > Amount::ZERO && known.is_some_and(|known| known.covers(need));
 
-        let are_all = self.reaches_all_tokens(partners);
+        let are_all = reaches_all_tokens(sharers);
         let search = entry.search_mut();
         search.note_available(partners.len(), are_all);
 
@@ -225,20 +224,20 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// Ends a search that has found too few tokens at its `partners`. That may begin a throttle.
-    fn fail(&self, entry: &mut Entry, partners: &[PeerIndex], now: Now) {
+    /// Ends a search that has found too few tokens at its partners. That may begin a throttle.
+    fn fail(&self, entry: &mut Entry, sharers: &Sharers, now: Now) {
         let Levels { own, total } = entry.levels(now);
         let need = entry.search().need();
-        let trip = self.peers.longest_trip(partners.iter().copied());
+        let trip = self.peers.longest_trip(sharers.partners.iter().copied());
 
-        if let Some(seen) = entry.search_mut().note_failure(self.reaches_all_tokens(partners).then_some(own), now.at) {
+        if let Some(seen) = entry.search_mut().note_failure(reaches_all_tokens(sharers).then_some(own), now.at) {
             self.begin_throttle(entry, found(seen, total, need), trip, now.at);
         }
-        self.end(entry, trip, now.at);
+        end(entry, sharers, trip, now.at);
 
         // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
         // this process was suspended, all peers seem silent until their messages have been read.
-        if self.peers.live_members(now.at).count() + 1 < self.peers.membership().members() {
+        if sharers.silent > 0 {
             entry.search_mut().note_unanswered();
         }
     }
@@ -277,8 +276,8 @@ impl<'a> Searcher<'a> {
     /// within a round `trip`. It has fewer searches than tokens anyway, and an estimate would be out of date at once.
     /// A bucket that [`outruns_search`] gets no new estimate either. An older one stays until it expires.
     fn begin_throttle(&self, entry: &mut Entry, found: Found, trip: Nanos, now: Instant) {
-        let members = self.peers.membership().members();
         let rule = entry.rule();
+        let members = self.peers.sharer_count(rule);
         let search_time = now.since(entry.search().began());
         let is_fast = rule.rate().time_for(members as u64) <= trip || outruns_search(rule, members, search_time);
         if rule.algorithm().windowed() || is_fast {
@@ -324,12 +323,17 @@ impl<'a> Searcher<'a> {
         let demand = entry.slice().demand;
         if is_early || self.lacks_share(entry, now) { demand.recent(now.at) } else { demand.rate(now.at) }
     }
+}
 
-    fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
-        let membership = self.peers.membership();
-        let longest = policy::longest_pause(entry.rule(), membership.members());
-        entry.search_mut().end(now, trip, longest, !membership.is_settled());
-    }
+/// Whether this node and its partners hold all tokens. A silent member may hold some, and during a recount some are in no
+/// slice.
+const fn reaches_all_tokens(sharers: &Sharers) -> bool {
+    sharers.are_all_partners() && sharers.is_settled
+}
+
+fn end(entry: &mut Entry, sharers: &Sharers, trip: Nanos, now: Instant) {
+    let longest = policy::longest_pause(entry.rule(), sharers.members);
+    entry.search_mut().end(now, trip, longest, !sharers.is_settled);
 }
 
 /// The tokens from which a throttle begins. A failed search for `need` tokens has `seen` some, and the key's level is

@@ -84,7 +84,8 @@ impl Limiter {
 
         let levels = entry.levels(now);
         let outcome = Outcome { cost, reserved: 0, reason: denied.and_then(|d| d.reason), has_tokens: false };
-        let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
+        let summary = self.summary.for_rule(self.summary.at(now.at), entry.rule());
+        let decision = self.decided(entry, levels, outcome, now, summary);
         let tally = entry.tally();
         let enforced = entry.rule().spec().enforce;
         if is_charge {

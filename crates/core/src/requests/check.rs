@@ -126,7 +126,7 @@ impl Limiter {
         validate(check.key, check.cost)?;
         let id = self.table.key_id(check.limit, check.key);
         let shard = &mut *self.table.lock(id);
-        let request = Request { check, id, now, attempt, summary: self.summary.at(now.at), ahead };
+        let request = self.for_key(shard, Request { check, id, now, attempt, summary: self.summary.at(now.at), ahead });
         let index = match request.usable_entry(shard) {
             Some(index) => index,
             None => match self.check_without_entry(shard, &request)? {
@@ -140,6 +140,23 @@ impl Limiter {
         let (entry, queued) = shard.at_with_queued(index, now);
         let draft = draft(entry, queued, index, &request, 0)?;
         Ok(self.carry_out(shard, &request, draft))
+    }
+
+    /// Gives a request the summary for its key's rule. `shard` is the key's shard.
+    #[inline(always)]
+    pub(super) fn for_key<'a>(&self, shard: &mut Shard, request: Request<'a>) -> Request<'a> {
+        if !request.summary.has_takeover {
+            return request;
+        }
+
+        let Request { check, id, now, summary, .. } = request;
+        let summary = match request.usable_entry(shard) {
+            Some(index) => self.summary.for_rule(summary, shard.at_touched(index).rule()),
+            None => shard
+                .rule(id, check.limit, check.key, now)
+                .map_or(summary, |rule| self.summary.for_rule(summary, &rule)),
+        };
+        Request { summary, ..request }
     }
 
     /// Like [`Shard::locate`]. If a change to a smaller rule leaves this node's slice in debt, asks the peers for
@@ -287,7 +304,7 @@ impl Limiter {
         }
 
         let is_grant = reason.is_none() && cost > 0;
-        let delay = if is_grant { delay(entry, before, summary) } else { Nanos::ZERO };
+        let delay = if is_grant { delay(entry, before) } else { Nanos::ZERO };
         let needs_search = reason.is_some_and(Reason::awaits_peers) && draft.ahead == 0;
         if needs_search && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved), now.at);

@@ -114,10 +114,6 @@ fn decide_beyond_slice(
     if lacks_only_rounding(rule, levels, amount, summary) {
         return Ok(levels.own.min(need));
     }
-    if continues_without_peers(entry, levels, need, now, summary) {
-        // the slice pays only what it has
-        return Ok(levels.own.clamp(Amount::ZERO, need));
-    }
     if may_overdraw(entry, levels, amount, now, summary) {
         return Ok(need);
     }
@@ -130,12 +126,6 @@ fn lacks_only_rounding(rule: &Rule, levels: Levels, amount: Amount, summary: Clu
     let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(summary.members));
     let refills_late = rule.is_slow() || rule.algorithm().windowed();
     refills_late && (levels.own + rounding).covers(amount)
-}
-
-/// With `on_partition = "continue"`, this node also grants the tokens of the unreachable peers.
-fn continues_without_peers(entry: &Entry, levels: Levels, need: Amount, now: Now, summary: ClusterSummary) -> bool {
-    let rule = entry.rule();
-    summary.continues(rule) && levels.total + entry.doubt(now, summary) >= need.max(needed_level(rule, 0))
 }
 
 /// Whether the slice may go into debt in order to hold `amount`.
@@ -216,7 +206,10 @@ fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
     let is_small = is_small(rule.capacity(), summary.members.into());
     let is_in_debt = !levels.total.covers(Amount::ZERO);
     let may_get_debts = summary.is_closed || is_in_debt;
-    if is_small && may_get_debts {
+    if summary.is_closed && summary.has_takeover {
+        // a takeover does not make the new slice pay for a debt of the closed one
+        Amount::ZERO
+    } else if is_small && may_get_debts {
         // A recount moves the debts of a small limit to the few members that own the key. So no node overdraws such a
         // limit during a recount, or while the whole limit is in debt.
         Amount::ZERO
@@ -232,18 +225,16 @@ fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
 /// How long a granted request has to be delayed, if the key had these `levels` before the grant. Zero except for a leaky
 /// bucket that is enforced.
 #[inline(always)]
-pub(super) fn delay(entry: &Entry, levels: Levels, summary: ClusterSummary) -> Nanos {
+pub(super) fn delay(entry: &Entry, levels: Levels) -> Nanos {
     if entry.rule().algorithm() != Algorithm::LeakyBucket || !entry.rule().spec().enforce {
         return Nanos::ZERO;
     }
     let rule = entry.rule();
-    // while the nodes continue, they grant beyond their slices, so only the level knows the queue
-    let capacity = if summary.continues(rule) { rule.whole() } else { entry.capacity() };
-    let left = if summary.continues(rule) { levels.total } else { levels.own };
+    let capacity = entry.capacity();
 
     // The delay needs a bound, because an overdrawn slice may have lent all of its share and would then never drain.
     let longest = rule.spec().max_delay.map_or(rule.window(), |most| most.min(rule.window()));
-    rule.fill().time_for(capacity, capacity - left).min(longest)
+    rule.fill().time_for(capacity, capacity - levels.own).min(longest)
 }
 
 /// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and

@@ -90,7 +90,8 @@ impl Limiter {
         let class = if let Some(entry) = shard.find(id, now)
             && entry.rule().is_sliced()
         {
-            classify(entry, check, denied, awaited, self.summary.at(now.at), now)
+            let summary = self.summary.for_rule(self.summary.at(now.at), entry.rule());
+            classify(entry, check, denied, awaited, summary, now)
         } else if denied.has_tokens {
             DenialClass::Wrong
         } else {

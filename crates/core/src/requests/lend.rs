@@ -43,7 +43,7 @@ impl Lender<'_> {
         now: Now,
     ) {
         let Self { peers, replication } = self;
-        if !peers.shares_division(peer) {
+        if !peers.shares_division(peer, rule) {
             // The two nodes can't exchange pieces, because a recount is under way or has reached only one of them. Respond
             // anyway, or the peer's search would stall until it times out.
             return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::AMPLE });
@@ -60,7 +60,9 @@ impl Lender<'_> {
         let claimed = Amount::tokens(shard.queued().claimed(key));
         let entry = shard.entry_for(key, rule, now);
 
-        let response = if is_queued || must_keep_share(entry, peers, now) {
+        // the key's rule may differ from the peer's in whether it continues
+        let is_apart = !peers.shares_division(peer, entry.rule());
+        let response = if is_queued || is_apart || must_keep_share(entry, peers, now) {
             KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
         } else {
             give(entry, &peers[peer], peers.me(), ask, claimed, now)
@@ -81,7 +83,7 @@ fn must_keep_share(entry: &Entry, peers: &Peers, now: Now) -> bool {
 /// Queues an `item` that may have a piece of `entry`.
 pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyItem, now: Now) {
     if let KeyItem::Piece(piece) = &item {
-        debug_assert!(peers.shares_division(peer), "a piece never leaves its division");
+        debug_assert!(peers.shares_division(peer, entry.rule()), "a piece never leaves its division");
         debug_assert!(!must_keep_share(entry, peers, now), "a slice in debt lends no share");
         peers.note_piece(Event::Lent, peer, RuledKey { key: entry.key(), rule: entry.rule() }, piece);
     }
@@ -91,19 +93,27 @@ pub fn queue_piece(peers: &mut Peers, peer: PeerIndex, entry: &Entry, item: KeyI
 
 /// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
 pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -> bool, now: Now) {
-    let partners = peers.partners(now.at);
-    // Shares travel around a ring of all members. While one is out of reach, none are returned, because they may belong
-    // to that member.
-    let reaches_all = partners.len() + 1 == peers.membership().members();
-    if !reaches_all {
+    // Shares travel around a ring of all members that share the limit. While one is out of reach, none are returned,
+    // because they may belong to that member.
+    let ring_if = |continues| {
+        let sharers = peers.sharers_if(continues, now.at);
+        let next = peers.next_of(&sharers.partners).filter(|_| sharers.are_all_partners())?;
+        Some((sharers.partners, next))
+    };
+    let continuing = ring_if(true);
+    let others = ring_if(false);
+    if continuing.is_none() && others.is_none() {
         return;
     }
-    let Some(next) = peers.next_of(&partners) else { return };
+
     for mut shard in table.each_shard() {
         shard.return_surplus(now, |entry, portion| {
+            let ring = if peers.membership().continues(entry.rule()) { &continuing } else { &others };
+            let Some((partners, next)) = ring else { return false };
+
             let usual = portion.share(entry.key(), entry.rule());
             let holders = portion.holders(entry.key(), entry.rule());
-            let next = if holders.is_empty() { Some(next) } else { peers.next_of(&peers.among(&partners, &holders)) };
+            let next = if holders.is_empty() { Some(*next) } else { peers.next_of(&peers.among(partners, &holders)) };
             if entry.slice().share() <= usual || in_use(entry) {
                 return true;
             }
@@ -128,7 +138,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     let Some(peer) = receiver else {
         // Nothing can be returned now. If this limit keeps borrowed shares for long anyway, the next sweep of the table
         // retries soon enough.
-        return policy::return_after(&rule, peers.membership().members()) > Nanos::SECOND;
+        return policy::return_after(&rule, peers.sharer_count(&rule)) > Nanos::SECOND;
     };
 
     let (share, tokens) = if rule.algorithm().windowed() && !own.covers(entry.slice().capacity(&rule)) {
@@ -153,7 +163,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
 fn share_to_keep(peers: &Peers, entry: &Entry, own: Amount, now: Now) -> Share {
     let rule = entry.rule();
     let slice = entry.slice();
-    let members = peers.membership().members();
+    let members = peers.sharer_count(rule);
 
     let is_fast_and_large = !rule.is_slow() && !policy::is_small(rule, members);
     if is_fast_and_large && early::applies(entry, members, peers.longest_trip(peers.all()), now.at) {

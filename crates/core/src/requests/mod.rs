@@ -171,7 +171,7 @@ impl Limiter {
     /// Returns whether the key loses refill after a charge has `spent` tokens. If so, asks the peers for share, unless a
     /// search is running or has just ended.
     pub(crate) fn keep_refill(&self, entry: &mut Entry, spent: Spent, now: Now) -> bool {
-        let summary = self.summary.get();
+        let summary = self.summary.of(entry.rule());
         let has_lenders = summary.members > 1 && !summary.is_closed && entry.rule().is_sliced();
         let is_losing = has_lenders
             && early::is_losing_refill(entry, entry.levels(now), spent)
@@ -191,7 +191,7 @@ impl Limiter {
         let key = entry.key();
         let rule = Arc::clone(entry.rule());
         let search = entry.search_mut();
-        if search.is_incomplete() && !self.summary.get().is_recounting {
+        if search.is_incomplete() && !self.summary.of(&rule).is_recounting {
             search.forget_results();
         }
         if search.is_over(now) {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::Limiter;
 use crate::cluster::wire::{KeyItem, MEMBERS_MAX, Refund};
+use crate::escrow::Scope;
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
 use crate::model::amount::Amount;
@@ -100,17 +101,17 @@ impl Refunds {
         }
     }
 
-    /// Forgets the refunded tokens that are in no slice yet. They are in the keys' levels, so the coming recount puts
-    /// them into the new slices.
-    pub fn forget_unplaced(&mut self) {
-        for pending in &mut self.0 {
+    /// Forgets the refunded tokens of the keys in `scope` that are in no slice yet. They are in the keys' levels, so the
+    /// coming division puts them into the new slices.
+    pub fn forget_unplaced(&mut self, scope: Scope) {
+        for pending in self.0.iter_mut().filter(|pending| scope.includes(&pending.rule)) {
             pending.refund.unplaced = Amount::ZERO;
         }
     }
 
     /// Puts the refunds into this node's slices, and passes the rest on. Returns the keys that have got tokens.
     ///
-    /// Does nothing while this node's slices belong to no division. The rest of a refund that can't be passed on either
+    /// A refund waits while this node's slice belongs to no division. The rest of a refund that can't be passed on either
     /// waits for a recount to finish, or is dropped.
     pub fn pass_on(
         &mut self,
@@ -119,14 +120,13 @@ impl Refunds {
         replication: &mut Replication,
         now: Now,
     ) -> Vec<KeyId> {
-        if self.0.is_empty() || peers.membership().division().is_none() {
-            return Vec::new();
-        }
-
-        let partners = peers.partners(now.at);
         let mut keys = Vec::new();
-        let is_complete = peers.membership().is_settled() || partners.len() + 1 == peers.membership().members();
         for mut pending in std::mem::take(&mut self.0) {
+            if !peers.has_division(&pending.rule) {
+                self.0.push(pending);
+                continue;
+            }
+
             let is_overdue = now.at.since(pending.since) >= REFUND_TIMEOUT;
             if is_overdue {
                 pending.refund.uncounted = 0;
@@ -143,11 +143,13 @@ impl Refunds {
                 continue;
             }
 
-            let awaits_recount = !is_complete && !is_overdue && limiter.summary.get().silent == 0;
+            let sharers = peers.sharers(rule, now.at);
+            let is_complete = sharers.is_settled || sharers.are_all_partners();
+            let awaits_recount = !is_complete && !is_overdue && sharers.silent == 0;
             if awaits_recount {
                 self.0.push(pending);
             } else if refund.hops > 0
-                && let Some(next) = peers.next_of(&partners)
+                && let Some(next) = peers.next_of(&sharers.partners)
             {
                 if refund.uncounted > 0 {
                     // The next member refunds no more tokens than it knows to be used, so it needs this node's
@@ -160,8 +162,7 @@ impl Refunds {
             } else {
                 // The refund can't be passed on. Its rest is only known to be unneeded if no member is silent, because
                 // a silent member's slice may have room for it.
-                let is_unneeded =
-                    limiter.summary.get().silent == 0 && pending.is_refilled(&mut limiter.table.lock(*key), now);
+                let is_unneeded = sharers.silent == 0 && pending.is_refilled(&mut limiter.table.lock(*key), now);
                 if !is_unneeded {
                     pending.give_up(peers);
                 }
@@ -200,7 +201,7 @@ impl Limiter {
         if shard.is_known(id, &rule, now) {
             let index = shard.locate(id, limit, key, now)?;
             refunded.refunded = count(&mut shard, index, &mut refund, cost, now);
-            let is_open = peers.is_none_or(|peers| peers.membership().division().is_some());
+            let is_open = peers.is_none_or(|peers| peers.has_division(&rule));
             let entry = shard.at(index, now);
             if is_open {
                 refund.unplaced -= entry.give_back_to_slice(now, refund.unplaced);

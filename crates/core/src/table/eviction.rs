@@ -144,9 +144,9 @@ impl Eviction {
     }
 
     /// Notes that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.
-    pub fn note_moved(&mut self, key: KeyId, keys_max: usize) {
+    pub fn note_moved(&mut self, key: KeyId, division: usize, keys_max: usize) {
         self.moved.resize((MOVED_BYTES_PER_KEY * keys_max).max(MOVED_BYTES_MIN), 0);
-        for (byte, bit) in bits_of(key, self.moved.len()) {
+        for (byte, bit) in bits_of(key, division, self.moved.len()) {
             self.moved[byte] |= bit;
         }
     }
@@ -155,8 +155,9 @@ impl Eviction {
     ///
     /// A new entry for such a key gets no share until the next recount. With the usual share, the part that was lent
     /// would exist twice: here and at the peer.
-    pub fn has_moved(&self, key: KeyId) -> bool {
-        !self.moved.is_empty() && bits_of(key, self.moved.len()).all(|(byte, bit)| self.moved[byte] & bit != 0)
+    pub fn has_moved(&self, key: KeyId, division: usize) -> bool {
+        !self.moved.is_empty()
+            && bits_of(key, division, self.moved.len()).all(|(byte, bit)| self.moved[byte] & bit != 0)
     }
 
     /// Forgets the evicted keys, because a recount has replaced all shares.
@@ -178,8 +179,10 @@ const fn next_random(last: u64) -> u64 {
 }
 
 /// The bits of a key in a Bloom filter of that many `bytes`, each as the index of a byte and a mask.
-fn bits_of(key: KeyId, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
-    let mut random = key.0 as u64;
+///
+/// A key has other bits in each `division` since the last recount, because a takeover brings its shares back.
+fn bits_of(key: KeyId, division: usize, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+    let mut random = key.0 as u64 ^ division as u64;
     (0..MOVED_HASHES).map(move |_| {
         random = next_random(random);
         ((random >> 32) as usize % bytes, 1 << (random >> 61))

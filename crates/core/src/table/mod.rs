@@ -44,7 +44,7 @@ use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{AtStore, Entry, Flag, Levels, Overlap, Received, Timing, Trim};
+pub use self::entry::{AtStore, Entry, Flag, Levels, Received, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::metering::MeteringState;
@@ -182,7 +182,7 @@ impl Shard {
 
     /// Whether a recount is under way that has cut the slices down, and has not replaced them yet.
     pub fn is_closed(&self) -> bool {
-        self.steps.closed().is_some()
+        self.steps.is_closed()
     }
 
     /// When the last recount has ended.
@@ -211,22 +211,23 @@ impl Shard {
         self.len() >= self.entries_max
     }
 
-    /// The share of each key that the last recount has given this node.
+    /// The share of each key under `rule` that the last recount or takeover has given this node.
     #[inline]
-    pub const fn portion(&self) -> &Arc<Portion> {
-        &self.steps.division().portion
+    pub fn portion(&self, rule: &Rule) -> &Arc<Portion> {
+        &self.steps.division_for(rule).0.portion
     }
 
-    /// The share of a key that the last recount has given this node, before any lending or borrowing.
+    /// The share of a key that the last recount or takeover has given this node, before any lending or borrowing.
     pub fn usual_share(&self, key: KeyId, rule: &Rule) -> Share {
-        self.portion().share(key, rule)
+        self.portion(rule).share(key, rule)
     }
 
     /// How a grant or refund that this node makes now for the entry at `index` relates to a recount that may be under
     /// way.
     #[inline]
     pub fn timing(&self, index: EntryIndex) -> Timing {
-        Timing::of_own(self.steps.closed(), &self.entries[index])
+        let entry = &self.entries[index];
+        Timing::of_own(self.steps.closed(entry.rule()), entry)
     }
 
     /// The index of the key's entry.
@@ -273,7 +274,8 @@ impl Shard {
     /// The entry has this node's usual share. It has no share if the key may have been evicted after lending or
     /// borrowing since the last recount.
     pub fn absent(&self, key: KeyId, rule: Arc<Rule>, now: Now) -> Entry {
-        let share = if self.eviction.has_moved(key) { 0 } else { self.usual_share(key, &rule) };
+        let (division, number) = self.steps.division_for(&rule);
+        let share = if self.eviction.has_moved(key, number) { 0 } else { division.portion.share(key, &rule) };
         let tally = self.catalog.tally(&rule);
         let mut entry = Entry::new(key, rule, share, &self.steps, now);
         entry.set_tally(tally);
@@ -325,12 +327,16 @@ impl Shard {
     }
 
     fn evict(&mut self, now: Now) {
-        let portion = Arc::clone(self.portion());
-        let is_usual = |entry: &Entry| entry.slice().share() == portion.share(entry.key(), entry.rule());
+        let steps = &self.steps;
+        let usual_share = |entry: &Entry| steps.division_for(entry.rule()).0.portion.share(entry.key(), entry.rule());
+        let is_usual = |entry: &Entry| entry.slice().share() == usual_share(entry);
         let index = EntryIndex(self.eviction.choose(self.entries.all(), &self.queued, is_usual, now));
-        let entry = self.at(index, now);
+
+        let entry = &mut self.entries[index];
+        entry.touch(steps, now);
         let key = entry.key();
         let has_moved = !is_usual(entry);
+        let (_, division) = steps.division_for(entry.rule());
         let has_billed_history = entry.is_billed() && entry.has_history();
         if !entry.is_full(now) || has_billed_history {
             self.evictions += 1;
@@ -340,7 +346,7 @@ impl Shard {
         }
         self.metered().note_forgotten(index, now);
         if has_moved {
-            self.eviction.note_moved(key, self.entries_max);
+            self.eviction.note_moved(key, division, self.entries_max);
             self.needs_recount = true;
         }
         self.remove_for_good(index);
@@ -412,7 +418,7 @@ impl Shard {
             // a recount has begun, and will bring back the shares that were lost with evicted entries
             self.needs_recount = false;
         }
-        if step.change == StepKind::Divide {
+        if step.divides_all() {
             self.eviction.forget_moved();
         }
         self.steps.push(step);

@@ -27,9 +27,9 @@ impl Shard {
             return;
         }
         let mut keys = std::mem::take(&mut self.surplus);
-        let portion = Arc::clone(self.portion());
         keys.retain(|key| {
             let Some(index) = self.index_of(*key) else { return false };
+            let portion = Arc::clone(self.portion(self.entries[index].rule()));
             let entry = self.at(index, now);
             let before = entry.slice().share();
             let is_done = give_back(entry, &portion);

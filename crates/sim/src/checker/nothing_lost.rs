@@ -130,7 +130,8 @@ impl Account {
         // under `gossip` there are no slices
         let has_slices = !self.slices.is_empty() && !state.may_await_majority(at);
         let has_divided = is_comparable && state.is_reported(at) && state.has_divided_limit(rule, at);
-        let is_short = slices.should_check(at, has_divided && has_slices, part(tolerance)) && held < central - tolerance;
+        let is_short =
+            slices.should_check(at, has_divided && has_slices, part(tolerance)) && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
         let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))

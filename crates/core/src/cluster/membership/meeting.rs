@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{List, Membership, Peer, Phase, Run, RunState, Slices, Status, TableId, run_after};
+use super::{List, Membership, Peer, Phase, Run, RunState, Status, TableId, run_after};
 use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
@@ -145,8 +145,7 @@ impl Membership {
         self.own.table = None;
         self.own.saved = saved;
         self.phase = Phase::Joining;
-        self.slices = Slices::None;
-        self.divided = None;
+        self.drop_slices();
         // the statuses of the peers, and the times at which they were last heard, belong to the old run
         self.peers.remove(|_, _| true);
         self.recount_due = None;

@@ -41,6 +41,10 @@ impl Members {
         self.position_at(node, place).map(|index| &mut self.sorted[index].1)
     }
 
+    pub fn get(&self, node: &str) -> Option<&Peer> {
+        self.get_at(node, &CachedPosition::default())
+    }
+
     pub fn get_mut(&mut self, node: &str) -> Option<&mut Peer> {
         self.get_mut_at(node, &CachedPosition::default())
     }
@@ -65,7 +69,7 @@ impl Members {
         self.sorted.len()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Peer)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Peer)> + Clone {
         self.sorted.iter().map(|(node, peer)| (node, peer))
     }
 

@@ -4,6 +4,8 @@
 //! begins a *recount* (`recount.rs`), which divides each key's remaining tokens among the members. That is so whether a
 //! node has joined, left or crashed, or a partition has healed.
 //!
+//! While a member is dead, the others divide only the limits that continue, in a *takeover* (`takeover.rs`).
+//!
 //! A member is a *run*: one membership of a node, which ends when the node leaves, restarts or is forgotten. A node
 //! has a table once it has copied the cluster's keys or has begun a cluster. The slices that one recount has made are
 //! a *division*. See also the terms in `internals.rs`.
@@ -17,6 +19,7 @@ mod members;
 mod recount;
 mod silence;
 mod status;
+mod takeover;
 
 use std::sync::Arc;
 
@@ -26,10 +29,12 @@ pub(crate) use self::members::CachedPosition;
 use self::members::Members;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
-pub use self::status::{Stage, Status, TableId};
+pub use self::status::{Continuing, Stage, Status, TableId, TakeoverStatus, Trailing};
+use self::takeover::Takeover;
 use crate::cluster::events::{EndCause, Event};
 use crate::crdt::RunId;
 use crate::escrow::portion::Portion;
+use crate::model::limit::OnPartition;
 use crate::model::time::{Instant, Nanos};
 
 /// How far this node has come in joining and in the recount for the current list.
@@ -70,9 +75,9 @@ enum Slices {
     Closed { recount: u32, division: u64, portion: Arc<Portion>, widen: Instant },
 }
 
-/// A node's run, table and division. A peer needs these to interpret the node's messages, so a change of them is sent
+/// A node's run, table and divisions. A peer needs these to interpret the node's messages, so a change of them is sent
 /// without delay.
-pub(crate) type Essentials = (u64, Option<TableId>, Option<u64>);
+pub(crate) type Essentials = (u64, Option<TableId>, Option<u64>, Continuing);
 
 /// Another member.
 #[derive(Clone, Debug)]
@@ -96,7 +101,10 @@ pub(crate) struct Membership {
     peers: Members,
     phase: Phase,
     slices: Slices,
-    /// The status that this node sends to its peers. [`Self::status`] fills in the stage and the division.
+    takeover: Takeover,
+    /// The cluster's setting, if it has one.
+    on_partition: Option<OnPartition>,
+    /// The status that this node sends to its peers. [`Self::status`] fills in the stage, the division and the takeover.
     own: Status,
     /// When this run last got its slices from a recount. `None` if it has not yet.
     divided: Option<Instant>,
@@ -138,6 +146,8 @@ impl Membership {
             peers: Members::default(),
             phase: Phase::Joining,
             slices: Slices::None,
+            takeover: Takeover::default(),
+            on_partition: None,
             own: Status {
                 run,
                 is_discovering: true,
@@ -199,12 +209,13 @@ impl Membership {
             Phase::Closed => Stage::Closed,
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
-        Status { stage, division: self.division(), ..self.own.clone() }
+        let takeover = Trailing(Some(self.takeover.status));
+        Status { stage, division: self.division(), takeover, ..self.own.clone() }
     }
 
     /// The part of this node's status that a peer must know to interpret this node's further messages.
     pub const fn essentials(&self) -> Essentials {
-        (self.own.run, self.own.table, self.division())
+        (self.own.run, self.own.table, self.division(), self.continuing())
     }
 
     /// Returns the time since the list last changed, or `None` once the recount has gone beyond the prepare step.
@@ -328,9 +339,15 @@ impl Membership {
         let has_counts_to_bring = has_undelivered || self.phase == Phase::Joining && self.own.saved > 0;
         let state = if has_counts_to_bring { RunState::Silent } else { RunState::Ended };
         self.phase = Phase::Left;
+        self.drop_slices();
+        self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state }, now);
+    }
+
+    /// Notes that this run has ended, and so has no share of any limit.
+    fn drop_slices(&mut self) {
         self.slices = Slices::None;
         self.divided = None;
-        self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state }, now);
+        self.takeover.end();
     }
 
     pub fn note_event(&mut self, event: Event) {

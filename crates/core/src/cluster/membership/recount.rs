@@ -25,7 +25,7 @@ use super::{Membership, Peer, Phase, Slices, Stage};
 use crate::cluster::events::Event;
 use crate::crdt::Progress;
 use crate::escrow::portion::Portion;
-use crate::escrow::{Step, StepKind};
+use crate::escrow::{Scope, Step, StepKind};
 use crate::model::key::fnv;
 use crate::model::limit::LimitId;
 use crate::model::time::{Instant, Nanos, Now};
@@ -35,14 +35,14 @@ use crate::model::time::{Instant, Nanos, Now};
 pub(super) const CLOSING_TIMEOUT: Nanos = Nanos::SECOND;
 const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
 /// The shortest time from the end of a recount to one that [`Membership::request_recount`] has asked for.
-const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
+pub(super) const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
 
 /// What a node has to do.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Call [`Membership::prepare`].
     Prepare,
-    /// Apply this step to all slices. With [`StepKind::Close`], report all counts before the step.
+    /// Apply this step to all slices. If it closes them, report all counts before the step.
     Step(Step),
     /// Note that the recount has finished, so that all members have all reports of the runs that have ended.
     Settle,
@@ -176,30 +176,41 @@ impl Membership {
         self.phase = Phase::Closed;
         self.note_step("closed");
         self.wants_recount = false;
-        Action::Step(Step { change: StepKind::Close, portion, recount, at: now })
+        self.takeover.end();
+        Action::Step(Step { change: StepKind::Close, portion, recount, scope: Scope::All, at: now })
     }
 
     /// The portion of each key that the current list gives this node. All members must have prepared under that list.
     fn portion(&self) -> Arc<Portion> {
         debug_assert!(self.have_all(Stage::Prepared));
+        self.portion_among(self.peers.iter())
+    }
+
+    /// This node's portion of each key, if it shares the limits with these `peers`.
+    pub(super) fn portion_among<'a>(
+        &self,
+        peers: impl Iterator<Item = (&'a Arc<str>, &'a Peer)> + Clone,
+    ) -> Arc<Portion> {
         let mut largest = BTreeMap::new();
-        let statuses = self.peers.values().map(|peer| &peer.status).chain([&self.own]);
+        let statuses = peers.clone().map(|(_, peer)| &peer.status).chain([&self.own]);
         for (limit, capacity) in statuses.flat_map(|status| &status.capacities) {
             largest.entry(*limit).and_modify(|known| *known = *capacity.max(known)).or_insert(*capacity);
         }
-        let mut names: Vec<Arc<str>> = self.peers.iter().map(|(node, _)| Arc::clone(node)).collect();
+        let mut names: Vec<Arc<str>> = peers.map(|(node, _)| Arc::clone(node)).collect();
         let own = names.partition_point(|name| *name < self.me);
         names.insert(own, Arc::clone(&self.me));
         Arc::new(Portion::new(names, own, largest))
     }
 
     fn widen(&mut self, now: Now) -> Option<Action> {
+        // the slices of a takeover are not closed for this recount
+        let scope = if self.taken_over_with().is_some() { Scope::Others(self.on_partition) } else { Scope::All };
         let Slices::Closed { recount, portion, widen, .. } = &mut self.slices else { return None };
         if now.at < *widen {
             return None;
         }
         *widen = Instant::NEVER;
-        let step = Step { change: StepKind::Widen, portion: Arc::clone(portion), recount: *recount, at: now };
+        let step = Step { change: StepKind::Widen, portion: Arc::clone(portion), recount: *recount, scope, at: now };
         self.note_step("widened");
         Some(Action::Step(step))
     }
@@ -207,10 +218,6 @@ impl Membership {
     /// The number of the division under the current list. All members compute the same number once they have prepared,
     /// and each recount has a different number.
     fn next_division(&self) -> u64 {
-        let mark = |node: &str, run: u64, recount: u32| {
-            let hash = fnv(0, node.bytes().chain(run.to_le_bytes()).chain(recount.to_le_bytes()));
-            (hash ^ hash >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
-        };
         let marks = self.peers.iter().map(|(node, peer)| mark(node, peer.status.run, peer.status.recount));
         marks.fold(mark(&self.me, self.own.run, self.own.recount), u64::wrapping_add)
     }
@@ -231,6 +238,15 @@ impl Membership {
         }
         self.own.closing_timeout = CLOSING_TIMEOUT.as_millis_ceil();
         self.own.ended = Vec::new();
-        Action::Step(Step { change: StepKind::Divide, portion: self.portion(), recount: self.own.recount, at: now })
+        self.takeover.has_overlapped = false;
+
+        let recount = self.own.recount;
+        Action::Step(Step { change: StepKind::Divide, portion: self.portion(), recount, scope: Scope::All, at: now })
     }
+}
+
+/// One run's part of the number of a division. `round` tells its divisions apart.
+pub(super) fn mark(node: &str, run: u64, round: u32) -> u64 {
+    let hash = fnv(0, node.bytes().chain(run.to_le_bytes()).chain(round.to_le_bytes()));
+    (hash ^ hash >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use super::{List, Membership, Peer, Phase, Run, RunState, Slices};
+use super::{List, Membership, Peer, Phase, Run, RunState};
 use crate::cluster::events::{EndCause, Event};
 use crate::crdt::{AWAY_MAX, RunId};
 use crate::model::time::{Instant, Nanos};
@@ -183,8 +183,7 @@ impl Membership {
             self.own.is_discovering = false;
         }
         self.phase = Phase::Out;
-        self.slices = Slices::None;
-        self.divided = None;
+        self.drop_slices();
         self.own.table = None;
         self.link_broken = None;
         self.out_until = now.plus(OUT_AT_LEAST);

@@ -1,5 +1,7 @@
 //! What a node tells its peers about its membership.
 
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::crdt::Progress;
@@ -72,4 +74,46 @@ pub struct Status {
     pub capacities: Vec<(LimitId, u64)>,
     /// The division that the node's slices belong to. `None` while they are closed, or if it has none.
     pub division: Option<u64>,
+    /// The node's part in a takeover. A node that sends none takes part in none.
+    pub takeover: Trailing<TakeoverStatus>,
 }
+
+/// The state of a node's slices of the limits that continue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Continuing {
+    /// They come from a recount, like the slices of all other limits.
+    #[default]
+    Recounted,
+    /// They are empty, until the takeover with this number divides.
+    Closed(u64),
+    /// They come from the takeover with this number.
+    Divided(u64),
+}
+
+/// How far a node has come in a takeover, see `takeover.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct TakeoverStatus {
+    /// A hash of the living members. `None` unless the node takes a member for dead.
+    pub proposal: Option<u64>,
+    /// How often `proposal` has changed.
+    pub proposals: u32,
+    /// The number of the takeover for which the node is ready to close.
+    pub agreed: Option<u64>,
+    /// The state of the node's slices.
+    pub slices: Continuing,
+}
+
+/// The last field of an item. It is `None` if the sender's revision lacks the field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode)]
+pub struct Trailing<T>(pub Option<T>);
+
+impl<Context, T: Decode<Context>> Decode<Context> for Trailing<T> {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        match Decode::decode(decoder) {
+            Err(DecodeError::UnexpectedEnd { .. }) => Ok(Self(None)),
+            field => field.map(Self),
+        }
+    }
+}
+
+bincode::impl_borrow_decode!(Trailing<TakeoverStatus>);

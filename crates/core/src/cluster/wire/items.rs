@@ -8,7 +8,7 @@ use crate::crdt::lease_state::{LeaseState, Want};
 use crate::crdt::{CellUpdate, Lineage, Progress, RunId, RunIndex};
 use crate::escrow::share::Share;
 use crate::model::amount::Amount;
-use crate::model::limit::{Period, WireRule, WireSource};
+use crate::model::limit::{OnPartition, Period, WireRule, WireSource};
 
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -65,6 +65,8 @@ pub enum Item {
     MovedUntil(u64),
     /// The sender has sent all leases that it had when the two nodes began to share counts.
     LeasesSent,
+    /// The `on_partition` of the rule in the next [`Item::Rule`]. The item is left out unless a request has named one.
+    OnPartition(OnPartition),
 }
 
 /// What a copy of the table contains besides its keys.

@@ -239,6 +239,7 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         Item::Forgotten(forgotten) => within("a limit's name", forgotten.limit.len() <= NAME_BYTES_MAX),
         Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
         Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent => Ok(()),
+        Item::OnPartition(_) => Ok(()),
     }
 }
 

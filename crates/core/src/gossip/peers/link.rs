@@ -10,7 +10,7 @@ use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{Item, KeyItem, Revision};
 use crate::crdt::{RunId, RunIndex, Runs};
 use crate::model::key::KeyId;
-use crate::model::limit::{Catalog, Rule, WireRule, WireSource};
+use crate::model::limit::{Catalog, OnPartition, Rule, WireRule, WireSource};
 use crate::model::time::{Instant, Nanos};
 
 /// The link to one process of a peer.
@@ -102,12 +102,6 @@ impl Link {
         &self.list
     }
 
-    /// Whether the peer's reports may have piled up during a partition.
-    pub fn may_send_backlog(&self, now: Instant) -> bool {
-        const BACKLOG_ARRIVES_WITHIN: Nanos = Nanos::SECOND;
-        self.is_dead || self.returned.is_some_and(|returned| now.since(returned) < BACKLOG_ARRIVES_WITHIN)
-    }
-
     /// Whether the failure detector has considered the peer dead, and the peer has not come back.
     ///
     /// The detector's word that it is up again is not enough. A late heartbeat can revive a dead process for a second.
@@ -168,6 +162,11 @@ impl Link {
     /// Stores the [`Rule::stay`] for the next rule that the peer describes.
     pub const fn learn_stay(&mut self, stay: u64) {
         self.names.learn_stay(stay);
+    }
+
+    /// Stores the `on_partition` for the next rule that the peer describes.
+    pub const fn learn_on_partition(&mut self, choice: OnPartition) {
+        self.names.learn_on_partition(choice);
     }
 
     /// Whether the peer has version 0.3.0.

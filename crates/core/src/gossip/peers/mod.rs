@@ -15,6 +15,7 @@ mod feed;
 mod gone;
 mod link;
 mod names;
+mod sharers;
 mod silence;
 #[cfg(test)]
 pub mod tests;
@@ -27,6 +28,7 @@ use self::channel::Probing;
 pub use self::feed::{Flow, Gap, Wanted};
 use self::gone::GoneLinks;
 pub use self::link::Link;
+pub use self::sharers::Sharers;
 use crate::cluster::clock::Votes;
 use crate::cluster::events::{Event, Transfer};
 use crate::cluster::membership::{Hearing, Membership, Peer, first_run, process_of};
@@ -256,18 +258,6 @@ impl Peers {
         self.member(peer).is_some_and(|member| self.membership.shares_table_with(member))
     }
 
-    /// Whether the slices of the peer and of this node belong to the same division, so that they can exchange pieces.
-    pub fn shares_division(&self, peer: PeerIndex) -> bool {
-        self.member(peer).is_some_and(|member| self.membership.shares_division_with(member))
-    }
-
-    /// The members that can exchange pieces with this node now. They respond, are in the same division, and have room
-    /// in their backlogs.
-    pub fn partners(&self, now: Instant) -> Vec<PeerIndex> {
-        let partners = self.live_members(now).filter(|(_, member)| self.membership.shares_division_with(member));
-        partners.map(|(peer, _)| peer).filter(|peer| self.has_room(*peer)).collect()
-    }
-
     /// Whether the peer's backlog has room for requests for tokens. Without this bound, the queue to a peer that
     /// confirms nothing would grow forever.
     pub fn has_room(&self, peer: PeerIndex) -> bool {
@@ -358,6 +348,7 @@ impl Peers {
             stale_after: ClusterSummary::time_units(self.pace.stale_after),
             gossip_interval: ClusterSummary::time_units(self.pace.interval),
             trip_ms: u16::try_from(self.longest_trip(live.into_iter()).as_millis_ceil()).unwrap_or(u16::MAX),
+            on_partition: membership.on_partition(),
             ..ClusterSummary::default()
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::channel::Channel;
 use crate::cluster::wire::{CELLS_MAX, Item, RULES_MAX, RUNS_MAX};
 use crate::crdt::{RunIndex, Runs};
-use crate::model::limit::{Catalog, Rule, WireRule, WireSource, describe, describe_source};
+use crate::model::limit::{Catalog, OnPartition, Origin, Rule, WireRule, WireSource, describe, describe_source};
 
 /// The numbers in use on a link, in both directions.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub struct Names {
     /// The [`WireSource`] for the next rule that the peer describes. `their_stay` is that rule's [`Rule::stay`].
     their_source: Option<WireSource>,
     their_stay: u64,
+    /// The `on_partition` that a request has named for that rule.
+    their_on_partition: Option<OnPartition>,
 }
 
 impl Names {
@@ -40,6 +42,11 @@ impl Names {
         }
         if rule.stay() > 0 {
             channel.queue(&Item::Stay(rule.stay()));
+        }
+        if rule.origin() == Origin::Inline
+            && let Some(choice) = rule.spec().chosen_on_partition()
+        {
+            channel.queue(&Item::OnPartition(choice));
         }
         channel.queue(&Item::Rule(number, describe(rule)));
         number
@@ -79,11 +86,21 @@ impl Names {
         self.their_stay = stay;
     }
 
+    /// Stores the `on_partition` for the next rule that the peer describes.
+    pub const fn learn_on_partition(&mut self, choice: OnPartition) {
+        self.their_on_partition = Some(choice);
+    }
+
     /// Stores a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
         let source = self.their_source.take();
         let stay = std::mem::take(&mut self.their_stay);
-        self.their_rules.insert(number, catalog.described(rule, source.as_ref()).map(|rule| rule.with_stay(stay)));
+
+        let mut rule = catalog.described(rule, source.as_ref()).map(|rule| rule.with_stay(stay));
+        if let Some(choice) = self.their_on_partition.take() {
+            rule = rule.map(|rule| Arc::new(rule.with_on_partition(choice)));
+        }
+        self.their_rules.insert(number, rule);
     }
 
     /// Stores a run that the peer describes.

@@ -15,6 +15,9 @@ use crate::model::time::{Instant, Nanos};
 /// nodes start at once, that list changes all the time, and each change goes to all peers. With a fixed 100 ms,
 /// 60 nodes on two cores are ready after 16 s instead of 13 s.
 const HEARING_PAUSE_PER_MEMBER: Nanos = Nanos::from_millis(20);
+/// No takeover leaves out a member that has owed a response for less than this time. A node that has been paused may
+/// find all its peers reported as dead, and needs a moment to reach them again.
+const TAKEOVER_AFTER: Nanos = Nanos::from_millis(500);
 
 impl Peers {
     /// Excludes `pause` from the peers' silence. This process was paused for that long, so it could not hear them.
@@ -57,19 +60,41 @@ impl Peers {
     }
 
     /// Whether a member is dead. If a peer still hears it, only a link is broken.
-    ///
-    /// The failure detector knows only the processes that this node has met. So a member that has died before this node
-    /// began counts as dead once it is unheard.
     pub(super) fn has_dead_member(&self, now: Instant) -> bool {
-        let membership = &self.membership;
+        // the peers say that they miss a member only after as long a silence as this node does
+        let is_cut_off =
+            |node, run| self.hearing.misses(node, run) && self.membership.is_heard_elsewhere(node, run, now);
+        self.reported_dead().any(|(node, run)| !is_cut_off(node, run))
+    }
+
+    /// The members that this node would leave out of a takeover.
+    ///
+    /// If a peer proposes one, these include all unheard members. One failure detector that is late then holds up nobody.
+    pub fn dead_members(&self, now: Instant) -> Vec<RunId> {
+        let mut dead: Vec<RunId> =
+            self.reported_dead().map(|(node, number)| RunId { node: node.into(), number }).collect();
+        if !self.unheard().is_empty() && self.live_members(now).any(|(_, member)| member.proposes_takeover()) {
+            dead.extend(self.unheard().iter().filter(|run| self.membership.list().has(&run.node, run.number)).cloned());
+        }
+
+        let may_be_late = |peer: PeerIndex| {
+            let owed_for = now.since(self[peer].channel.awaited().unwrap_or(now));
+            self[peer].channel.heard().is_some() && (owed_for < TAKEOVER_AFTER || self.is_live(peer, now))
+        };
+        dead.retain(|run| !self.find_run(run).is_some_and(may_be_late));
+        dead
+    }
+
+    /// The node and the run of each member that the failure detector considers dead.
+    ///
+    /// The detector knows only the processes that this node has met. So a member that has died before this node began
+    /// counts as dead once it is unheard.
+    fn reported_dead(&self) -> impl Iterator<Item = (&str, u64)> {
         let is_unmet = |run: &&RunId| self.find_run(run).is_none_or(|peer| self[peer].channel.heard().is_none());
 
         let detected = self.links.iter().filter(|link| link.has_died()).map(|link| (link.node(), link.run));
         let unmet = self.unheard().iter().filter(is_unmet).map(|run| (&*run.node, run.number));
-
-        // the peers say that they miss a member only after as long a silence as this node does
-        let is_cut_off = |node, run| self.hearing.misses(node, run) && membership.is_heard_elsewhere(node, run, now);
-        detected.chain(unmet).any(|(node, run)| membership.list().has(node, run) && !is_cut_off(node, run))
+        detected.chain(unmet).filter(|(node, run)| self.membership.list().has(node, *run))
     }
 
     /// Ends the members that have been silent for too long. Returns whether this node has to step out of the cluster,

@@ -4,33 +4,12 @@ use crdts::Dot;
 
 use super::{Replication, has_announcement, metering, reset_stage};
 use crate::cluster::membership::{Membership, Peer};
-use crate::cluster::summary::ClusterSummary;
 use crate::crdt::{CellUpdate, RunIndex};
+use crate::escrow::NO_RECOUNT;
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
 use crate::model::limit::{Rule, RuledKey};
-use crate::model::pace::REPORT_ALL_EVERY;
 use crate::model::time::{Instant, Now};
-use crate::table::{Entry, Overlap, Received, Shard, Timing, Trim};
-
-/// The peer that has sent an update, and the state of the cluster in which it grants.
-#[derive(Clone, Copy)]
-pub struct Sender<'p> {
-    pub peer: PeerRef<'p>,
-    pub cluster: ClusterSummary,
-}
-
-impl Sender<'_> {
-    #[inline]
-    fn overlap(self, rule: &Rule, update: &CellUpdate, now: Instant) -> Overlap {
-        if !self.cluster.continues(rule) {
-            Overlap::None
-        } else if update.increase.is_none() || self.peer.link().may_send_backlog(now) {
-            Overlap::Old
-        } else {
-            Overlap::Recent
-        }
-    }
-}
+use crate::table::{Entry, Received, Shard, Timing};
 
 impl Replication {
     /// Merges a cell that a peer has reported for a key. `key` has the peer's rule, and `shard` is the key's shard.
@@ -40,14 +19,13 @@ impl Replication {
     /// Unless the key is metered, its place is its own entry, and it is merged under the peer's rule if `is_after_reset`.
     pub fn handle_update(
         &mut self,
-        sender: Sender<'_>,
+        from: PeerRef<'_>,
         shard: &mut Shard,
         key: RuledKey<'_>,
         update: CellUpdate,
         now: Now,
         visit: impl FnOnce(&mut Entry),
     ) -> bool {
-        let from = sender.peer;
         let Some((member, received)) = self.accept(from, update) else { return false };
         let place = metering::place_of(shard, from.link(), key, &received.update, now);
 
@@ -60,9 +38,7 @@ impl Replication {
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
         if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
-            let overlap = sender.overlap(entry.rule(), &update, now.at);
-            entry.merge(&Received { overlap, ..received }, &rule, now);
-            entry.trim_after_update(update.missing, self.trim(sender.cluster, now.at), now);
+            entry.merge(&beside_takeover(received, from.peers.membership(), member, entry.rule()), &rule, now);
         }
         metering::after_merge(entry, &place);
         visit(entry);
@@ -80,15 +56,6 @@ impl Replication {
         level > before
     }
 
-    /// How slices are trimmed now. While all is well, no peer grants beyond its slice, so the lag is that of the latest
-    /// reports. Around a fault, it is that of urgent ones.
-    #[inline]
-    pub fn trim(&self, cluster: ClusterSummary, now: Instant) -> Trim {
-        let is_well = !cluster.has_dead && now >= self.levels_current_from;
-        let lag = if is_well { REPORT_ALL_EVERY.plus(cluster.trip()) } else { cluster.report_delay() };
-        Trim { on_partition: cluster.on_partition, lag }
-    }
-
     /// Notes an update in the digest, and returns it with its sender. `None` if the peer may not send it, or if this node
     /// has it already.
     #[inline(always)]
@@ -104,7 +71,7 @@ impl Replication {
         self.runs.note(update.cell.run, update.cell.report);
 
         let timing = membership.closed_for(member).map_or(Timing::Open, Timing::PeerClosed);
-        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), overlap: Overlap::None }))
+        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), is_from_other_side: false }))
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.
@@ -140,5 +107,16 @@ impl Replication {
         let is_peers_run = peers[peer].is_run(&id.node, id.number);
         let may_send = is_peers_run || !peers.membership().list().has(&id.node, id.number);
         may_send.then_some(run)
+    }
+}
+
+/// Adds what a takeover means for an update that `sender` has made under `rule`.
+#[inline]
+fn beside_takeover(received: Received, membership: &Membership, sender: &Peer, rule: &Rule) -> Received {
+    if membership.has_taken_over_first(sender) && membership.continues(rule) {
+        // the sender's new slice pays for these grants
+        Received { timing: Timing::PeerClosed(NO_RECOUNT), ..received }
+    } else {
+        Received { is_from_other_side: membership.overlaps_with(sender) && membership.continues(rule), ..received }
     }
 }

@@ -34,7 +34,6 @@ use crate::cluster::membership::{List, Peer, Stage};
 use crate::crdt::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::gossip::peers::{PeerIndex, Peers};
 use crate::model::time::{Instant, Nanos, Now};
-pub use merge::Sender;
 
 /// A node takes no more runs from peers once it knows this many.
 const RUNS_MAX: usize = 4 * RUNS_KEPT;

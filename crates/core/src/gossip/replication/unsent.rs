@@ -19,7 +19,7 @@ use crate::model::amount::Amount;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
-use crate::table::{Cursor, Entry, Overlap, Received, Table, Timing};
+use crate::table::{Cursor, Entry, Received, Table, Timing};
 
 /// A part of a snapshot with unsent counts.
 #[derive(Debug)]
@@ -200,7 +200,7 @@ impl Replication {
                     complete,
                     timing: Timing::Open,
                     debtors: peers.debtors(),
-                    overlap: Overlap::None,
+                    is_from_other_side: false,
                 };
                 entry.merge(&received, &of, now);
             }

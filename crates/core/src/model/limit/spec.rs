@@ -95,8 +95,8 @@ impl Algorithm {
 pub enum Accuracy {
     /// Not at all.
     Strict,
-    /// By at most `max_overshoot`, or one token for each node if that is more, and only while peers don't respond in
-    /// time.
+    /// By at most `max_overshoot`, and only while peers don't respond in time. A limit that refills in less than a minute
+    /// may be exceeded by one token for each node, if that is more.
     Bounded {
         /// A fraction of the capacity, above 0 and at most 1.
         max_overshoot: f64,
@@ -124,12 +124,12 @@ impl Default for Accuracy {
 }
 
 /// What a node does while a peer is silent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, bincode::Encode, bincode::Decode)]
 pub enum OnPartition {
     /// Goes on with its share of the limit until the peer is forgotten.
     #[default]
     Share,
-    /// Also grants the tokens of silent peers, once the failure detector considers a peer dead.
+    /// Divides the whole limit among the living nodes, once the failure detector considers a peer dead.
     Continue,
     /// Denies requests.
     Deny,

@@ -54,8 +54,8 @@ impl<'a> Context<'a> {
         self.peers.find_run(run).filter(|peer| self.peers.member(*peer).is_some() && self.peers.is_live(*peer, now))
     }
 
-    /// The link to that run, if the run can exchange pieces with this node now.
-    pub fn partner(&self, run: &RunId, now: Instant) -> Option<PeerIndex> {
-        self.live_member(run, now).filter(|peer| self.peers.shares_division(*peer))
+    /// The link to that run, if the run can exchange pieces under `rule` with this node now.
+    pub fn partner(&self, run: &RunId, rule: &Rule, now: Instant) -> Option<PeerIndex> {
+        self.live_member(run, now).filter(|peer| self.peers.shares_division(*peer, rule))
     }
 }

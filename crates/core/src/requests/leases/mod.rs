@@ -104,7 +104,10 @@ impl Leases {
         self.registry.find_room(key)?;
         if rule.is_concurrency() && !rule.rate().is_fixed() {
             let shard = cx.table().lock(key);
-            cx.small_limits.notice(&rule, shard.portion(), shard.catalog(), cx.peers.membership_mut());
+            let is_settled = cx.peers.membership().is_settled();
+            if is_settled && cx.small_limits.notice(&rule, shard.portion(&rule), shard.catalog(), now.at) {
+                cx.peers.membership_mut().request_recount();
+            }
         }
         Ok(rule.is_concurrency().then_some((key, rule)))
     }

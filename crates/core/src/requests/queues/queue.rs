@@ -182,7 +182,7 @@ impl Queue {
 
     /// The turns of the peers that this node can give tokens to.
     fn of_partners(&self, cx: &Context<'_>, now: Instant) -> impl Iterator<Item = &PeerTurn> {
-        self.peer_turns.iter().filter(move |turn| now < turn.until && cx.partner(&turn.run, now).is_some())
+        self.peer_turns.iter().filter(move |turn| now < turn.until && cx.partner(&turn.run, &turn.rule, now).is_some())
     }
 
     /// When this node next has to give tokens to a peer, or to forget a peer's turn.

@@ -59,10 +59,10 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
     let earlier = queue.peer_turns.iter().take_while(|turn| turn.precedes(rank, cx.peers.me())).count();
 
     for turn in queue.peer_turns.iter_mut().take(earlier).filter(|turn| turn.want.need > Amount::ZERO) {
-        let Some(peer) = cx.partner(&turn.run, now.at) else { continue };
+        let Some(peer) = cx.partner(&turn.run, &turn.rule, now.at) else { continue };
         let mut shard = cx.table().lock(key);
         let entry = entry_of(leases, cx, &mut shard, RuledKey { key, rule: &turn.rule }, now);
-        if !entry.rule().is_sliced() {
+        if !entry.rule().is_sliced() || !cx.peers.shares_division(peer, entry.rule()) {
             return;
         }
 

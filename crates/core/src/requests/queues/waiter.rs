@@ -279,6 +279,7 @@ impl Waiter {
         let all = Amount::tokens(check.cost + reserved);
         let refilled_in = entry.wait_for(needed(entry, Amount::tokens(check.cost), reserved), now);
         // The shares of silent members can't be borrowed, so only the other members' part of the limit is in reach.
+        let summary = cx.limiter.summary().for_rule(summary, &rule);
         let heard = summary.members.saturating_sub(summary.silent);
         let is_in_reach = all <= rule.whole().scaled(heard.into(), summary.members.max(1).into());
         let together = if is_in_reach { entry.wait_for_level(all, now) } else { Nanos::MAX };

@@ -188,8 +188,7 @@ impl Limiter {
         let reason = if let StoreOp::ChargeDenied(reason) = op { Some(*reason) } else { denial };
         let after = request.entry(&gauge, lapse, now);
         let mut decision = self.describe(request, &after, reason, now);
-        decision.delay =
-            if takes && *op == StoreOp::Check { delay(&before, levels, single_node()) } else { Nanos::ZERO };
+        decision.delay = if takes && *op == StoreOp::Check { delay(&before, levels) } else { Nanos::ZERO };
         let level = gauge.level(rule, rule.whole(), now).as_f64();
 
         let has_other_rule = is_new_window || !count.usage.has_rate_of(rule);

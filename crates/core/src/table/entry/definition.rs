@@ -34,10 +34,13 @@ pub(super) struct Parked {
 }
 
 impl Entry {
-    /// Switches to `rule` if that is a definition from a request, and counts in another way than the entry's rule.
+    /// Switches to `rule` if that is a definition from a request, and counts in another way than the entry's rule or names
+    /// another `on_partition`.
     #[inline]
     pub fn follow_definition(&mut self, rule: &Arc<Rule>, now: Now) {
-        if rule.origin() == Origin::Inline && !self.rule.counts_like(rule) {
+        let choice = rule.spec().chosen_on_partition();
+        let has_other_choice = || choice.is_some() && choice != self.rule.spec().chosen_on_partition();
+        if rule.origin() == Origin::Inline && (!self.rule.counts_like(rule) || has_other_choice()) {
             self.set_rule(Arc::clone(rule), now.wall, now);
         }
     }

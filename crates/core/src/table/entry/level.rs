@@ -135,10 +135,10 @@ impl Entry {
     /// The tolerance is zero while the key recovers from a real debt. One slice is then in debt while the others still
     /// hold tokens, and only the level keeps those from being granted.
     ///
-    /// While the nodes continue without a dead member, a peer may have granted this slice's tokens. Then only the level
-    /// keeps the limit, so the tolerance is just the refill while an urgent report travels.
+    /// If this node or a peer has taken over without the other, that peer may have granted this slice's tokens. Then only
+    /// the level keeps the limit, so the tolerance is just the refill while an urgent report travels.
     pub fn doubt(&self, now: Now, summary: ClusterSummary) -> Amount {
-        if summary.continues(&self.rule) && self.rule.is_sliced() && !self.rule.algorithm().windowed() {
+        if summary.has_overlapped && self.rule.is_sliced() && !self.rule.algorithm().windowed() {
             return self.rule.fill().refilled(self.rule.whole(), summary.report_delay());
         }
 
@@ -187,7 +187,7 @@ impl Entry {
         if changes_only_level && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
-            let is_covered = is_sliced && levels.own.covers(amount) && !summary.continues(&self.rule);
+            let is_covered = is_sliced && levels.own.covers(amount) && !summary.has_overlapped;
             let floor = is_covered.then(|| -overshoot_max(&self.rule, summary.members));
             self.apply_own(Use { part: self.part(), amount, floor }, timing, now);
         }

@@ -9,25 +9,11 @@ use super::{Entry, Timing};
 use crate::crdt::{Cell, CellUpdate, Counted};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::Now;
 
 /// An update is ignored if its part of the window is more than this many parts in the future, because the sender's
 /// clock must be wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
-
-/// Overlapping grants leave a bucket a further debt of at most this time's refill.
-const OVERLAP_MAX: Nanos = Nanos::from_secs(2);
-
-/// Whether other nodes may have granted the same tokens as a peer, because all continue without a dead member.
-#[derive(Clone, Copy, Debug)]
-pub enum Overlap {
-    /// The peer's slice has paid for the grants.
-    None,
-    /// The grants are new. A bucket must keep their debt, or each node would grant the whole rate.
-    Recent,
-    /// The grants may have piled up during a partition. Most were refilled long ago, so the peer's level says more.
-    Old,
-}
 
 /// A peer's update, with what this node knows of its sender.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +24,9 @@ pub struct Received {
     pub timing: Timing,
     /// How many nodes may have granted beyond their slices.
     pub debtors: u16,
-    pub overlap: Overlap,
+    /// Whether the sender is on another side of a takeover. Its grants may then have piled up during a partition. Most were
+    /// refilled long ago, so its own level says more.
+    pub is_from_other_side: bool,
 }
 
 impl Entry {
@@ -139,14 +127,11 @@ impl Entry {
     /// Subtracts the `amount` that an update adds from a bucket's level.
     #[inline]
     fn merge_into_bucket(&mut self, amount: Amount, received: &Received, peers_rule: &Rule, now: Now) {
-        let Received { ref update, timing, debtors, overlap, .. } = *received;
+        let Received { ref update, timing, debtors, is_from_other_side, .. } = *received;
         let used = Use::of_bucket(self.after_credit(amount, now), update, &self.rule, peers_rule, debtors);
 
-        let floor = used.floor.map(|usual| match overlap {
-            Overlap::None => usual,
-            Overlap::Recent => usual - self.rule.fill().refilled(self.rule.whole(), OVERLAP_MAX),
-            Overlap::Old => peers_rule.whole() - update.missing,
-        });
+        let floor =
+            used.floor.map(|usual| if is_from_other_side { peers_rule.whole() - update.missing } else { usual });
         // the floor follows from the peer's level, which comes without the tokens that will lapse
         let floor = floor.map(|floor| floor - self.lapsing());
         let floor = if self.was_parked(now) { None } else { floor };

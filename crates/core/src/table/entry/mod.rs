@@ -22,7 +22,6 @@ mod roll;
 mod slots;
 mod store;
 mod transfer;
-mod trim;
 mod window;
 
 use std::sync::{Arc, LazyLock};
@@ -36,10 +35,9 @@ pub use self::flags::Flag;
 use self::flags::Flags;
 pub use self::lapse::Lapse;
 pub use self::level::Timing;
-pub use self::merge::{Overlap, Received};
+pub use self::merge::Received;
 use self::metering::History;
 pub use self::store::AtStore;
-pub use self::trim::Trim;
 use super::Denials;
 use crate::crdt::reset::Reset;
 use crate::crdt::{Counter, Pending};
@@ -177,7 +175,7 @@ impl Entry {
     /// Creates the state of a key that has had no entry, and so has all its tokens. `share` is the share of the key
     /// that the last recount has given this node.
     pub fn new(key: KeyId, rule: Arc<Rule>, share: Share, steps: &Steps, now: Now) -> Self {
-        let begun = if steps.closed().is_some() { steps.division().at } else { now };
+        let begun = if steps.closed(&rule).is_some() { steps.division_for(&rule).0.at } else { now };
         let mut entry = Self {
             level: Gauge::full(&rule, rule.whole(), now),
             slice: Slice::full(&rule, share, begun),
@@ -192,8 +190,9 @@ impl Entry {
             flags: Flags::default(),
             shared: None,
         };
-        for step in steps.since_division() {
-            entry.apply_step(step);
+        if steps.closed(&entry.rule).is_some() {
+            let rule = Arc::clone(&entry.rule);
+            steps.since_division(&rule).for_each(|step| entry.apply_step(step));
         }
         entry
     }

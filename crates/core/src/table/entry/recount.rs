@@ -24,7 +24,9 @@ impl Entry {
     #[inline(never)]
     fn apply_missed(&mut self, steps: &Steps, now: Now) {
         for step in steps.missed(self.steps_taken) {
-            self.apply_step(step);
+            if step.scope.includes(&self.rule) {
+                self.apply_step(step);
+            }
         }
         self.steps_taken = steps.taken();
         self.roll(now);

@@ -190,4 +190,18 @@ impl Rule {
         let inherited = if is_spared { OnPartition::Share } else { default.unwrap_or(usual) };
         self.spec.chosen_on_partition().unwrap_or(inherited)
     }
+
+    /// Returns a copy of this rule that names its own `on_partition`.
+    pub(crate) fn with_on_partition(&self, choice: OnPartition) -> Self {
+        let mut rule = self.clone();
+        rule.spec.choose_on_partition(choice);
+        rule
+    }
+
+    /// Whether the living members divide this rule's limit among themselves while a member is dead.
+    ///
+    /// They never divide a concurrency, because they don't know all leases of the dead member.
+    pub(crate) fn continues(&self, default: Option<OnPartition>) -> bool {
+        self.on_partition(default) == OnPartition::Continue && !self.is_concurrency()
+    }
 }

@@ -276,7 +276,6 @@ mod tests {
     use crate::model::key::KeyId;
     use crate::model::limit::{Algorithm, Origin, RuleSpec};
     use crate::model::time::Instant;
-    use crate::table::Overlap;
     use crate::table::Received;
 
     const NOW: Now = Now { at: Instant::START, wall: 1_000_000 };
@@ -296,7 +295,7 @@ mod tests {
             complete: 0,
             timing: Timing::Open,
             debtors: 2,
-            overlap: Overlap::None,
+            is_from_other_side: false,
         }
     }
 

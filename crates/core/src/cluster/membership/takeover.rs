@@ -1,0 +1,231 @@
+//! The takeover, in which the living members divide the limits that continue among themselves.
+//!
+//! No recount can finish while a member is dead, so its share would be out of reach. A takeover is a small recount
+//! without that member. It leaves the list of members, and the slices of all other limits, as they are.
+//!
+//! 1. **Propose.** A node that takes a member for dead announces which members are living. It keeps granting.
+//! 2. **Agree.** Once all living members propose the same, and the node has sent them the counts that they lack, it
+//!    announces the number of the new division. So there is no takeover while one of them still hears the missing member.
+//! 3. **Close.** Once all have agreed, the node empties its slices and reports its grants. Requests wait meanwhile.
+//! 4. **Divide.** Once all have closed, each slice becomes an equal part of the key's level.
+//!
+//! Pieces then move only between the members of that division. Any change of the living members leads to another
+//! takeover. When no member is dead any more, an ordinary recount makes all slices anew.
+
+use std::sync::Arc;
+
+use super::recount::{CLOSING_TIMEOUT, RECOUNT_PAUSE, mark};
+use super::status::{Continuing, TakeoverStatus};
+use super::{Action, Membership, Peer, Phase};
+use crate::cluster::events::Event;
+use crate::crdt::RunId;
+use crate::escrow::portion::Portion;
+use crate::escrow::{Scope, Step};
+use crate::model::limit::{OnPartition, Rule};
+use crate::model::time::{Instant, Now};
+
+/// A node's part in the takeovers since the last recount.
+#[derive(Debug, Default)]
+pub(super) struct Takeover {
+    /// What the node tells its peers.
+    pub status: TakeoverStatus,
+    /// The other members with which the node has last closed, and the portion that it gets among them.
+    living: Vec<RunId>,
+    portion: Arc<Portion>,
+    /// When the node last closed.
+    closed_at: Instant,
+    /// See [`Membership::has_overlapped`].
+    pub has_overlapped: bool,
+}
+
+impl Takeover {
+    /// Ends the takeover, because a recount closes all slices or the run ends.
+    pub fn end(&mut self) {
+        self.status = TakeoverStatus { proposals: self.status.proposals.wrapping_add(1), ..TakeoverStatus::default() };
+    }
+}
+
+impl Peer {
+    fn takeover(&self) -> TakeoverStatus {
+        self.status.takeover.0.unwrap_or_default()
+    }
+
+    /// Whether the peer takes some member for dead.
+    pub fn proposes_takeover(&self) -> bool {
+        self.takeover().proposal.is_some()
+    }
+}
+
+impl Membership {
+    /// The cluster's setting, which decides which limits continue.
+    pub const fn on_partition(&self) -> Option<OnPartition> {
+        self.on_partition
+    }
+
+    pub const fn set_on_partition(&mut self, default: OnPartition) {
+        self.on_partition = Some(default);
+    }
+
+    /// Whether a takeover applies to the keys under `rule`.
+    pub fn continues(&self, rule: &Rule) -> bool {
+        rule.continues(self.on_partition)
+    }
+
+    /// The state of this node's slices of the limits that continue.
+    pub const fn continuing(&self) -> Continuing {
+        self.takeover.status.slices
+    }
+
+    /// The other members of the takeover from which those slices come. `None` if they come from a recount.
+    pub fn taken_over_with(&self) -> Option<&[RunId]> {
+        (self.continuing() != Continuing::Recounted).then_some(&self.takeover.living)
+    }
+
+    /// Whether this node and the peer can exchange pieces of the limits that continue.
+    pub fn shares_continuing_with(&self, peer: &Peer) -> bool {
+        match (self.continuing(), peer.takeover().slices) {
+            (Continuing::Recounted, Continuing::Recounted) => self.shares_division_with(peer),
+            (Continuing::Divided(own), Continuing::Divided(theirs)) => own == theirs,
+            _ => false,
+        }
+    }
+
+    /// Whether the peer has divided the takeover for which this node is still closed.
+    pub fn has_taken_over_first(&self, peer: &Peer) -> bool {
+        matches!(self.continuing(), Continuing::Closed(own) if peer.takeover().slices == Continuing::Divided(own))
+    }
+
+    /// Whether this node and the peer may hold the same tokens, because one of them has taken over without the other.
+    pub fn overlaps_with(&self, peer: &Peer) -> bool {
+        match (self.continuing(), peer.takeover().slices) {
+            (Continuing::Divided(own), Continuing::Divided(theirs)) => own != theirs,
+            (Continuing::Divided(_), Continuing::Recounted) => peer.has_open_share(),
+            (Continuing::Recounted, Continuing::Divided(_)) => self.has_share() && !self.is_closed(),
+            _ => false,
+        }
+    }
+
+    /// Whether a living member has overlapped with this node since the slices that continue were last divided. Only the
+    /// level then keeps this node from granting what that member has granted.
+    pub const fn has_overlapped(&self) -> bool {
+        self.takeover.has_overlapped
+    }
+
+    /// Takes the next step of a takeover that is due. The members in `behind` have yet to be sent some counts.
+    pub fn advance_takeover(&mut self, dead: &[RunId], behind: &[RunId], now: Now) -> Option<Action> {
+        if self.own.table.is_none() || self.has_left() {
+            return None;
+        }
+
+        let is_overlap = |(node, peer): (&Arc<str>, &Peer)| self.overlaps_with(peer) && !lists(dead, node);
+        self.takeover.has_overlapped |= self.peers.iter().any(is_overlap);
+
+        if self.must_restart_recount(dead, now.at) {
+            self.restart_recount(now.at);
+            return Some(Action::Prepare);
+        }
+
+        let before = self.takeover.status;
+        let step = self.divide_if_all_closed(now).or_else(|| self.agree_and_close(dead, behind, now));
+        if dead.is_empty() && self.continuing() != Continuing::Recounted {
+            self.request_recount();
+        }
+
+        if self.takeover.status == before {
+            return None;
+        }
+        self.version += 1;
+        Some(step.map_or(Action::Announce, Action::Step))
+    }
+
+    /// Whether a new round of the recount has to precede the next takeover.
+    ///
+    /// A recount that has closed must never divide afterwards, because its peers assume that closed slices grant little.
+    /// And a requested recount can't finish now. Its new round makes the living members take over again instead.
+    fn must_restart_recount(&mut self, dead: &[RunId], now: Instant) -> bool {
+        if dead.is_empty() {
+            return false;
+        }
+
+        let has_divided = matches!(self.continuing(), Continuing::Divided(_));
+        let may_repeat = has_divided && now.since(self.takeover.closed_at) >= RECOUNT_PAUSE;
+        self.phase == Phase::Closed || may_repeat && std::mem::take(&mut self.wants_recount)
+    }
+
+    fn agree_and_close(&mut self, dead: &[RunId], behind: &[RunId], now: Now) -> Option<Step> {
+        let proposal = (!dead.is_empty()).then(|| self.hash_living(dead, |_| 0, 0));
+        let status = &mut self.takeover.status;
+        if status.proposal != proposal {
+            status.proposal = proposal;
+            status.proposals = status.proposals.wrapping_add(1);
+        }
+
+        let is_ready = |(node, peer): (&Arc<str>, &Peer)| peer.takeover().proposal == proposal && !lists(behind, node);
+        let may_agree = proposal.is_some() && self.living(dead).all(is_ready);
+        self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
+
+        let division = self.takeover.status.agreed?;
+        let has_closed =
+            matches!(self.continuing(), Continuing::Closed(own) | Continuing::Divided(own) if own == division);
+        let have_all_agreed = self.living(dead).all(|(_, peer)| peer.takeover().agreed == Some(division));
+        (have_all_agreed && !has_closed).then(|| self.close_continuing(division, dead, now))
+    }
+
+    /// The other members that are not dead, and can take part in a takeover.
+    fn living<'a>(&'a self, dead: &'a [RunId]) -> impl Iterator<Item = (&'a Arc<str>, &'a Peer)> + Clone {
+        let can_take_part = |peer: &Peer| self.shares_table_with(peer) && peer.status.takeover.0.is_some();
+        self.peers.iter().filter(move |(node, peer)| can_take_part(peer) && !lists(dead, node))
+    }
+
+    /// A hash of this run and those of the living members, each with a number. It is the same at all these members.
+    fn hash_living(&self, dead: &[RunId], of_peer: impl Fn(&Peer) -> u32, own: u32) -> u64 {
+        let marks = self.living(dead).map(|(node, peer)| mark(node, peer.status.run, of_peer(peer)));
+        marks.fold(mark(&self.me, self.own.run, own), u64::wrapping_add)
+    }
+
+    /// The number of the division among the living members. It changes whenever one of them proposes again, or prepares a
+    /// recount and so may announce other small limits.
+    fn next_takeover(&self, dead: &[RunId]) -> u64 {
+        let of_peer = |peer: &Peer| peer.takeover().proposals.wrapping_add(peer.status.recount);
+        self.hash_living(dead, of_peer, self.takeover.status.proposals.wrapping_add(self.own.recount))
+    }
+
+    fn close_continuing(&mut self, division: u64, dead: &[RunId], now: Now) -> Step {
+        let run_of = |(node, peer): (&Arc<str>, &Peer)| RunId { node: Arc::clone(node), number: peer.status.run };
+        self.takeover.living = self.living(dead).map(run_of).collect();
+        self.takeover.portion = self.portion_among(self.living(dead));
+        self.takeover.closed_at = now.at;
+        self.takeover.status.slices = Continuing::Closed(division);
+        self.wants_recount = false;
+
+        self.takeover_step("closed for a takeover", Arc::new(Portion::uniform(0)), now)
+    }
+
+    /// Divides once all members of the takeover have closed. A member that fails in between delays that by
+    /// `CLOSING_TIMEOUT` at most. If it still runs, it is a side of its own until it closes.
+    fn divide_if_all_closed(&mut self, now: Now) -> Option<Step> {
+        let Continuing::Closed(division) = self.continuing() else { return None };
+        let has_closed = |run: &RunId| {
+            let slices = self.peers.get(&run.node).map(|peer| peer.takeover().slices);
+            matches!(slices, Some(Continuing::Closed(theirs) | Continuing::Divided(theirs)) if theirs == division)
+        };
+        let is_overdue = now.at.since(self.takeover.closed_at) >= CLOSING_TIMEOUT;
+        if !is_overdue && !self.takeover.living.iter().all(has_closed) {
+            return None;
+        }
+
+        self.takeover.status.slices = Continuing::Divided(division);
+        self.takeover.has_overlapped = false;
+        Some(self.takeover_step("taken over", Arc::clone(&self.takeover.portion), now))
+    }
+
+    fn takeover_step(&mut self, step: &'static str, portion: Arc<Portion>, now: Now) -> Step {
+        let members = self.takeover.living.len() + 1;
+        self.note_event(Event::Recount { step, number: self.own.recount, members });
+        Step::at_once(portion, Scope::Continuing(self.on_partition), now)
+    }
+}
+
+fn lists(runs: &[RunId], node: &str) -> bool {
+    runs.iter().any(|run| *run.node == *node)
+}
