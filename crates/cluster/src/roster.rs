@@ -229,6 +229,11 @@ impl Roster {
         (superseded || in_use).then_some((known.address, superseded))
     }
 
+    /// Returns whether the replica has announced that it leaves.
+    pub(super) fn has_left(&self, replica: &ReplicaId) -> bool {
+        self.proved.get(&replica.node).is_some_and(|entry| entry.replica == *replica && entry.phase == Phase::Left)
+    }
+
     /// Returns the number of peers that are up.
     pub(super) fn peers_up(&self) -> usize {
         self.proved.values().filter(|entry| entry.phase == Phase::Up).count()

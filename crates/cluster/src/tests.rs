@@ -1,6 +1,7 @@
 //! Tests with real clusters on loopback. Each node has its own runtime. Stopping the runtime simulates a crash, because
 //! no peer is told.
 
+mod churn;
 mod intruders;
 mod nodes;
 mod renewal;

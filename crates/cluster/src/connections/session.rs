@@ -27,8 +27,8 @@ const BUFFER_BYTES_KEPT: usize = 2 << 10;
 /// notice that and repeat them.
 const QUEUED_MAX: usize = 2048;
 const RECORDS_QUEUED_MAX: usize = 64;
-/// The largest membership message. Chitchat makes its messages fit into a UDP datagram.
-const MEMBERSHIP_BYTES_MAX: usize = 65_536;
+/// The largest membership message. Peers reject a longer one.
+pub(crate) const MEMBERSHIP_BYTES_MAX: usize = 65_536;
 /// The largest message about records.
 const RECORDS_BYTES_MAX: usize = 4 << 20;
 

@@ -114,6 +114,6 @@ fn probe(session: &Session) {
     let _ = session.connection.send_datagram(vec![Tag::Probe as u8].into());
 }
 
-fn replica(id: &ChitchatId) -> ReplicaId {
+pub(super) fn replica(id: &ChitchatId) -> ReplicaId {
     ReplicaId { node: id.node_id.clone(), incarnation: id.generation_id }
 }

@@ -35,7 +35,7 @@ const PHI: f64 = 7.0;
 /// round. With few samples, chitchat's prior, which counts as five intervals of half a round, keeps the mean from
 /// shrinking too much.
 const SAMPLES: usize = 10;
-/// Chitchat stops spreading updates on a dead node after half of this time, and forgets the node after all of it.
+/// Chitchat dials a dead node now and then for this long, and then forgets it.
 const DEAD_GRACE: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
@@ -66,11 +66,18 @@ impl Membership {
         inbound: mpsc::Receiver<MembershipMessage>,
         mut events: mpsc::Receiver<SessionEvent>,
     ) -> ClusterError {
-        let transport = MeshTransport { mesh: self.mesh.clone(), inbound: Mutex::new(Some(inbound)) };
+        let transport = MeshTransport {
+            mesh: self.mesh.clone(),
+            roster: self.roster.clone(),
+            chitchat: Arc::default(),
+            inbound: Mutex::new(Some(inbound)),
+        };
         let chitchat = match spawn_chitchat(self.config(), Vec::new(), &transport).await {
             Ok(chitchat) => chitchat,
             Err(error) => return ClusterError::MembershipStopped { reason: error.to_string() },
         };
+        // nothing else sets the cell, so it is empty
+        let _ = transport.chitchat.set(chitchat.chitchat());
 
         let mut live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let ended = chitchat.termination_watcher();

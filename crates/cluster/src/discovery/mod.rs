@@ -1,6 +1,7 @@
 //! Finds the peers and learns what they publish: seeds, and membership by chitchat.
 
 pub(super) mod agreement;
+mod digest;
 mod liveness;
 pub(super) mod membership;
 pub(super) mod notice;

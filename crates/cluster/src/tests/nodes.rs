@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use crate::{Cluster, ClusterConfig, ClusterError, ClusterSecret, Credentials, Inbox};
 
 pub(super) const OLD: &str = "the-old-secret-of-the-cluster";
-const DEADLINE: Duration = Duration::from_secs(30);
+pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 
 pub(super) fn replica(node: &str, incarnation: u64) -> ReplicaId {
     ReplicaId { node: node.into(), incarnation }
@@ -60,6 +60,8 @@ pub(super) struct Recorder {
     violations: Mutex<Vec<String>>,
     /// How many messages were too long.
     pub(super) too_long: AtomicUsize,
+    /// The last notice of each peer.
+    pub(super) notices: Mutex<HashMap<ReplicaId, String>>,
     /// Sends "hello" to each peer that comes up.
     greeter: OnceLock<Cluster>,
 }
@@ -137,6 +139,10 @@ impl Inbox for Recorder {
 
     fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
         self.record(Event::Records(peer.clone(), bytes));
+    }
+
+    fn notice(&self, peer: &ReplicaId, text: &str) {
+        self.notices.lock().insert(peer.clone(), text.to_owned());
     }
 
     fn too_long(&self, _: &ReplicaId) {
