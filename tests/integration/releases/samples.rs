@@ -25,7 +25,7 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 9] = [
+const SAMPLES: [Sample; 10] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
@@ -35,6 +35,7 @@ const SAMPLES: [Sample; 9] = [
     Sample { folder: "0.6.0", time: "2027-01-02T05:33:00Z", holds: in_0_6_0 },
     Sample { folder: "0.7.0", time: "2027-01-03T12:59:00Z", holds: in_0_7_0 },
     Sample { folder: "0.8.0", time: "2027-01-04T13:12:00Z", holds: in_0_8_0 },
+    Sample { folder: "0.9.0", time: "2027-01-05T09:59:00Z", holds: in_0_9_0 },
 ];
 
 /// Only a snapshot.
@@ -87,13 +88,20 @@ fn in_0_7_0(bob: i64) -> Vec<Fact> {
 
 /// `spillgate.keys` has a ban's step, and the mark of an import.
 fn in_0_8_0(bob: i64) -> Vec<Fact> {
-    let turn = "2027-01-04T13:07:00Z";
-    let trudy =
-        json!({"limit": "guesses", "key": "trudy", "until": "2035-03-23T13:07...", "automatic": true, "step": 1});
-    let bans = [ban("2037-01-01T13:05"), network_ban("2037-01-01T13:07"), trudy];
+    let bans = [ban("2037-01-01T13:05"), network_ban("2037-01-01T13:07"), growing_ban("2035-03-23T13:07")];
+    with_import("2027-01-04T13:07:00Z", &bans, bob)
+}
+
+/// The files have the formats of 0.8.0.
+fn in_0_9_0(bob: i64) -> Vec<Fact> {
+    let bans = [ban("2037-01-02T09:53"), network_ban("2037-01-02T09:54"), growing_ban("2035-03-24T09:54")];
+    with_import("2027-01-05T09:54:00Z", &bans, bob)
+}
+
+fn with_import(turn: &str, bans: &[Value], bob: i64) -> Vec<Fact> {
     let grace = json!({"key": "grace", "starts_at": turn, "used": 9, "final": false});
 
-    let mut facts = with_switch(turn, &bans, bob, &[grace]);
+    let mut facts = with_switch(turn, bans, bob, &[grace]);
     facts.push(Fact::peek("guesses", "trudy", json!({"allowed": false, "reason": "banned"})));
     facts.push(Fact::used("billed", "grace", 9, 1000));
     facts
@@ -156,6 +164,10 @@ fn ban(until: &str) -> Value {
 
 fn network_ban(until: &str) -> Value {
     json!({"limit": "bucket", "key": "203.0.113.0/24", "until": format!("{until}...")})
+}
+
+fn growing_ban(until: &str) -> Value {
+    json!({"limit": "guesses", "key": "trudy", "until": format!("{until}..."), "automatic": true, "step": 1})
 }
 
 fn plan_lease_and_bans(keys: &[Value], bans: &[Value], bob: i64) -> Vec<Fact> {
