@@ -158,7 +158,7 @@ mod tests {
              http     127.0.0.1:8470, no access token\n\
              cluster  spillgate on [::]:8471, seeds b:1, secret {secret}; gossip every 10ms, stale after 200ms, \
              forgotten after 1m\n\
-             limit    api: token-bucket 100/s, burst 100, bounded 2.5%, on partition share, 1 override\n\
+             limit    api: token-bucket 100/s, burst 100, bounded 2.5%, on partition continue, 1 override\n\
              limit    daily: fixed-window 1000000/d, windows aligned to UTC, strict, on partition share, dry run\n\
              limit    weekly: sliding-window 5/7d, windows counted from Thursday 1970-01-01 00:00 UTC, bounded 5%, \
              on partition share\n"

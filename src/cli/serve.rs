@@ -25,7 +25,7 @@ Examples:
 
   The second node of a cluster, no file:
     spillgate secret > cluster.secret           once, then copied to every node
-    spillgate serve --node-id b --seed 10.0.0.1:8471 --secret-file cluster.secret --on-partition continue --limit api=100/s
+    spillgate serve --node-id b --seed 10.0.0.1:8471 --secret-file cluster.secret --limit api=100/s
 
   With a file, its limits reloaded on SIGHUP and whenever it changes:
     spillgate serve --config /etc/spillgate/spillgate.toml
@@ -75,8 +75,8 @@ pub struct ServeArgs {
     /// File with the cluster's secret; required in a cluster, unless the configuration file has [cluster.tls].
     #[arg(long, value_name = "FILE", env = "SPILLGATE_SECRET_FILE")]
     pub secret_file: Option<PathBuf>,
-    /// What the node does while peers are silent, under the limits that don't say. With continue, a dead node costs users
-    /// no tokens. It spares strict, metered and concurrency limits [default: share].
+    /// What the node does while peers are silent, under the limits that don't say. It spares strict, metered and concurrency
+    /// limits [default: continue, but share for a limit that takes more than an hour to refill].
     #[arg(long, value_name = "CHOICE", env = "SPILLGATE_ON_PARTITION", value_parser = on_partition(), ignore_case = true)]
     pub on_partition: Option<OnPartition>,
     /// The limits that replace those of the configuration file.

@@ -22,7 +22,7 @@ pub const CLUSTER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Ad
 pub const GOSSIP_INTERVAL_DEFAULT: Nanos = Nanos::from_millis(10);
 /// The default time after which a silent peer is stale.
 pub const STALE_AFTER_DEFAULT: Nanos = Nanos::from_millis(200);
-/// The default time for which a silent peer keeps its share of the limits.
+/// The default time for which a silent peer stays a member.
 pub const FORGET_AFTER_DEFAULT: Nanos = Nanos::from_secs(60);
 /// The default time for which a starting node waits for the cluster.
 pub const JOIN_TIMEOUT_DEFAULT: Nanos = Nanos::from_secs(5);
@@ -52,38 +52,14 @@ pub struct ClusterSection {
     pub gossip_interval: Nanos,
     /// The time after which a silent peer is stale. At least 4 gossip intervals, and at least 4 times [`KEEP_ALIVE`].
     pub stale_after: Nanos,
-    /// The time for which a silent peer keeps its share of the limits. At least twice `stale_after`.
+    /// The time for which a silent peer stays a member. At least twice `stale_after`.
     pub forget_after: Nanos,
-    /// The default of the limits that name none.
-    pub on_partition: DefaultOnPartition,
+    /// The default of the limits that name none. Without it, each limit's kind and window decide.
+    pub on_partition: Option<OnPartition>,
     /// How long a starting node waits for the cluster before it is ready without it. May be zero.
     pub join_timeout: Nanos,
     /// How long it waits if its seeds name nodes that don't respond. The key `join_timeout` sets both times.
     pub seeds_timeout: Nanos,
-}
-
-/// The cluster's `on_partition`, and whether it is set. Only the value is compared, so writing out the default needs no restart.
-#[derive(Clone, Copy, Debug, Eq)]
-pub struct DefaultOnPartition(Option<OnPartition>);
-
-impl DefaultOnPartition {
-    /// The value in force.
-    #[must_use]
-    pub fn value(self) -> OnPartition {
-        self.0.unwrap_or_default()
-    }
-
-    /// Whether the file, a flag or a variable gives the value.
-    #[must_use]
-    pub const fn is_set(self) -> bool {
-        self.0.is_some()
-    }
-}
-
-impl PartialEq for DefaultOnPartition {
-    fn eq(&self, other: &Self) -> bool {
-        self.value() == other.value()
-    }
 }
 
 /// The files that prove that a node belongs to the cluster. They haven't been opened yet.
@@ -140,7 +116,7 @@ pub(super) fn read_cluster(
         gossip_interval: times.gossip_interval,
         stale_after: times.stale_after,
         forget_after: times.forget_after,
-        on_partition: DefaultOnPartition(overrides.on_partition.or(on_partition)),
+        on_partition: overrides.on_partition.or(on_partition),
         join_timeout: join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT),
         seeds_timeout: join_timeout.unwrap_or(SEEDS_TIMEOUT_DEFAULT),
     })

@@ -8,7 +8,11 @@ use spillgate_core::limit::{Limit, OnPartition};
 use super::summary::LimitLine;
 
 /// Describes a limit before and after a change. `is_secret` says whether a rule marks its keys as secret.
-pub fn limit_difference(limits: [Option<&Limit>; 2], is_secret: bool, default: OnPartition) -> [Option<String>; 2] {
+pub fn limit_difference(
+    limits: [Option<&Limit>; 2],
+    is_secret: bool,
+    default: Option<OnPartition>,
+) -> [Option<String>; 2] {
     let is_secret = is_secret || limits.iter().flatten().any(|limit| limit.has_secret_keys());
     let [before, after] = limits;
     [describe_limit(before, after, is_secret, default), describe_limit(after, before, is_secret, default)]
@@ -19,7 +23,7 @@ fn describe_limit(
     limit: Option<&Limit>,
     other: Option<&Limit>,
     is_secret: bool,
-    default: OnPartition,
+    default: Option<OnPartition>,
 ) -> Option<String> {
     let limit = limit?;
     let known = other.map(|other| details(other, is_secret)).unwrap_or_default();

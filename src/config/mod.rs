@@ -46,8 +46,8 @@ use spillgate_toml::{Document, Place};
 pub use self::bans::take_ban_growth;
 pub use self::redis::{ClientCertificate, RedisMode, RedisSection, RedisUrl, RedisUrlError, Sentinels};
 pub use cluster::{
-    CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, DefaultOnPartition,
-    FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,
+    CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, FORGET_AFTER_DEFAULT,
+    GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,
 };
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
@@ -275,10 +275,10 @@ impl Config {
         Ok(Self { node, http, resp, cluster, redis, memcached, limits, flag_limits, gateways, limit_warnings })
     }
 
-    /// The `on_partition` of the limits that name none.
+    /// The cluster's `on_partition`, if it names one.
     #[must_use]
-    pub fn on_partition(&self) -> OnPartition {
-        self.cluster.as_ref().map(|cluster| cluster.on_partition.value()).unwrap_or_default()
+    pub fn on_partition(&self) -> Option<OnPartition> {
+        self.cluster.as_ref().and_then(|cluster| cluster.on_partition)
     }
 }
 

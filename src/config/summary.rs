@@ -155,8 +155,8 @@ impl fmt::Display for ClusterLine<'_> {
         }
         write!(f, "; gossip every {}", cluster.gossip_interval)?;
         write!(f, ", stale after {}, forgotten after {}", cluster.stale_after, cluster.forget_after)?;
-        if cluster.on_partition.value() != OnPartition::default() {
-            write!(f, ", on partition {}", cluster.on_partition.value().as_str())?;
+        if let Some(choice) = cluster.on_partition {
+            write!(f, ", on partition {}", choice.as_str())?;
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl fmt::Display for RedisLine<'_> {
 }
 
 /// Describes a limit in one line, without any key. The second field is the cluster's default.
-pub struct LimitLine<'a>(pub &'a Limit, pub OnPartition);
+pub struct LimitLine<'a>(pub &'a Limit, pub Option<OnPartition>);
 
 impl fmt::Display for LimitLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -7,16 +7,30 @@ use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Rule};
 
 /// The cluster's default is compared like a limit. No limit can have this name.
 const DEFAULT_NAME: &str = "[cluster] on_partition";
+/// Tells a cluster that names `share` from one that names nothing. Nodes of 0.9.0 lack this name, so they don't compare it.
+const UNSET_NAME: &str = "[cluster] on_partition (unset or share)";
 
-/// This node's limits and their `default`, as it describes them to its peers.
-pub(super) fn definitions(limits: &Limits, default: OnPartition) -> Definitions {
-    let texts = limits.iter().map(|(name, limit)| (name.to_owned(), definition(limit, default)));
-    Definitions::new(texts.chain([(DEFAULT_NAME.to_owned(), default.as_str().to_owned())]))
+/// This node's limits and the cluster's `default`, as it describes them to its peers.
+pub(super) fn definitions(limits: &Limits, default: Option<OnPartition>) -> Definitions {
+    Definitions::new(texts(limits, default))
+}
+
+/// An unset `default` is written as `share`, because nodes of 0.9.0 write that for the same configuration.
+fn texts(limits: &Limits, default: Option<OnPartition>) -> Vec<(String, String)> {
+    let written = default.unwrap_or(OnPartition::Share);
+    let mut texts =
+        Vec::from_iter(limits.iter().map(|(name, limit)| (name.to_owned(), definition(limit, Some(written)))));
+
+    texts.push((DEFAULT_NAME.to_owned(), written.as_str().to_owned()));
+    if written == OnPartition::Share {
+        texts.push((UNSET_NAME.to_owned(), default.map_or("unset", OnPartition::as_str).to_owned()));
+    }
+    texts
 }
 
 /// Nodes of different versions compare this text. If a later version adds a setting, the text may contain it only where
 /// it is not the default.
-pub(super) fn definition(limit: &Limit, default: OnPartition) -> String {
+pub(super) fn definition(limit: &Limit, default: Option<OnPartition>) -> String {
     let mut text = rule(limit.rule(), default);
     if let Some(growth) = limit.ban_growth() {
         let later = Vec::from_iter(growth.later.iter().map(|time| time.0));
@@ -32,7 +46,7 @@ pub(super) fn definition(limit: &Limit, default: OnPartition) -> String {
 }
 
 /// Leaves out `confirm_wait`, which only concerns this node's own responses.
-fn rule(rule: &Rule, default: OnPartition) -> String {
+fn rule(rule: &Rule, default: Option<OnPartition>) -> String {
     let spec = rule.spec();
     let rate = rule.rate();
     let over = match spec.accuracy {
@@ -66,11 +80,42 @@ mod tests {
     use spillgate_core::time::Nanos;
 
     use super::*;
+    use crate::config::parse_limits;
 
     fn of(change: impl FnOnce(&mut RuleSpec), overrides: &[OverrideSpec]) -> String {
         let mut spec = RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap());
         change(&mut spec);
-        definition(&Limit::new("api", spec, overrides).unwrap(), OnPartition::Share)
+        definition(&Limit::new("api", spec, overrides).unwrap(), None)
+    }
+
+    fn texts_of(flag: &str, default: Option<OnPartition>) -> Vec<(String, String)> {
+        texts(&Limits::new(parse_limits(flag).unwrap().limits).unwrap(), default)
+    }
+
+    #[test]
+    fn the_same_configuration_has_the_texts_of_0_9_0() {
+        let share = "token-bucket 10/1000000000 10 bounded 0.05 share true 0 ";
+        let continued = "token-bucket 10/1000000000 10 bounded 0.05 continue true 0 ";
+        let denied = "token-bucket 10/1000000000 10 bounded 0.05 deny true 0 ";
+        let strict = "token-bucket 10/1000000000 10 strict 0 share true 0 ";
+        let daily = "token-bucket 10/86400000000000 10 bounded 0.05 continue true 0 ";
+
+        for (flag, default, of_limit, of_cluster) in [
+            ("api=10/s", None, share, "share"),
+            ("api=10/s", Some(OnPartition::Share), share, "share"),
+            ("api=10/s", Some(OnPartition::Continue), continued, "continue"),
+            ("api=10/s", Some(OnPartition::Deny), denied, "deny"),
+            ("api=10/s,on_partition=share", None, share, "share"),
+            ("api=10/s,on_partition=continue", None, continued, "share"),
+            ("api=10/s,on_partition=deny", None, denied, "share"),
+            ("api=10/s,accuracy=strict", Some(OnPartition::Continue), strict, "continue"),
+            ("api=10/d", Some(OnPartition::Continue), daily, "continue"),
+        ] {
+            let texts = texts_of(flag, default);
+            let known = texts.iter().filter(|(name, _)| name != UNSET_NAME);
+            let known = Vec::from_iter(known.map(|(name, text)| (name.as_str(), text.as_str())));
+            assert_eq!(known, [("api", of_limit), ("[cluster] on_partition", of_cluster)], "{flag}, {default:?}");
+        }
     }
 
     #[test]

@@ -116,7 +116,9 @@ impl Daemon {
         let metrics = Arc::new(Metrics::default());
         let driver = Driver::new(node_config(&config, incarnation, hash_key), config.limits.clone());
         driver.node().set_max_idempotency_keys(config.node.max_idempotency_keys);
-        driver.node().set_on_partition(config.on_partition(), driver.now());
+        if let Some(choice) = config.on_partition() {
+            driver.node().set_on_partition(choice, driver.now());
+        }
 
         // before the snapshot, whose keys need their limits
         let log = opened.as_ref().map(|opened| open_records(&config, opened, &driver));
@@ -183,7 +185,6 @@ impl Daemon {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
         self.log_listening();
-        self.log_unset_on_partition();
 
         // first, because a caller that gets a response may change the file next
         if let Some(hangup) = self.hangup.take() {
@@ -235,18 +236,6 @@ impl Daemon {
         let cluster = self.cluster.as_ref().map(|c| c.local_addr().to_string());
         let resp = self.listeners.resp.as_ref().and_then(|l| l.local_addr().ok()).map(|a| a.to_string());
         tracing::info!(node = %self.config.node.id, http, unix, resp, cluster, limits = self.driver.limits().len(), "listening");
-    }
-
-    fn log_unset_on_partition(&self) {
-        if let Some(cluster) = self.config.cluster.as_ref().filter(|cluster| !cluster.on_partition.is_set()) {
-            tracing::info!(
-                "the cluster's on_partition is not set, so a dead node's share of a limit stays unused for {} \
-                 (forget_after). A user who sent all requests to that node can lose nearly all of them meanwhile. \
-                 `continue` avoids that, except for strict, metered and concurrency limits, but lets each side of a \
-                 partition grant the whole limit. `share` keeps the default",
-                cluster.forget_after
-            );
-        }
     }
 
     /// See [`Disk::save_all`]. Returns true if the node has no data directory.

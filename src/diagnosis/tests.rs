@@ -309,11 +309,10 @@ fn callers_that_leave_are_blamed_on_far_peers_only_if_there_are_some() {
 }
 
 #[test]
-fn the_remedy_for_a_silent_peer_reaches_the_limit_in_question() {
+fn the_remedy_for_a_silent_peer_says_how_long_the_denials_last() {
     for (limit, remedy) in [
-        (json!({"name": "other"}), "in `[cluster]`"),
-        (json!({"name": "api", "source": "file"}), "in its `[[limit]]`"),
-        (json!({"name": "api", "source": "api", "rate": "5/s", "burst": 9}), "set api '5/s:9' --on-partition continue"),
+        (json!({"name": "other"}), "back or forgotten"),
+        (json!({"name": "api", "on_partition": "share"}), "back or forgotten"),
         (json!({"name": "api", "on_partition": "continue"}), "counts as dead"),
     ] {
         let mut facts = well();

@@ -106,25 +106,13 @@ fn remedy_for_scattered_tokens(facts: &Facts, history: &LimitHistory) -> String 
     remedy
 }
 
-fn remedy_for_silent_peers(facts: &Facts, name: &str) -> String {
-    let Some(limit) = facts.limits.find(name) else {
-        return "Requests or Envoy's files define this limit. Set `on_partition = \"continue\"` in `[cluster]`, and restart \
-                the nodes. That reaches all such limits, except strict ones."
-            .to_owned();
-    };
-    if limit.on_partition == OnPartition::Continue.as_str() {
-        return "The limit has `on_partition = \"continue\"`, so this ends when that node counts as dead.".to_owned();
+fn remedy_for_silent_peers(facts: &Facts, name: &str) -> &'static str {
+    if facts.limits.find(name).is_some_and(|limit| limit.on_partition == OnPartition::Continue.as_str()) {
+        "The limit has `on_partition = \"continue\"`, so this ends when that node counts as dead."
+    } else {
+        "Start that node, or repair the network. Unless the limit's `on_partition` is `continue`, this lasts until the node is \
+         back or forgotten."
     }
-    if limit.source != "api" {
-        return "If the limit protects a service, set `on_partition = \"continue\"` in its `[[limit]]`, or add \
-                `,on_partition=continue` to its `--limit`."
-            .to_owned();
-    }
-
-    let rate = printable(&limit.rate);
-    let burst = limit.burst.map(|burst| format!(":{burst}")).unwrap_or_default();
-    let command = format!("spillgate limit set {} '{rate}{burst}' --on-partition continue", printable(name));
-    format!("If the limit protects a service, run `{command}`.")
 }
 
 fn remedy_for_late_peers(facts: &Facts, name: &str) -> String {

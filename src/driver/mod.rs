@@ -283,9 +283,9 @@ impl Driver {
         self.0.node.limits()
     }
 
-    /// The `on_partition` of the limits that name none.
+    /// The cluster's `on_partition`, if it names one.
     #[must_use]
-    pub fn on_partition(&self) -> OnPartition {
+    pub fn on_partition(&self) -> Option<OnPartition> {
         self.0.node.summary().on_partition
     }
 

@@ -84,7 +84,7 @@ pub struct Health {
     /// `true` if `token_file` and `admin_token_file` have a token in common. Otherwise it is absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub application_is_administrator: bool,
-    /// `true` if the cluster's `on_partition` is `continue`. Otherwise it is absent.
+    /// `true` if the cluster's `on_partition` is `continue`, or is not set. Otherwise it is absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues_by_default: bool,
     /// The metered usage that this node's joins may have lost since it started. It is absent if there is none.

@@ -47,9 +47,9 @@ async function passed(throttle, key, requests) {
   return count;
 }
 
-test('a change of accuracy keeps the counts, and only `strict` does not follow `on_partition`', async (t) => {
+test('a change of accuracy keeps the counts, and only `strict` lacks a dead node\'s share', async (t) => {
   const warned = warnings(t);
-  const [near, far] = await clusterWith(t, 2, '[cluster]\non_partition = "continue"');
+  const [near, far] = await clusterWith(t, 2, '');
   const make = (name, accuracy) => THROTTLES[name]({ url: near.url, timeout: 20_000, unavailable: 'error', accuracy });
 
   for (const name of Object.keys(THROTTLES)) {

@@ -37,7 +37,7 @@ def hitter(request, django_client):
 
 @pytest.fixture(scope="module")
 def survivor(tmp_path_factory):
-    """One of two nodes, which has noticed the other's death."""
+    """One of two nodes, which has noticed the other's death. Daily limits continue only if the cluster says so."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 2, "--on-partition", "continue") as (left, dead):
         dead.die()
         client, rule, keys = Client(left.url, timeout=20), {"name": "whole", "rate": "100/d"}, count()

@@ -387,14 +387,17 @@ mod tests {
 
         std::fs::write(&file, text).unwrap();
         let limits = Config::load(Some(&file), &Overrides::default()).unwrap().limits;
-        let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new(), OnPartition::Deny)).unwrap();
+        let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new(), Some(OnPartition::Deny))).unwrap();
 
         let sent_back = told["limits"].as_array().unwrap().iter().map(|limit| {
             let name = limit["name"].as_str().unwrap();
             limit_of_json(name, &super::read(name, limit.to_string().as_bytes(), None).unwrap()).unwrap()
         });
         let again = Limits::new(sent_back).unwrap();
-        assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new(), OnPartition::Deny)).unwrap(), told);
+        assert_eq!(
+            serde_json::to_value(view::limits(&again, &BTreeMap::new(), Some(OnPartition::Deny))).unwrap(),
+            told
+        );
     }
 
     #[test]

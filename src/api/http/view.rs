@@ -32,7 +32,11 @@ fn rate(rule: &Rule) -> responses::Rate {
 }
 
 /// All limits. `changes` has those that were set through the API.
-pub fn limits(limits: &Limits, changes: &BTreeMap<String, ChangeView>, default: OnPartition) -> responses::Limits {
+pub fn limits(
+    limits: &Limits,
+    changes: &BTreeMap<String, ChangeView>,
+    default: Option<OnPartition>,
+) -> responses::Limits {
     responses::Limits {
         limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name), default)).collect(),
         off: Vec::new(),
@@ -65,7 +69,7 @@ fn burst(rule: &Rule) -> Option<u64> {
 }
 
 /// One limit. `change` is present if it was set through the API. `default` is the cluster's.
-pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: OnPartition) -> responses::Limit {
+pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: Option<OnPartition>) -> responses::Limit {
     let rule = limit.rule();
     let spec = rule.spec();
     let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
@@ -276,18 +280,19 @@ mod tests {
         let daily = Limit::new("daily", daily, &[]).unwrap();
         let change = ChangeView { at: 1500, by: "alice".into() };
         let changes = BTreeMap::from([("daily".into(), change)]);
-        let json = value(&limits(&Limits::new([api, daily]).unwrap(), &changes, OnPartition::Share));
+        let json = value(&limits(&Limits::new([api, daily]).unwrap(), &changes, None));
         let expected = json!({
             "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
             "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
-            "confirm_wait_adapts": true, "inherited_on_partition": "share",
-            "on_partition": "share", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
+            "confirm_wait_adapts": true, "inherited_on_partition": "continue",
+            "on_partition": "continue", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
             "timezone": null, "starts": null, "ban": null, "plans": [],
             "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000, "concurrency": null}],
             "source": "file", "changed_at": null, "changed_by": null,
         });
         assert_eq!(json["limits"][0], expected);
         assert_eq!(json["limits"][1]["burst"], Value::Null);
+        assert_eq!(json["limits"][1]["on_partition"], "share");
         let changed = ["source", "changed_at", "changed_by"].map(|member| json["limits"][1][member].clone());
         assert_eq!(changed, ["api", "1970-01-01T00:00:01.5Z", "alice"]);
         assert_eq!(json["limits"][1]["window_ms"], 86_400_000);

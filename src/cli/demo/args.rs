@@ -2,7 +2,7 @@
 
 use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
-use spillgate_core::limit::{Algorithm, OnPartition, RuleSpec};
+use spillgate_core::limit::{Algorithm, RuleSpec};
 use spillgate_core::time::Nanos;
 
 use super::Plan;
@@ -40,8 +40,7 @@ pub struct DemoArgs {
     /// How long to send requests.
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = run_time)]
     pub run_for: Nanos,
-    /// Kill the node b after a third of the time, and start it again after another third. Unless the limit is strict, it gets
-    /// `on_partition=continue`.
+    /// Kill the node b after a third of the time, and start it again after another third.
     #[arg(long)]
     pub crash: bool,
     /// Leave the nodes running, and print commands to try on them.
@@ -54,7 +53,7 @@ pub struct DemoArgs {
 pub enum AccuracyName {
     /// All nodes together never exceed the limit.
     Strict,
-    /// All nodes together exceed the limit by at most 5 %, or by one token for each node.
+    /// All nodes together exceed the limit by at most 5 %, or by one token for each node if it refills in less than a minute.
     Bounded,
     /// Each node grants what its own count allows, before it hears from the others.
     Gossip,
@@ -74,14 +73,12 @@ impl AccuracyName {
 
 impl DemoArgs {
     fn plan(&self) -> Plan {
-        let accuracy = self.accuracy.map_or(self.limit.accuracy.as_str(), AccuracyName::as_str);
-        let recommended = if self.crash && accuracy != "strict" { OnPartition::Continue } else { OnPartition::Share };
         Plan {
             nodes: usize::from(self.nodes),
             rate: self.limit.rate,
             burst: self.burst.or(self.limit.burst).unwrap_or(self.limit.rate.tokens()),
-            accuracy,
-            on_partition: self.limit.chosen_on_partition().unwrap_or(recommended),
+            accuracy: self.accuracy.map_or(self.limit.accuracy.as_str(), AccuracyName::as_str),
+            on_partition: self.limit.chosen_on_partition(),
             load: self.load,
             run_for: self.run_for.into(),
             crash: self.crash,
@@ -128,6 +125,7 @@ fn run_time(text: &str) -> Result<Nanos, String> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use spillgate_core::limit::OnPartition;
 
     use super::*;
     use crate::cli::{Cli, Command};
@@ -148,11 +146,11 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_may_have_a_name_and_options_and_only_a_strict_one_keeps_its_share_in_a_crash() {
+    fn a_limit_may_have_a_name_and_options_and_a_crash_adds_none() {
         for (limit, burst, accuracy, on_partition) in [
-            ("1,000/s", 1000, "bounded", OnPartition::Continue),
-            ("api=1000/s:50,on_partition=share", 50, "bounded", OnPartition::Share),
-            ("1000/s,accuracy=strict", 1000, "strict", OnPartition::Share),
+            ("1,000/s", 1000, "bounded", None),
+            ("api=1000/s:50,on_partition=share", 50, "bounded", Some(OnPartition::Share)),
+            ("1000/s,accuracy=strict", 1000, "strict", None),
         ] {
             let plan = parsed(&["--crash", "--limit", limit]).unwrap().plan();
             assert_eq!(

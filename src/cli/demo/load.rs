@@ -252,7 +252,6 @@ mod tests {
     use hyper::Response;
     use hyper::server::conn::http1::Builder;
     use hyper::service::service_fn;
-    use spillgate_core::limit::OnPartition;
     use spillgate_harness::daemon::DEADLINE;
     use tokio::net::TcpListener;
     use tokio::sync::Barrier;
@@ -288,7 +287,7 @@ mod tests {
             rate: format!("{REQUESTS}/s").parse().unwrap(),
             burst: 1,
             accuracy: "bounded",
-            on_partition: OnPartition::Share,
+            on_partition: None,
             load: 1.0,
             run_for: Duration::from_secs(1),
             crash: false,

@@ -34,8 +34,8 @@ pub struct Plan {
     pub burst: u64,
     /// The limit's accuracy, as in the configuration.
     pub accuracy: &'static str,
-    /// What a node does while a peer is silent.
-    pub on_partition: OnPartition,
+    /// What a node does while a peer is silent, if the limit names that.
+    pub on_partition: Option<OnPartition>,
     /// The request rate as a multiple of the limit.
     pub load: f64,
     /// How long to send requests.

@@ -165,12 +165,12 @@ fn config(plan: &Plan, name: &str, seed: Option<SocketAddr>) -> String {
     );
     format!(
         "[node]\nid = {name:?}\n\n[http]\nlisten = \"127.0.0.1:0\"\n\n{}[[limit]]\nname = \"demo\"\nrate = \"{}\"\n\
-         burst = {}\naccuracy = {:?}\non_partition = {:?}\n",
+         burst = {}\naccuracy = {:?}\n{}",
         if plan.nodes > 1 { cluster.as_str() } else { "" },
         plan.rate,
         plan.burst,
         plan.accuracy,
-        plan.on_partition.as_str(),
+        plan.on_partition.map(|choice| format!("on_partition = {:?}\n", choice.as_str())).unwrap_or_default(),
     )
 }
 

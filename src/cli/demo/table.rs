@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use spillgate_core::limit::OnPartition;
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, OnPartition, RuleSpec};
+use spillgate_core::time::Nanos;
 
 use super::measure::{Measure, Verdict};
 use super::nodes::node_name;
@@ -13,6 +14,8 @@ pub(super) const COLUMNS_MAX: usize = 8;
 /// With a burst of fewer tokens per node, `bounded` may exceed the limit by one token per peer instead of by a
 /// percentage.
 const SMALL: u64 = 5;
+/// A limit that takes this long to refill is exceeded only by the percentage.
+const SLOW: Nanos = Nanos::from_secs(60);
 
 pub(super) fn introduction(plan: &Plan) -> String {
     let Plan { nodes, rate, burst, accuracy, load, .. } = plan;
@@ -20,24 +23,39 @@ pub(super) fn introduction(plan: &Plan) -> String {
     let offered = if offered > load * rate.per_second() { format!("{offered:.0}/s") } else { format!("{load} x that") };
     let share = 100.0 * load::shares(*nodes)[0];
     let first = node_name(0);
-    let setting = if plan.crash { format!(", on_partition = {:?}", plan.on_partition.as_str()) } else { String::new() };
+    let setting = plan.on_partition.map(|choice| format!(", on_partition = {:?}", choice.as_str())).unwrap_or_default();
     let mut text = format!(
         "{nodes} nodes share {rate} (burst {burst}, accuracy {accuracy}{setting}).\n{offered} is offered over HTTP, {share:.0} % of it to node {first}."
     );
 
+    let Some(limit) = limit(plan) else { return text };
     let peers = *nodes as u64 - 1;
-    if *accuracy == "bounded" && peers > 0 && *burst < SMALL * (peers + 1) {
+    if *accuracy == "bounded" && peers > 0 && *burst < SMALL * (peers + 1) && limit.rule().window() < SLOW {
         text += &format!(
             "\n\nA burst of fewer than {SMALL} tokens a node may be exceeded by one token for each other node, here \
              {peers}. --accuracy strict exceeds none."
         );
     }
-    if plan.crash && *accuracy != "gossip" && plan.on_partition == OnPartition::Share {
+
+    let on_partition = limit.rule().on_partition(None);
+    if plan.crash && *accuracy != "gossip" && on_partition == OnPartition::Share {
         text += "\n\nA killed node's share stays unused. When it is back, the nodes can grant those tokens, up to the burst.";
-    } else if plan.crash && plan.on_partition == OnPartition::Continue {
-        text += "\n\nThe others take over a killed node's share. They can exceed the limit a little until it is back.";
+    } else if plan.crash && on_partition == OnPartition::Continue {
+        text += "\n\nThe others take over a killed node's share within three seconds.";
     }
     text
+}
+
+/// The limit as far as its window and its `on_partition` go. `None` if the nodes will reject it.
+fn limit(plan: &Plan) -> Option<Limit> {
+    let mut spec = RuleSpec { burst: Some(plan.burst), ..RuleSpec::new(Algorithm::TokenBucket, plan.rate) };
+    if plan.accuracy == "strict" {
+        spec.accuracy = Accuracy::Strict;
+    }
+    if let Some(choice) = plan.on_partition {
+        spec.choose_on_partition(choice);
+    }
+    Limit::new("demo", spec, &[]).ok()
 }
 
 /// Explains the columns, one per line.
@@ -127,7 +145,7 @@ mod tests {
             rate,
             burst: rate.tokens(),
             accuracy: "bounded",
-            on_partition: OnPartition::Share,
+            on_partition: None,
             load,
             run_for,
             crash: false,
@@ -189,5 +207,19 @@ mod tests {
         assert!(introduction(&plan("5/s", 3, 3.0)).contains("for each other node, here 2"));
         assert!(!introduction(&plan("5/s", 1, 3.0)).contains("exceed"));
         assert!(!introduction(&plan("1000/s", 3, 3.0)).contains("exceed"));
+        assert!(!introduction(&plan("5/m", 3, 3.0)).contains("exceed"));
+    }
+
+    #[test]
+    fn the_introduction_says_what_becomes_of_a_killed_nodes_share() {
+        for (rate, accuracy, on_partition, said) in [
+            ("100/s", "bounded", None, "take over"),
+            ("100/s", "bounded", Some(OnPartition::Share), "stays unused"),
+            ("100/s", "strict", None, "stays unused"),
+            ("100/d", "bounded", None, "stays unused"),
+        ] {
+            let text = introduction(&Plan { accuracy, on_partition, crash: true, ..plan(rate, 3, 3.0) });
+            assert!(text.contains(said), "{text}");
+        }
     }
 }

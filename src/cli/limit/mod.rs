@@ -226,9 +226,8 @@ fn limit_text(limit: &Limit) -> String {
         1 => ", 1 override".to_owned(),
         n => format!(", {n} overrides"),
     };
-    let on_partition = match limit.on_partition.as_str() {
-        "" | "share" => String::new(),
-        other => format!(", on partition {}", printable(other)),
-    };
+    let is_chosen = limit.inherited_on_partition.is_none() && !limit.on_partition.is_empty();
+    let on_partition =
+        if is_chosen { format!(", on partition {}", printable(&limit.on_partition)) } else { String::new() };
     format!("{rate}, capacity {}, {algorithm}, {accuracy}{on_partition}{overrides}", limit.capacity)
 }

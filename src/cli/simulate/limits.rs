@@ -19,8 +19,8 @@ use crate::config::{Config, Overrides};
 pub(super) struct Trial {
     setup: Setup,
     rule: Arc<Rule>,
-    /// The cluster's default of `on_partition`.
-    default: OnPartition,
+    /// The cluster's `on_partition`, if it names one.
+    default: Option<OnPartition>,
     fault: Option<Fault>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn trials(args: &SimulateArgs) -> anyhow::Result<Vec<Trial>> {
         None => Overrides::default(),
     };
     let config = Config::load(args.config.as_deref(), &overrides)?;
-    let default = overrides.on_partition.unwrap_or(config.on_partition());
+    let default = overrides.on_partition.or(config.on_partition());
 
     let mut setup = Setup::uniform(args.nodes.map(usize::from), args.latency)?;
     adopt_times(&mut setup, &config);
@@ -205,7 +205,7 @@ impl Trial {
             Fault::Partition => "each side has",
         };
 
-        let price = "Under \"continue\", each side of a partition grants the whole limit. That does not suit logins or paid quotas.";
+        let price = "Under \"continue\", each side of a partition grants the whole limit.";
         let later = format!("After forget_after = \"{forget_after}\", {who} the whole limit in any case.");
         wrapped("  ", price) + &wrapped("  ", &later)
     }

@@ -195,7 +195,7 @@ fn cells(out: &str, label: &str, count: usize) -> Vec<f64> {
 
 #[test]
 fn a_crash_shows_that_continue_denies_fewer_requests() {
-    let out = without_file("--limit 20/s --crash");
+    let out = without_file("--limit 20/s,on_partition=share --crash");
     let [share, continued] = ["bounded", r#"bounded with "continue""#].map(|label| cells(&out, label, 2)[1]);
     assert!(share > 100.0 && continued < share / 5.0, "{out}");
 
@@ -209,14 +209,24 @@ fn a_crash_shows_that_continue_denies_fewer_requests() {
 }
 
 #[test]
-fn a_crash_shows_that_a_user_of_the_dead_node_loses_most_requests() {
-    for flags in ["--limit 20/s", "--limit 20/s,accuracy=strict"] {
+fn by_default_a_crash_costs_a_user_of_the_dead_node_few_requests() {
+    let out = without_file("--limit 20/s --crash --strategy bounded");
+    assert!(out.contains(r#"with your accuracy = "bounded" and on_partition = "continue""#), "{out}");
+
+    let worst = numbers_after(&out, "the worst-hit key within the limit loses ");
+    let (share, continued) = worst.split_last().expect(&out);
+    assert!(*share > 90.0 && continued.iter().all(|lost| *lost < 10.0), "{out}");
+}
+
+#[test]
+fn a_crash_shows_that_a_user_of_the_dead_node_loses_most_requests_under_share() {
+    for flags in ["--limit 20/s,on_partition=share", "--limit 20/s,accuracy=strict"] {
         let out = without_file(&format!("{flags} --crash --strategy bounded --strategy strict"));
         let worst = numbers_after(&out, "the worst-hit key within the limit loses ");
         assert!(worst[0] > 90.0 && worst[1..].iter().all(|continued| *continued < 10.0), "{out}");
     }
 
-    let out = without_file("--limit 20/s --crash --strategy bounded --all");
+    let out = without_file("--limit 20/s,on_partition=share --crash --strategy bounded --all");
     assert!(numbers_after(&out, "the worst-hit key within the limit loses ")[0] > 0.9 * 16.0 * 25.0, "{out}");
 }
 
@@ -233,7 +243,7 @@ fn the_answer_is_about_the_accuracy_of_the_limit() {
 #[test]
 fn the_other_choice_in_a_fault_names_its_only_seed() {
     let out = without_file("--limit 5/s --crash --strategy bounded --seeds 2");
-    assert!(out.contains(r#"With on_partition = "continue" and only seed 1, "#), "{out}");
+    assert!(out.contains(r#"With on_partition = "share" and only seed 1, "#), "{out}");
 }
 
 #[test]
@@ -253,7 +263,7 @@ fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
     let file = directory.path().join("spillgate.toml");
     let limits = "[[limit]]\nname = 'web'\nrate = '20/s'\n[[limit]]\nname = 'jobs'\nconcurrency = 2";
     fs::write(directory.path().join("secret"), "a secret").unwrap();
-    fs::write(&file, format!("[cluster]\nsecret_file = 'secret'\non_partition = 'continue'\n{limits}")).unwrap();
+    fs::write(&file, format!("[cluster]\nsecret_file = 'secret'\n{limits}")).unwrap();
 
     let out = without_file(&format!("--config {} --partition", file.display()));
     let overshoot = ["bounded", r#"bounded with "share""#].map(|label| cells(&out, label, 3)[2]);
@@ -267,7 +277,7 @@ fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
 fn each_accuracy_inherits_the_default_on_partition_as_in_a_real_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("spillgate.toml");
-    let cluster = "[cluster]\nsecret_file = 'secret'\non_partition = 'continue'";
+    let cluster = "[cluster]\nsecret_file = 'secret'";
     fs::write(directory.path().join("secret"), "a secret").unwrap();
 
     for accuracy in ["bounded", "strict"] {

@@ -58,17 +58,17 @@ pub(super) static CLUSTER: &[Key] = &[
     key(
         "forget_after",
         duration(Nanos::SECOND, Nanos::from_secs(7 * 86_400)),
-        "How long a peer may be silent before the others take over its share of the limits. At least twice \
-         stale_after.",
+        "How long a peer may be silent before the others forget it, and divide all limits among themselves. At least \
+         twice stale_after.",
     )
     .defaults_to("\"60s\""),
     key(
         "on_partition",
         ON_PARTITION,
         "The on_partition of all limits that name none, also of those that requests and Envoy's files define. It spares \
-         strict, metered and concurrency limits. With continue, a dead node costs users no tokens.",
-    )
-    .defaults_to("\"share\""),
+         strict, metered and concurrency limits. Default: continue, but share for a limit that takes more than an hour to \
+         refill.",
+    ),
     key(
         "join_timeout",
         duration(Nanos::ZERO, Nanos::from_secs(600)),

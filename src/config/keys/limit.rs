@@ -67,7 +67,7 @@ pub(super) static LIMIT: &[Key] = &[
         "max_overshoot",
         Kind::Fraction { above_zero: true },
         "With the accuracy bounded: how much the cluster may grant beyond the limit, as a fraction of the capacity. \
-         It is at least one token for each node.",
+         If the limit refills in less than a minute, it is at least one token for each node.",
     )
     .defaults_to("\"5%\""),
     key(
@@ -80,9 +80,9 @@ pub(super) static LIMIT: &[Key] = &[
     key(
         "on_partition",
         ON_PARTITION,
-        "What a node does while peers are silent. share: it grants only the shares that it can reach. continue: it \
-         grants the whole limit once the peers count as dead. deny: it denies all requests. Default: the \
-         cluster's on_partition, but share for a strict, metered or concurrency limit.",
+        "What a node does while peers are silent. continue: once the peers count as dead, the other nodes divide the whole \
+         limit among themselves. share: it grants only the shares that it can reach. deny: it denies all requests. \
+         Default: the cluster's on_partition, but share for a strict, metered or concurrency limit.",
     ),
     key("secret", Kind::Flag, "true: the limit's keys are secrets. Lists and logs show only their ends.")
         .defaults_to("false"),

@@ -208,7 +208,7 @@ impl Inspection for DaemonControl {
             entries_without_reports: self.entries_without_reports(&gateways),
             rules_with_own_token: self.own_tokens.names(Instant::now()),
             application_is_administrator: self.access.has_token_of_both_kinds(),
-            continues_by_default: self.driver.on_partition() == OnPartition::Continue,
+            continues_by_default: matches!(self.driver.on_partition(), None | Some(OnPartition::Continue)),
             hidden_usage: self.hidden_usage(),
             rules_denying_with_5xx: gateways.rules_denying_with_5xx(),
             unsupported_commands: Some(self.resp.data_commands()),

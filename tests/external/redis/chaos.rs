@@ -191,7 +191,7 @@ async fn chaos(
     let mut relay = Relay::new(seed);
     let limits = format!(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {ROOMY}\n[[limit]]\nname = \"tight\"\nrate = \
-         \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"{algorithm}\"\n\
+         \"{TIGHT}/s\"\nburst = {TIGHT}\non_partition = \"share\"\n[[limit]]\nname = \"quota\"\nalgorithm = \"{algorithm}\"\n\
          rate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n{}",
         redis.section(&format!("timeout = \"{}ms\"", TIMEOUT.as_millis()))
     );

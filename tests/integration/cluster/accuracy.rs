@@ -18,17 +18,7 @@ const TRIES: usize = 3;
 fn plan(accuracy: &'static str) -> Plan {
     let run_for = Duration::from_secs(3);
     let rate = format!("{RATE}/s").parse().unwrap();
-    Plan {
-        nodes: 3,
-        rate,
-        burst: RATE,
-        accuracy,
-        on_partition: spillgate_core::limit::OnPartition::Share,
-        load: 3.0,
-        run_for,
-        crash: false,
-        stay: false,
-    }
+    Plan { nodes: 3, rate, burst: RATE, accuracy, on_partition: None, load: 3.0, run_for, crash: false, stay: false }
 }
 
 /// Sends the plan's load, most of it to the first daemon.

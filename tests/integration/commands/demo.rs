@@ -9,9 +9,9 @@ use tokio::process::Command;
 
 /// How often a demo may run. It measures from outside by the wall clock, so a stall of the machine spoils its figures.
 const TRIES: usize = 3;
-/// The overshoot of a crash, in percent of the burst. The manual allows 5 % for `bounded`, 5 % for the grants that die
-/// with the node, and 5 % for what each of the two survivors has not reported yet.
-const CRASH_OVERSHOOT_MAX: f64 = 20.0;
+/// The overshoot of a crash, in percent of the burst. The manual allows 5 % for `bounded`, and 5 % for the grants that die
+/// with the node.
+const CRASH_OVERSHOOT_MAX: f64 = 10.0;
 /// The part of the limit that a key gets, in percent, as under "Users who keep their limit" in the manual.
 const SERVED_MIN: f64 = 90.0;
 

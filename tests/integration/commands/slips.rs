@@ -98,7 +98,7 @@ async fn a_limit_flag_is_named_as_the_source_and_warns_of_what_it_drops() {
     for row in [
         "LIMIT ALGORITHM RATE CAPACITY ACCURACY ON PARTITION OVERRIDES SOURCE",
         "m calendar-window 2000/month 2000 bounded 5% deny 0 --limit",
-        "n token-bucket 1/s 1 bounded 5% share 0 file",
+        "n token-bucket 1/s 1 bounded 5% continue 0 file",
     ] {
         assert!(rows.iter().any(|shown| shown == row), "{row} in\n{status}");
     }

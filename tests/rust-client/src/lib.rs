@@ -60,11 +60,11 @@ impl Daemon {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
     }
 
-    /// Starts a cluster of three nodes with `on_partition = "continue"`, and waits until they have met.
+    /// Starts a cluster of three nodes, and waits until they have met.
     pub async fn cluster(limit: &str) -> Vec<Self> {
         let mut nodes: Vec<Self> = Vec::new();
         for id in ["a", "b", "c"] {
-            let mut args = vec!["--node-id", id, "--limit", limit, "--on-partition", "continue"];
+            let mut args = vec!["--node-id", id, "--limit", limit];
             args.extend(["--cluster-listen", "127.0.0.1:0", "--secret-file", SECRET_FILE.to_str().unwrap()]);
             args.extend(nodes.iter().flat_map(|node| ["--seed", node.seed.as_deref().unwrap()]));
             nodes.push(Self::serve("127.0.0.1:0", &args));
