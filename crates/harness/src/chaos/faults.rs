@@ -163,6 +163,16 @@ impl Plan {
         self.network != Network::Well
     }
 
+    /// The groups of nodes that may take each other for dead.
+    pub fn sides(&self) -> [&[usize]; 2] {
+        let apart = match self.network {
+            Network::Well | Network::OneWay | Network::Lossy => 0,
+            Network::Isolated | Network::SlowPeer => 1,
+            Network::Split => 2,
+        };
+        self.who.split_at(apart).into()
+    }
+
     /// Whether the victim may be unable to reach all nodes that it sends its counts to first.
     pub fn cuts_victim_off(&self) -> bool {
         match self.network {

@@ -21,11 +21,15 @@ pub enum Limit {
     Roomy,
     Quota,
     Strict,
+    /// With `on_partition = "share"`.
     Bounded,
+    /// With the default settings, so each side of a partition has the whole limit.
+    Continuing,
     Window,
 }
 
-pub const LIMITS: [Limit; 5] = [Limit::Roomy, Limit::Quota, Limit::Strict, Limit::Bounded, Limit::Window];
+pub const LIMITS: [Limit; 6] =
+    [Limit::Roomy, Limit::Quota, Limit::Strict, Limit::Bounded, Limit::Continuing, Limit::Window];
 /// The limits that neither run out nor refill during a run: a bucket and a window, each of [`ROOMY`] tokens.
 pub const QUOTAS: [Limit; 2] = [Limit::Roomy, Limit::Quota];
 
@@ -37,21 +41,32 @@ impl Limit {
             Self::Quota => "quota",
             Self::Strict => "strict",
             Self::Bounded => "bounded",
+            Self::Continuing => "continuing",
             Self::Window => "window",
         }
     }
 
     /// The allowed overshoot in a round in which that many grants may have died with their node.
     pub fn promised(self, forgotten: usize) -> f64 {
-        forgotten as f64 + if self == Self::Bounded { MAX_OVERSHOOT * BURST } else { 0.0 }
+        forgotten as f64 + if matches!(self, Self::Bounded | Self::Continuing) { MAX_OVERSHOOT * BURST } else { 0.0 }
     }
 
     /// By how much these grants certainly exceed the limit. All of them were made while requests came without a pause.
-    pub fn over(self, grants: &[Grant]) -> f64 {
-        let of_it = grants.iter().filter(|g| g.limit == self);
+    /// `sides` are the groups of nodes that may have taken each other for dead.
+    pub fn over(self, grants: &[Grant], sides: &[&[usize]]) -> f64 {
+        if self != Self::Continuing {
+            return self.over_together(grants.iter());
+        }
+
+        let at_side = |side: &&[usize]| self.over_together(grants.iter().filter(|g| side.contains(&g.node)));
+        sides.iter().map(at_side).fold(0.0, f64::max)
+    }
+
+    fn over_together<'g>(self, grants: impl Iterator<Item = &'g Grant>) -> f64 {
+        let of_it = grants.filter(|g| g.limit == self);
         match self {
             Self::Roomy | Self::Quota => 0.0,
-            Self::Strict | Self::Bounded => {
+            Self::Strict | Self::Bounded | Self::Continuing => {
                 let response = |g: &Grant| Sample { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
                 certain_overshoot(&of_it.map(response).collect::<Vec<_>>(), RATE, BURST)
             }
@@ -89,6 +104,8 @@ pub fn configured(roomy: u64) -> String {
          [[limit]]\nname = \"quota\"\nalgorithm = \"fixed-window\"\nrate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n\
          [[limit]]\nname = \"strict\"\nrate = \"{RATE}/s\"\nburst = {BURST}\naccuracy = \"strict\"\n\
          [[limit]]\nname = \"bounded\"\nrate = \"{RATE}/s\"\nburst = {BURST}\naccuracy = \"bounded\"\n\
+         on_partition = \"share\"\n\
+         [[limit]]\nname = \"continuing\"\nrate = \"{RATE}/s\"\nburst = {BURST}\n\
          [[limit]]\nname = \"window\"\nalgorithm = \"fixed-window\"\nrate = \"{WINDOW}/{WINDOW_SECS}s\"\naccuracy = \
          \"strict\"\n"
     )

@@ -118,7 +118,7 @@ impl Run {
         let (seen, late) = self.load.take();
 
         let forgotten = forgotten(plan, &seen, begun, crashed_at);
-        self.check_invariants(&forgotten, &seen, late, by_redis);
+        self.check_invariants(plan, &forgotten, &seen, late, by_redis);
         for quota in &mut self.quotas {
             quota.reckon(&seen, &forgotten);
             quota.all_have_counted(&self.daemons, &self.story).await;
@@ -159,10 +159,10 @@ impl Run {
         }
     }
 
-    fn check_invariants(&mut self, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
+    fn check_invariants(&mut self, plan: &Plan, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
         let mut told = Vec::new();
         for limit in LIMITS {
-            let over = limit.over(&seen.grants);
+            let over = limit.over(&seen.grants, &plan.sides());
             let name = limit.name();
             let worst = self.worst.entry(name).or_default();
             *worst = worst.max(over);
@@ -210,7 +210,7 @@ impl Run {
     /// Checks that no bucket has lost tokens for good. So the next round starts with full buckets.
     async fn all_are_full(&self) {
         for daemon in &self.daemons {
-            for limit in [Limit::Strict, Limit::Bounded] {
+            for limit in [Limit::Strict, Limit::Bounded, Limit::Continuing] {
                 let path = format!("/v1/keys/{}/k", limit.name());
                 until("buckets are full again", async || {
                     daemon.get(&path).await["level"].as_f64().unwrap() >= BURST - 1e-6
