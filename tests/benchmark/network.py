@@ -27,7 +27,7 @@ MACHINES, ROUND_TRIPS_MS, RATE = 5, (0.5, 2, 30), 100
 # how many users of each kind there are, and how many requests each of them sends in a second
 USERS = {"below the limit": (10, 20), "at the limit": (2, RATE), "far beyond it": (1, 5 * RATE)}
 OURS, REDIS = "spillgate", "central Redis"
-# with `on_partition = "continue"`, and a client that has the addresses of all nodes
+# with a client that has the addresses of all nodes
 FAILOVER = "with failover"
 TOKEN = "token-of-the-benchmark"
 # the namespaces are new, so all their ports are free
@@ -88,7 +88,7 @@ def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack, 
     (directory / "token").touch(0o600)
     (directory / "token").write_text(TOKEN)
     token = ["--token-file", str(directory / "token")] if has_failover else []
-    flags = [*token, "--http", "0.0.0.0:8470", "--on-partition", "continue"] if has_failover else []
+    flags = [*token, "--http", "0.0.0.0:8470"] if has_failover else []
 
     seeds, nodes = [f"{address(machine)}:8471" for machine in range(MACHINES)], []
     for machine, seed in enumerate(seeds):

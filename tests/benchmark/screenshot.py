@@ -34,7 +34,7 @@ def start(fleet: Fleet) -> None:
     seeds = [f"127.0.0.1:{free_port()}" for _ in range(3)]
     cluster = f'[cluster]\nname = "shop"\nseeds = {json.dumps(seeds)}\nsecret_file = "secret"\n'
     for name, address in zip("abc", seeds, strict=True):
-        fleet.start(f'{LIMITS}{cluster}on_partition = "continue"\nlisten = "{address}"\n', None, name)
+        fleet.start(f'{LIMITS}{cluster}listen = "{address}"\n', None, name)
 
     for node in fleet.nodes:
         node.wait_until(node.is_ready)

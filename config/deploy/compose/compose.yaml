@@ -13,7 +13,6 @@ x-environment: &environment
   SPILLGATE_HTTP: 0.0.0.0:8470
   SPILLGATE_CLUSTER_LISTEN: 0.0.0.0:8471
   SPILLGATE_SEED: spillgate-a:8471,spillgate-b:8471,spillgate-c:8471
-  SPILLGATE_ON_PARTITION: continue
   SPILLGATE_SECRET_FILE: /run/secrets/cluster.secret
   SPILLGATE_TOKEN_FILE: /run/secrets/api.token
   SPILLGATE_READ_TOKEN_FILE: /run/secrets/read.token

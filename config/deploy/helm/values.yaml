@@ -1,5 +1,4 @@
 # Limits and rules, as in spillgate.toml. Changes to them apply without a restart.
-# Set `on_partition = "continue"` in [cluster], so that users keep their whole limits when a pod dies.
 config: |
   [[limit]]
   name = "api"

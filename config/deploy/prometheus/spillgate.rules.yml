@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not hear from {{ $value }} of its peers"
 
-      # counts silent peers, too: they keep their share until they are forgotten
+      # counts silent peers, too: they are members until they are forgotten
       - alert: SpillgateClusterSplit
         expr: |
           count by (job) (spillgate_build_info) - 1

@@ -48,7 +48,7 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     """A base class for your own throttles. Replaces SimpleRateThrottle."""
 
     accuracy: Accuracy = "bounded"
-    """A subclass for logins sets `strict`."""
+    """A subclass can set `strict` or `gossip`."""
     retry_after_ms: int | None = None
 
     def get_ident(self, request: Any) -> str | None:
