@@ -106,6 +106,24 @@ impl Demand {
     }
 }
 
+/// Counts the grants in a row with which a key has lost refill, see `requests/early.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    in_a_row: u8,
+    /// The low bits of all tokens that this node had granted after the last of them.
+    granted: u32,
+}
+
+impl Losses {
+    /// Adds a grant of `cost` tokens, with which this node has `granted` that many in all. Returns the new count.
+    pub const fn note(&mut self, granted: u64, cost: u64) -> u8 {
+        let follows_last = granted.wrapping_sub(cost) as u32 == self.granted;
+        self.in_a_row = if follows_last { self.in_a_row.saturating_add(1) } else { 1 };
+        self.granted = granted as u32;
+        self.in_a_row
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

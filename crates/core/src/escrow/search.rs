@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use super::demand::Losses;
 use super::denial_class::CentralLevel;
 use super::throttle::Throttle;
 use crate::model::amount::Amount;
@@ -101,6 +102,7 @@ pub struct Search {
     throttle: Option<Throttle>,
     /// What a central bucket would hold, if this node has denied requests.
     central: Option<CentralLevel>,
+    losses: Losses,
 }
 
 impl Search {
@@ -160,6 +162,10 @@ impl Search {
 
     pub(crate) const fn set_central(&mut self, central: CentralLevel) {
         self.central = Some(central);
+    }
+
+    pub(crate) const fn losses_mut(&mut self) -> &mut Losses {
+        &mut self.losses
     }
 
     /// Subtracts a peer's grant from the estimates. A negative `amount` is a refund, by a peer or by this node.

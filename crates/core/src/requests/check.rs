@@ -383,7 +383,7 @@ fn can_pay(rule: &Rule, own: Amount, paid: Amount, members: u16) -> bool {
 /// Whether to ask the peers for tokens in advance, after a grant with that `delay` has left these `levels`.
 #[inline(always)]
 fn should_prefetch(
-    entry: &Entry,
+    entry: &mut Entry,
     levels: Levels,
     spent: Spent,
     delay: Nanos,
@@ -394,8 +394,7 @@ fn should_prefetch(
     // don't prefetch the tokens of a small limit, because the next request may arrive at another node
     let is_low = policy::is_low(levels.own, entry.capacity(), summary.trip_ms, demand)
         && !is_small(entry.rule().capacity(), summary.members.into());
-    let is_losing = early::is_losing_refill(entry, levels, spent)
-        && early::is_worthwhile(entry, summary.members.into(), summary.trip(), now.at);
+    let is_losing = early::should_borrow(entry, levels, spent, summary, now.at);
     // more share from the peers would shorten the delays of a leaky bucket
     let wants_more = is_low || is_losing || delay > Nanos::ZERO;
     if !wants_more || summary.is_closed {

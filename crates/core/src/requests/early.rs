@@ -4,6 +4,7 @@
 //! central bucket would keep. The level has them, but no slice does. The remedy is to move share to the busy node, where
 //! it refills.
 
+use crate::cluster::summary::ClusterSummary;
 use crate::escrow::portion::is_small;
 use crate::escrow::share::{WHOLE, part_of};
 use crate::model::amount::Amount;
@@ -14,6 +15,10 @@ use crate::table::{Entry, Levels};
 /// A bucket that refills in fewer round trips is not borrowed early, because a piece in transit is not refilled either.
 const TRIPS_PER_REFILL_MIN: u64 = 10;
 
+/// A key borrows early once this many of its grants in a row have lost refill. Fewer do so by chance, if a light user's
+/// requests fall together.
+const LOSSES_IN_A_ROW: u8 = 7;
+
 /// Tokens that this node has just granted or charged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent {
@@ -22,12 +27,40 @@ pub(crate) struct Spent {
     pub gap: Nanos,
 }
 
-/// Whether the key is losing refill, or is about to, after the tokens that were `spent` have left these `levels`.
+/// Whether the key should borrow, after the tokens that were `spent` have left these `levels`.
 #[inline(always)]
-pub(super) fn is_losing_refill(entry: &Entry, levels: Levels, spent: Spent) -> bool {
+pub(super) fn should_borrow(
+    entry: &mut Entry,
+    levels: Levels,
+    spent: Spent,
+    summary: ClusterSummary,
+    now: Instant,
+) -> bool {
     // nearly all grants end at this first test
     let is_drained = entry.capacity() - levels.own > part_of(entry.rule().whole(), WHOLE / 50);
-    is_drained && (is_falling_behind(entry, levels, spent) || will_lose_refill(entry, levels))
+
+    is_drained
+        && (is_falling_behind(entry, levels, spent) || will_lose_refill(entry, levels))
+        && is_worthwhile(entry, summary.members.into(), summary.trip(), now)
+        && note_loss(entry, spent.cost)
+}
+
+/// Notes that a grant of `cost` tokens has lost refill. Returns whether that is more than chance.
+#[inline(never)]
+fn note_loss(entry: &mut Entry, cost: u64) -> bool {
+    let granted = entry.granted();
+    let in_a_row = entry.search_mut().losses_mut().note(granted, cost);
+
+    let rule = entry.rule();
+    // a slow limit would keep a loss for long, and its borrowed shares return between two requests
+    let is_lasting = rule.is_slow() || has_few_slow_tokens(rule);
+    in_a_row >= LOSSES_IN_A_ROW || Amount::tokens(cost) > tenth(rule) || is_lasting
+}
+
+/// Whether the bucket has at most ten tokens, and needs a second or more for each. Its user notices the loss of any
+/// fraction of a token, as a denial of the last request that `remaining` has promised.
+fn has_few_slow_tokens(rule: &Rule) -> bool {
+    rule.capacity() <= 10 && rule.rate().time_for(1) >= Nanos::SECOND
 }
 
 /// Whether the key has lost too much refill, and goes on losing it. It has lost what the slice lacks beyond what the level
@@ -64,7 +97,8 @@ pub(super) fn will_lose_refill(entry: &Entry, levels: Levels) -> bool {
     let level_lacks = entry.rule().whole() - levels.total;
     let slice_lacks = (entry.capacity() - levels.own).min(level_lacks);
 
-    slice_lacks - entry.slice().part_of(level_lacks) > tenth(entry.rule())
+    let tolerated = if has_few_slow_tokens(entry.rule()) { Amount::TOKEN.scaled(1, 100) } else { tenth(entry.rule()) };
+    slice_lacks - entry.slice().part_of(level_lacks) > tolerated
 }
 
 /// A tenth of the capacity, and at least a token.
@@ -81,10 +115,11 @@ pub(super) fn is_worthwhile(entry: &Entry, members: usize, trip: Nanos, now: Ins
 /// Whether borrowing early helps the key, in a cluster of that many `members` whose longest round trip is `trip`.
 ///
 /// It does not help a key that has run out of tokens lately, because its peers' slices are not full. The next request under
-/// a small limit may arrive at another node. And a piece would leave behind what it has used under a parked window.
+/// a fast small limit may arrive at another node. And a piece would leave behind what it has used under a parked window.
 pub(super) fn applies(entry: &Entry, members: usize, trip: Nanos, now: Instant) -> bool {
     let rule = entry.rule();
-    let is_plain_bucket = !rule.algorithm().windowed() && !is_small(rule.capacity(), members) && !entry.has_parked();
+    let may_collect = !is_small(rule.capacity(), members) || has_few_slow_tokens(rule);
+    let is_plain_bucket = !rule.algorithm().windowed() && may_collect && !entry.has_parked();
     let is_near = trip.times(TRIPS_PER_REFILL_MIN) <= rule.window();
 
     is_plain_bucket && is_near && entry.search().is_calm(rule, now)

@@ -173,9 +173,8 @@ impl Limiter {
     pub(crate) fn keep_refill(&self, entry: &mut Entry, spent: Spent, now: Now) -> bool {
         let summary = self.summary.of(entry.rule());
         let has_lenders = summary.members > 1 && !summary.is_closed && entry.rule().is_sliced();
-        let is_losing = has_lenders
-            && early::is_losing_refill(entry, entry.levels(now), spent)
-            && early::is_worthwhile(entry, summary.members.into(), summary.trip(), now.at);
+        let levels = entry.levels(now);
+        let is_losing = has_lenders && early::should_borrow(entry, levels, spent, summary, now.at);
 
         if is_losing && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);

@@ -45,11 +45,30 @@ fn a_refund_that_finds_no_slice_under_a_slow_limit_asks_for_a_recount() {
 
 #[test]
 fn a_limit_that_comes_with_a_request_is_announced_once_it_is_found_to_be_small() {
-    let (limiter, mut peers, mut small) = (limiter("100/s", true), alone(), SmallLimits::default());
+    let limiter = limiter("100/s", true);
+    let mut small = SmallLimits::default();
     let spec = RuleSpec::new(Algorithm::TokenBucket, "2/m".parse().unwrap());
     let rule = Rule::new("login", crate::model::limit::Origin::Inline, spec).unwrap();
     let portion = Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, Default::default());
     assert_eq!(small.announced(&limiter.table.catalog(), 3), []);
-    small.notice(&rule, &portion, &limiter.table.catalog(), peers.membership_mut());
+    assert!(small.notice(&rule, &portion, &limiter.table.catalog(), at(0).at));
     assert_eq!(small.announced(&limiter.table.catalog(), 3), [(rule.limit_id(), 2)]);
+}
+
+#[test]
+fn a_larger_definition_ends_a_small_limit_only_once_the_small_one_is_out_of_use() {
+    let catalog = limiter("100/s", true).table.catalog();
+    let rule = |rate: &str| {
+        let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap());
+        Rule::new("login", crate::model::limit::Origin::Inline, spec).unwrap()
+    };
+    let portion = |capacities| Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, capacities);
+    let mut small = SmallLimits::default();
+    assert!(small.notice(&rule("1/m"), &portion(Default::default()), &catalog, at(0).at));
+
+    let one_owner = portion(small.announced(&catalog, 3).into_iter().collect());
+    assert!(!small.notice(&rule("1/m"), &one_owner, &catalog, at(500_000).at));
+    assert!(!small.notice(&rule("100/m"), &one_owner, &catalog, at(1_000_000).at));
+    assert!(small.notice(&rule("100/m"), &one_owner, &catalog, at(1_100_000).at));
+    assert_eq!(small.announced(&catalog, 3), []);
 }

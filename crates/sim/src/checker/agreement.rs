@@ -24,6 +24,8 @@ pub(super) struct Agreement<'s> {
     state: ClusterState<'s>,
     /// When a node last had requests for tokens.
     asked: Nanos,
+    /// How many requests have arrived, and are not decided yet. Each may be borrowing.
+    waiting: u64,
     /// When a node last knew each key to be in debt.
     in_debt: BTreeMap<(LimitIndex, KeyIndex), Nanos>,
     tally: Tally,
@@ -34,7 +36,7 @@ impl<'s> Agreement<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
         let state = ClusterState::new(scenario);
         let tally = Tally::new(scenario, "lent shares return", Unit::Seconds);
-        Self { state, asked: Nanos::ZERO, in_debt: BTreeMap::new(), tally, found: None }
+        Self { state, asked: Nanos::ZERO, waiting: 0, in_debt: BTreeMap::new(), tally, found: None }
     }
 
     /// Checks a node that has lent that many tokens of a key.
@@ -47,7 +49,7 @@ impl<'s> Agreement<'s> {
         let way = Nanos(self.state.way().0 / 8 * scenario.nodes.all.len() as u64);
         let kept = kept_for(scenario, limit, key).plus(way).max(self.state.restored_within());
         let within = self.state.settling().unwrap_or(Nanos::MAX).plus(kept);
-        let is_due = quiet >= within && self.state.whole() && self.state.nobody_missing(at);
+        let is_due = quiet >= within && self.waiting == 0 && self.state.whole() && self.state.nobody_missing(at);
         if self.tally.should_check(at, is_due, within.as_secs_f64()) && lent > ROUNDING {
             let name = scenario.nodes.name(node);
             let what = format!("{name} has not got back {lent} tokens that it lent, after {quiet} without activity");
@@ -80,6 +82,17 @@ impl Checker for Agreement<'_> {
         }
         // a node without an entry for the key has lent nothing
         self.check(at, node, (limit, key), explanation.map_or(0.0, |known| known.unacked));
+    }
+
+    fn observe_request(&mut self, seen: &Observation<'_>) {
+        match seen {
+            Observation::Offered(_) => self.waiting += 1,
+            Observation::Decided(decided) => {
+                self.waiting = self.waiting.saturating_sub(1);
+                self.asked = decided.at;
+            }
+            _ => {}
+        }
     }
 
     fn tallies(&self) -> Vec<&Tally> {

@@ -40,6 +40,10 @@ impl Contacts {
                 firsts.push(node);
             }
         }
-        firsts.len()
+
+        // one failure detector may be late, and its node then follows the others
+        let are_all_in_contact =
+            running.iter().all(|node| running.iter().all(|peer| node == peer || hears(*node, *peer)));
+        firsts.len().max(if are_all_in_contact { 1 } else { 2 })
     }
 }
