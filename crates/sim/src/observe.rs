@@ -318,6 +318,8 @@ pub enum Observation<'a> {
         /// How many sides there are, each with its own whole limit. Every two nodes of different sides are apart,
         /// or one of them is leaving and the other has forgotten it.
         sides: usize,
+        /// How many groups of running nodes can't reach each other, whatever the nodes know of that.
+        islands: usize,
         /// How often a node has taken its first share before all nodes that it counts as members had heard of it.
         too_early: usize,
     },

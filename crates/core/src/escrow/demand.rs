@@ -116,8 +116,11 @@ pub struct Losses {
 
 impl Losses {
     /// Adds a grant of `cost` tokens, with which this node has `granted` that many in all. Returns the new count.
+    ///
+    /// Smaller grants in between don't end the row, such as the estimates of leases between their settlements.
     pub const fn note(&mut self, granted: u64, cost: u64) -> u8 {
-        let follows_last = granted.wrapping_sub(cost) as u32 == self.granted;
+        let between = (granted.wrapping_sub(cost) as u32).wrapping_sub(self.granted);
+        let follows_last = (between as u64) < cost;
         self.in_a_row = if follows_last { self.in_a_row.saturating_add(1) } else { 1 };
         self.granted = granted as u32;
         self.in_a_row

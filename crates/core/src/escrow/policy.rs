@@ -66,6 +66,13 @@ pub fn is_small(rule: &Rule, members: usize) -> bool {
     rule.capacity() < 2 * members as u64
 }
 
+/// Whether the limit has at most ten tokens, and needs a second or more for each. Its user notices the loss of any fraction
+/// of a token, as a denial of the last request that `remaining` has promised.
+#[must_use]
+pub fn has_few_slow_tokens(rule: &Rule) -> bool {
+    rule.capacity() <= 10 && rule.rate().time_for(1) >= Nanos::SECOND
+}
+
 /// Whether a request needs a quarter of the capacity or more.
 ///
 /// Such requests get special treatment for two reasons. A single one looks like a high demand. And if a search misses
@@ -273,11 +280,12 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // keep the whole tokens that will be requested here within a round trip
     let kept = Amount::tokens((expected * own.trip.as_secs_f64()) as u64);
     let has_plenty = level > kept + Amount::TOKEN && level > capacity.scaled(1, PLENTY);
+    let discards_refill = has_few_slow_tokens(rule) && !rule.algorithm().windowed() && level.covers(capacity);
     // Share is only moved to balance the two nodes if at least `least` would move. That threshold is low if this node
     // has tokens to spare. It is also low while this node holds back its searches, because searches are then rare and
     // each one must balance the shares. An idle node gives even a small share, or a busy node in a large cluster could
     // never collect enough.
-    let least = if has_plenty && own_demand == 0.0 {
+    let least = if (has_plenty || discards_refill) && own_demand == 0.0 {
         0.0
     } else if has_plenty || own.is_paused {
         0.1 * theirs

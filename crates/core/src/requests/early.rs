@@ -5,6 +5,7 @@
 //! it refills.
 
 use crate::cluster::summary::ClusterSummary;
+use crate::escrow::policy::has_few_slow_tokens;
 use crate::escrow::portion::is_small;
 use crate::escrow::share::{WHOLE, part_of};
 use crate::model::amount::Amount;
@@ -53,14 +54,10 @@ fn note_loss(entry: &mut Entry, cost: u64) -> bool {
 
     let rule = entry.rule();
     // a slow limit would keep a loss for long, and its borrowed shares return between two requests
-    let is_lasting = rule.is_slow() || has_few_slow_tokens(rule);
-    in_a_row >= LOSSES_IN_A_ROW || Amount::tokens(cost) > tenth(rule) || is_lasting
-}
-
-/// Whether the bucket has at most ten tokens, and needs a second or more for each. Its user notices the loss of any
-/// fraction of a token, as a denial of the last request that `remaining` has promised.
-fn has_few_slow_tokens(rule: &Rule) -> bool {
-    rule.capacity() <= 10 && rule.rate().time_for(1) >= Nanos::SECOND
+    let is_lasting = rule.is_slow();
+    // a node that gets only some of a key's requests sees no long row
+    let is_spread = entry.has_cells_of_peers();
+    in_a_row >= LOSSES_IN_A_ROW || Amount::tokens(cost) >= tenth(rule) || is_lasting || is_spread
 }
 
 /// Whether the key has lost too much refill, and goes on losing it. It has lost what the slice lacks beyond what the level

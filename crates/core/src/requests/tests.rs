@@ -57,7 +57,8 @@ fn a_limit_that_comes_with_a_request_is_announced_once_it_is_found_to_be_small()
 
 #[test]
 fn a_larger_definition_ends_a_small_limit_only_once_the_small_one_is_out_of_use() {
-    let catalog = limiter("100/s", true).table.catalog();
+    let limiter = limiter("100/s", true);
+    let catalog = limiter.table.catalog();
     let rule = |rate: &str| {
         let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().unwrap());
         Rule::new("login", crate::model::limit::Origin::Inline, spec).unwrap()

@@ -176,13 +176,15 @@ fn borrowed_shares_of_a_small_limit_return_to_its_holders() {
 }
 
 #[test]
-fn a_small_inline_limit_is_held_by_three_nodes_until_a_request_makes_it_large() {
+fn a_small_inline_limit_is_held_by_three_nodes_until_only_large_definitions_are_in_use() {
     let mut cluster = strict(8, Algorithm::FixedWindow, "9000/d");
-    for (rate, expected) in [("5/d", 3), ("900/d", 8), ("5/d", 8)] {
+    for (pause, rate, expected) in [(0, "5/d", 3), (0, "900/d", 3), (600, "900/d", 8), (0, "5/d", 3)] {
+        cluster.run(pause * SECOND);
         let spec = limit(Algorithm::FixedWindow, rate, Accuracy::Strict);
         let rule = Arc::new(Rule::new("login", Origin::Inline, spec).unwrap());
-        for i in 0..8 {
-            cluster.ask(i, &Check { limit: LimitRef::Inline(&rule), key: rate, cost: 1, priority: "normal" });
+        for (i, user) in (0..8).flat_map(|i| (0..20).map(move |user| (i, user))) {
+            let key = format!("{} {user}", cluster.now);
+            cluster.ask(i, &Check { limit: LimitRef::Inline(&rule), key: &key, cost: 1, priority: "normal" });
         }
         cluster.run(3 * SECOND);
         assert_eq!(holders(&cluster, LimitRef::Inline(&rule), "unused"), expected, "{rate}");

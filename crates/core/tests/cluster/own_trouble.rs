@@ -74,7 +74,10 @@ fn a_guest_allows_a_peek_only_while_it_has_a_peer_to_borrow_from() {
 }
 
 /// Node 2 has died, and node 3 has joined in its place.
-fn with_replacement(spec: RuleSpec) -> Cluster {
+fn with_replacement(mut spec: RuleSpec) -> Cluster {
+    if spec.chosen_on_partition().is_none() {
+        spec.choose_on_partition(OnPartition::Share);
+    }
     let mut cluster = three(spec, 15 * MS);
     cluster.crash(2);
     cluster.run(SECOND);

@@ -179,3 +179,28 @@ fn a_lender_reports_the_grants_that_it_takes_for_refilled() {
     let granted: u64 = cluster.explain(0, "k").unwrap().replicas.iter().map(|replica| replica.granted).sum();
     assert_eq!(granted, 6001);
 }
+
+#[test]
+fn a_few_requests_at_once_cause_no_search() {
+    let cluster = bucket(3, "20/s", 20);
+    for _ in 0..4 {
+        assert!(cluster.node(0).check(&CHECK, cluster.present(0), Attempt::First).unwrap().allowed);
+        assert!(!cluster.node(0).needs_peers());
+    }
+}
+
+#[test]
+fn a_light_user_with_random_gaps_seldom_holds_all_shares() {
+    let mut cluster = bucket(3, "20/s", 20);
+    let mut holds_all = 0;
+
+    // 30 % of the rate, for 200 seconds
+    for _ in 0..20_000 {
+        if cluster.random.below(100) < 6 {
+            cluster.request(0, "k", 1, 0);
+        }
+        cluster.run(10 * MS);
+        holds_all += u32::from(cluster.explain(0, "k").is_some_and(|key| key.weight > 0.7));
+    }
+    assert!(holds_all < 600, "for {holds_all} of 20,000 moments");
+}

@@ -8,6 +8,8 @@ use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, MS, Random, SECOND, limit, limits};
 
+/// Lets each of three nodes overdraw a limit of ten tokens by one.
+const ONE_TOKEN_EACH: Accuracy = Accuracy::Bounded { max_overshoot: 0.3 };
 const CHECK: Check<'static> = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
 
 fn bucket(rate: &str) -> RuleSpec {
@@ -126,7 +128,7 @@ fn requests_beyond_the_limit_are_denied_without_waiting_for_distant_peers() {
 
 #[test]
 fn bounded_uses_its_overshoot_after_20_ms_and_only_the_other_requests_wait_on() {
-    let mut cluster = apart(3, 220, limit(Algorithm::TokenBucket, "10/h", Accuracy::default()));
+    let mut cluster = apart(3, 220, limit(Algorithm::TokenBucket, "10/h", ONE_TOKEN_EACH));
     let responses = cluster.send_to(&[0; 5], 0);
     assert_eq!(allowed(&responses), 5);
     assert_eq!(responses.iter().map(|response| response.at / MS).collect::<Vec<_>>(), [0, 0, 0, 20, 220]);
@@ -134,7 +136,7 @@ fn bounded_uses_its_overshoot_after_20_ms_and_only_the_other_requests_wait_on() 
 
 #[test]
 fn a_search_that_begins_late_still_lets_its_request_use_the_overshoot() {
-    let spec = limit(Algorithm::TokenBucket, "10/h", Accuracy::default());
+    let spec = limit(Algorithm::TokenBucket, "10/h", ONE_TOKEN_EACH);
     let mut cluster = apart(3, 80, RuleSpec { confirm_wait: Some(Nanos(20 * MS)), ..spec });
     let check = Check { cost: 4, ..CHECK };
     let now = cluster.present(0);

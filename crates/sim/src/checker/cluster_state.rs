@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::Nanos;
 
-use super::contacts::Contacts;
 use super::excuses::Excuses;
 use super::extremes::{longest_way, narrowest, wall_jumps, worst_loss, wrong_clocks};
 use super::fallback::Fallback;
@@ -37,7 +36,7 @@ const ENDED_EARLY_AFTER: Nanos = Nanos::from_secs(3);
 /// - Two running nodes are apart, so each side has all that was left. This happens when a running peer was silent for
 ///   `forget_after` and counts as ended, or for a few seconds while the members changed. It also happens when a process
 ///   reaches no other node and begins alone after `join_timeout`.
-/// - The limit continues, and running nodes take each other for dead. A node that has really died excuses nothing.
+/// - The limit continues, and running nodes can't reach each other. A node that has really died excuses nothing.
 /// - Grants have died with their node.
 /// - A node without room for all keys has evicted some, which begin anew.
 ///
@@ -74,7 +73,6 @@ pub(super) struct ClusterState<'s> {
     sides: (usize, usize),
     /// The most sides at the same time since the cluster last recovered. Each has a whole limit.
     most_sides: usize,
-    contacts: Contacts,
     /// The same for the limits that continue.
     most_continuing_sides: usize,
     /// Whether the strategy makes all limits strict.
@@ -110,7 +108,6 @@ impl<'s> ClusterState<'s> {
             has_failed: false,
             sides: (0, 0),
             most_sides: 1,
-            contacts: Contacts::default(),
             most_continuing_sides: 1,
             is_strict: false,
             fallback: Fallback::default(),
@@ -128,16 +125,13 @@ impl<'s> ClusterState<'s> {
     pub fn note(&mut self, seen: &Observation<'_>) {
         match seen {
             Observation::Decided(d) | Observation::Probed(d) if d.verdict.allowed => self.disturbed = d.at,
-            Observation::Links { at, over, .. } => {
-                self.trouble(*at, !over);
-                self.count_continuing_sides();
-            }
-            Observation::Fault { at, fault } => {
-                self.fault(*at, *fault);
-                self.contacts.note(*fault);
-                self.count_continuing_sides();
-            }
-            Observation::Sides { at, with_share, apart, sides, .. } => {
+            Observation::Links { at, over, .. } => self.trouble(*at, !over),
+            Observation::Fault { at, fault } => self.fault(*at, *fault),
+            Observation::Sides { at, with_share, apart, sides, islands, .. } => {
+                // a takeover needs a member that is called dead, or one that a new node has never heard
+                if self.any_dead || self.may_part {
+                    self.most_continuing_sides = self.most_continuing_sides.max(*islands);
+                }
                 self.most_sides = self.most_sides.max(*sides);
                 self.was_alone |= *with_share <= 1 || *sides > 1;
                 if self.sides != (*with_share, *apart) {
@@ -161,15 +155,6 @@ impl<'s> ClusterState<'s> {
                 self.evictions.1 += evictions.saturating_sub(before);
             }
             _ => {}
-        }
-    }
-
-    /// Nodes that have yet to meet are no sides while all links work. A pause alone is no reason for a takeover, because
-    /// the simulated failure detector does not notice it.
-    fn count_continuing_sides(&mut self) {
-        if self.troubles > 0 {
-            let sides = self.contacts.sides(&self.running, self.any_dead || self.may_part);
-            self.most_continuing_sides = self.most_continuing_sides.max(sides);
         }
     }
 

@@ -7,7 +7,7 @@ use spillgate_core::limit::{OnPartition, Rule};
 pub(super) struct Excuses {
     /// So many groups of nodes have ended each other's runs.
     pub sides: usize,
-    /// So many groups of running nodes take each other for dead. Each has the whole of a limit that continues.
+    /// So many groups of running nodes have been unable to reach each other. Each has the whole of a limit that continues.
     pub continuing_sides: usize,
     /// Whether the strategy makes all limits strict.
     pub is_strict: bool,

@@ -43,7 +43,7 @@ impl Shares {
 /// `forget_after`, a shorter one while the members change, or a start when not all nodes could be reached. A node must
 /// not take its first share before all nodes that it counts as members have heard of it.
 ///
-/// Under a limit that continues, each group of running nodes that takes the others for dead may have one whole.
+/// Under a limit that continues, each group of running nodes that can't reach the others may have one whole.
 pub(super) struct Ledger<'s> {
     state: ClusterState<'s>,
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,

@@ -4,7 +4,6 @@ mod agreement;
 mod available;
 mod bills;
 mod cluster_state;
-mod contacts;
 mod excuses;
 mod extremes;
 mod fallback;

@@ -178,6 +178,7 @@ fn cases() -> Vec<Case> {
         case(Stingy, SMALL, "not-for-good", "denies a request"),
         case(Stingy, &SMALL.replace("load = 1", "load = 5\nkeys = 50\nburst = 3"), "within-limit", "asked for only"),
         case(SeesNoDeath, REPLACEMENT, "within-limit", "(partition)"),
+        case(TakesOverAlone, REPLACEMENT, "ledger", "add up to"),
         case(Hoards, &crowded, "memory", "16 are allowed"),
         case(Twice, LEASES, "holders", "9 may be"),
         case(TrustsGuests, &restless, "available", "without a share in its reach"),

@@ -22,7 +22,7 @@ const ROUNDING: f64 = 1e-4;
 /// - Nodes refill by their own clocks, so the limit refills as fast as the fastest clock runs.
 /// - Grants that have died with their node can be made again. The checker `forgotten` limits them.
 /// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). So do running nodes that
-///   take each other for dead, if the limit continues. A side has not heard of the other's grants since the fault
+///   can't reach each other, if the limit continues. A side has not heard of the other's grants since the fault
 ///   began, so its bucket has had the whole refill since then.
 /// - Redis as a fallback is one more bucket beside the slices (see `fallback`).
 /// - An evicted key has all its tokens again, once.

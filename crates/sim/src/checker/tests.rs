@@ -71,7 +71,7 @@ fn strict_may_never_overshoot_and_bounded_only_within_its_bound() {
 }
 
 fn sides(ms: u64, apart: usize) -> Observation<'static> {
-    Observation::Sides { at: Nanos::from_millis(ms), with_share: 3, apart, sides: 1 + apart, too_early: 0 }
+    Observation::Sides { at: Nanos::from_millis(ms), with_share: 3, apart, sides: 1 + apart, islands: 1, too_early: 0 }
 }
 
 #[test]
@@ -86,7 +86,14 @@ fn nodes_that_are_apart_have_one_limit_for_each_side_and_need_a_reason() {
     assert_eq!(found(&[sides(0, 0), cut, sides(1000, 1), Observation::Decided(&over)]), ["ledger"], "too soon");
     assert_eq!(found(&[sides(8000, 1), Observation::Decided(&over)]), ["ledger"], "for nothing");
     assert_eq!(found(&[cut, sides(1000, 1), Observation::Decided(&over)]), [""; 0], "they had not met");
-    let leaving = Observation::Sides { at: Nanos::from_millis(8000), with_share: 2, apart: 0, sides: 2, too_early: 0 };
+    let leaving = Observation::Sides {
+        at: Nanos::from_millis(8000),
+        with_share: 2,
+        apart: 0,
+        sides: 2,
+        islands: 1,
+        too_early: 0,
+    };
     assert_eq!(found(&[cut, leaving, Observation::Decided(&over)]), [""; 0]);
     assert_eq!(found(&[leaving, Observation::Decided(&over)]), ["ledger"], "forgotten for nothing");
 }

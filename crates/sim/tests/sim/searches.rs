@@ -37,3 +37,20 @@ fn wait_ms(cost: u64) -> f64 {
 fn far_peers_are_asked_at_once_if_the_near_ones_cannot_have_enough() {
     assert_eq!([150, 300].map(wait_ms), [10.0, 100.0]);
 }
+
+/// The peers have lent their shares to the third request, and it still waits for them at a sample.
+#[test]
+fn shares_that_are_lent_to_a_waiting_request_are_no_violation() {
+    let text = "duration = '13s'\nwarmup = '8s'\nstrategies = ['bounded']\n[nodes]\ncount = 5\n[network]\nlatency = '40ms'\n\
+                [[limit]]\nrate = '60000/m'\n[[workload]]\ntrace = 'requests'";
+    let request = |(ms, cost)| RecordedRequest {
+        at: Nanos::from_millis(ms),
+        key: "k".to_owned(),
+        cost,
+        node: Some("n1".to_owned()),
+    };
+    let requests = [(1000, 200), (3720, 200), (7830, 15_000), (12_000, 1)].map(request);
+    let scenario = Scenario::parse("waiting", text, &|_| Ok(requests.to_vec())).expect("a scenario");
+
+    assert_eq!(run(&scenario, scenario.strategies[0], 1).violations, []);
+}

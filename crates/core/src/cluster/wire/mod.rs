@@ -362,6 +362,19 @@ mod tests {
         assert_eq!(read, Ok(vec![long, Item::Hello(Revision(7))]));
     }
 
+    #[test]
+    fn a_status_without_its_last_field_takes_part_in_no_takeover() {
+        let status = Item::Status(None, Box::default());
+        let mut items = Vec::new();
+        append_item(&status, &mut items);
+        items.pop();
+        items[0] -= 1;
+
+        let bytes = encode(&Header::default(), &items);
+        let read: Result<Vec<_>, _> = decode(&bytes).expect("a header").1.collect();
+        assert_eq!(read, Ok(vec![status]));
+    }
+
     /// Version 0.3.0 reads the number in a hello, and takes a peer with less than 30 for an older one.
     #[test]
     fn version_0_3_0_does_not_take_this_node_for_an_older_one() {

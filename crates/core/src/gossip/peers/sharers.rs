@@ -89,7 +89,7 @@ impl Peers {
     /// What a check under a limit that continues needs to know of the cluster. `None` if that is the `usual` summary.
     pub fn continuing_summary(&self, usual: ClusterSummary, now: Instant) -> Option<ClusterSummary> {
         let has_overlapped = self.membership.has_overlapped();
-        if self.membership.taken_over_with().is_none() {
+        if self.membership.taken_over_with().is_none() || !usual.is_ready() {
             return has_overlapped.then_some(ClusterSummary { has_overlapped, ..usual });
         }
 
@@ -99,9 +99,8 @@ impl Peers {
             silent: u16::try_from(sharers.silent).unwrap_or(u16::MAX),
             is_connecting: false,
             has_dead: false,
-            // a guest that is not ready stays one, so that it still calls its own trouble by that name
-            has_share: usual.is_ready(),
-            is_guest: usual.is_guest && !usual.has_lender,
+            has_share: true,
+            is_guest: false,
             has_lender: false,
             is_recounting: !sharers.is_settled,
             is_closed: matches!(self.membership.continuing(), Continuing::Closed(_)),

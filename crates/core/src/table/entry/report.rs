@@ -5,7 +5,7 @@ use crdts::CmRDT as _;
 use super::{Entry, Flag};
 use crate::crdt::{Cell, CellUpdate, Counted, Pending, Reporter};
 use crate::model::amount::Amount;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now};
 
 impl Entry {
     /// Whether this node has to remember its new grants and refunds, because it has peers or a central store to report
@@ -93,6 +93,12 @@ impl Entry {
             }
             send(self, count);
         }
+    }
+
+    /// Whether the PN-counter has more cells than the one that this node may have made.
+    pub fn has_cells_of_peers(&self) -> bool {
+        let has_reported = self.shared.as_ref().is_some_and(|shared| shared.reported != Instant::START);
+        self.counter().cells().count() > usize::from(has_reported)
     }
 
     /// Builds the update that carries the cell `cell` to a peer that may have missed earlier reports.

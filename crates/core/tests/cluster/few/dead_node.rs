@@ -86,18 +86,19 @@ fn the_replacement_of_a_dead_node_continues_too() {
 }
 
 #[test]
-fn a_leaky_bucket_keeps_its_pace_and_its_max_delay_beside_a_dead_node() {
+fn a_leaky_bucket_delays_beside_a_dead_node_as_in_a_healthy_cluster() {
     let leaky = RuleSpec { burst: Some(60), ..RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap()) };
-    for (max_delay, queue) in [(None, 60), (Some(Nanos::SECOND), 11)] {
-        let mut cluster = continuing_with(2, RuleSpec { max_delay, ..leaky.clone() });
-        let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
+    let delays = |mut cluster: Stepwise| {
         let decisions = (0..600).map(|_| cluster.call(0, |node, now, _| node.check(&check, now, Attempt::First)));
-        let granted = Vec::from_iter(decisions.map(Result::unwrap).filter(|decision| decision.allowed));
+        let granted = decisions.map(Result::unwrap).filter(|decision| decision.allowed);
+        Vec::from_iter(granted.map(|decision| decision.delay.as_millis_ceil()))
+    };
 
-        assert!(granted.len().abs_diff(queue) <= 1, "{} under {max_delay:?}", granted.len());
-        for (place, decision) in granted.iter().enumerate().take(queue) {
-            assert!(decision.delay.as_millis_ceil().abs_diff(100 * place as u64) <= 20, "{place}: {decision:?}");
-        }
+    for max_delay in [None, Some(Nanos::SECOND)] {
+        let spec = RuleSpec { max_delay, ..leaky.clone() };
+        let healthy = Stepwise::formed(2, &Limits::new([Limit::new("api", spec.clone(), &[]).unwrap()]).unwrap());
+        assert_eq!(delays(continuing_with(2, spec)), delays(healthy), "{max_delay:?}");
     }
 }
 

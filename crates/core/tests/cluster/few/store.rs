@@ -113,7 +113,8 @@ fn an_unused_grant_of_the_store_is_returned_only_within_its_window() {
 /// The store adds `owed` to what other nodes have reported, so `owed` must not be too low.
 #[test]
 fn a_node_owes_the_store_at_least_the_tokens_used_here() {
-    let spec = RuleSpec { burst: Some(30), ..RuleSpec::new(Algorithm::TokenBucket, "3/s".parse().unwrap()) };
+    let mut spec = RuleSpec { burst: Some(30), ..RuleSpec::new(Algorithm::TokenBucket, "3/s".parse().unwrap()) };
+    spec.choose_on_partition(spillgate_core::limit::OnPartition::Share);
     let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 0, priority: "normal" };
     for episode in 1..10 {

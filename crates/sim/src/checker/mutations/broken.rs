@@ -51,8 +51,10 @@ pub(super) enum Mutation {
     Stingy,
     /// A node believes that a peer which only borrows has a share.
     TrustsGuests,
-    /// A node believes that its peers hear all members, so it takes a dead member for a broken link.
+    /// A node believes that its peers propose no takeover, so it takes a dead member for a broken link.
     SeesNoDeath,
+    /// A node believes that no peer can take part in a takeover, so it takes the whole limit.
+    TakesOverAlone,
     /// A node waits a hundred times as long as `forget_after` says.
     NeverForgets,
     /// A node's table has room for twice as many keys as `max_keys` says.
@@ -133,7 +135,8 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
             count.increase = count.increase.map(|counted| Counted { refunded: 0, ..counted });
         }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
-        (SeesNoDeath, Item::Hearing(hearing)) => hearing.unheard.clear(),
+        (SeesNoDeath, Item::Status(_, status)) => status.takeover.0 = Some(Default::default()),
+        (TakesOverAlone, Item::Status(_, status)) => status.takeover.0 = None,
         _ => {}
     }
     vec![item]

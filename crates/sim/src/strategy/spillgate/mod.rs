@@ -420,7 +420,8 @@ impl Spillgate {
         let apart = all.apart();
         let sides = all.count();
         let too_early = all.too_early();
-        world.observe(&Observation::Sides { at, with_share, apart, sides, too_early });
+        let islands = world.stage().cluster.islands();
+        world.observe(&Observation::Sides { at, with_share, apart, sides, islands, too_early });
     }
 
     /// Reports what the node holds of the watched keys.
