@@ -38,7 +38,8 @@
 //! | share | A node's fraction of a key's limit. |
 //! | slice | A node's part of a key's limit: its share, together with the tokens in it. |
 //! | piece | A part of a slice on its way to a peer. |
-//! | division | The slices that one recount has made. Only slices of the same division exchange pieces. |
+//! | takeover | A recount among the living members while one is dead. It divides only the limits that *continue*. |
+//! | division | The slices that one recount or takeover has made. Only slices of the same division exchange pieces. |
 //! | cell | One run's grants and refunds in a key's PN-counter. Its type is `crdt::Cell`. |
 //! | slot | One unit of a concurrency limit. |
 //! | report | A numbered batch of the cells that a run has changed. |

@@ -1,7 +1,5 @@
 //! The nodes: which of them run, what their clocks show, and what they know about each other's membership.
 
-use std::collections::BTreeSet;
-
 use spillgate_core::time::{Instant, Nanos, Now};
 
 use crate::network::Links;
@@ -214,14 +212,6 @@ impl Cluster {
                 }
             }
         }
-    }
-
-    /// The number of groups of running nodes that can't reach each other. A paused node is a group of its own.
-    #[must_use]
-    pub fn islands(&self) -> usize {
-        let running = || self.nodes.iter().zip(&self.component).filter(|(node, _)| node.runs());
-        let awake: BTreeSet<_> = running().filter(|(node, _)| !node.paused).map(|(_, component)| component).collect();
-        awake.len() + running().filter(|(node, _)| node.paused).count()
     }
 
     /// What membership has yet to tell `node` about `peer`.

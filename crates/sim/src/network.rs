@@ -173,6 +173,23 @@ impl Links {
         !self.cut(a, b) && !self.cut(b, a)
     }
 
+    /// The number of groups among `nodes` between which no message travels both ways, directly or through another node.
+    #[must_use]
+    pub fn islands(&self, mut nodes: Vec<Endpoint>) -> usize {
+        let is_held = |from: Endpoint, to: Endpoint| self.now[from * self.endpoints + to].clogged > Nanos::ZERO;
+        let flows = |a, b| self.talk(a, b) && !is_held(a, b) && !is_held(b, a);
+
+        let mut islands = 0;
+        while let Some(first) = nodes.pop() {
+            islands += 1;
+            let mut reached = vec![first];
+            while let Some(node) = reached.pop() {
+                reached.extend(nodes.extract_if(.., |other| flows(node, *other)));
+            }
+        }
+        islands
+    }
+
     /// The typical round-trip time, assuming the same latency in both directions.
     #[must_use]
     pub fn trip(&self, (from, to): (Endpoint, Endpoint)) -> Nanos {

@@ -89,6 +89,10 @@ impl Step {
 pub struct Steps {
     division: Step,
     since: Vec<Step>,
+    /// The index in `since` of the last step of a takeover.
+    takeover: Option<usize>,
+    /// Whether `since` has a step of a recount.
+    is_closed: bool,
     /// The number of all steps so far, modulo 256.
     taken: u8,
 }
@@ -100,14 +104,18 @@ impl Steps {
 
     /// Creates the steps of a node that has `share` of every key.
     pub fn new(share: Share) -> Self {
-        Self { division: Step::uniform(share, Now::at(crate::model::time::Nanos::ZERO)), since: Vec::new(), taken: 0 }
+        let division = Step::uniform(share, Now::at(crate::model::time::Nanos::ZERO));
+        Self { division, since: Vec::new(), takeover: None, is_closed: false, taken: 0 }
     }
 
     pub fn push(&mut self, step: Step) {
         if step.divides_all() {
-            self.division = step;
-            self.since.clear();
+            *self = Self { division: step, since: Vec::new(), takeover: None, is_closed: false, taken: self.taken };
         } else {
+            match step.change {
+                StepKind::Divide => self.takeover = Some(self.since.len()),
+                StepKind::Close | StepKind::Widen => self.is_closed = true,
+            }
             self.since.push(step);
         }
         self.taken = self.taken.wrapping_add(1);
@@ -127,8 +135,8 @@ impl Steps {
     /// The last step that has replaced the slices under `rule`, with the number of steps since [`Self::division`].
     #[inline]
     pub fn division_for(&self, rule: &Rule) -> (&Step, usize) {
-        let is_takeover = |step: &Step| step.change == StepKind::Divide && step.scope.includes(rule);
-        self.since.iter().rposition(is_takeover).map_or((&self.division, 0), |index| (&self.since[index], index + 1))
+        let takeover = self.takeover.filter(|index| self.since[*index].scope.includes(rule));
+        takeover.map_or((&self.division, 0), |index| (&self.since[index], index + 1))
     }
 
     /// The steps that apply to `rule` after [`Self::division_for`]. They belong to recounts that have not divided.
@@ -140,12 +148,12 @@ impl Steps {
     /// The last step, if a recount has closed the slices under `rule` and has not divided yet.
     #[inline]
     pub fn closed(&self, rule: &Rule) -> Option<&Step> {
-        if self.since.is_empty() { None } else { self.since_division(rule).next_back() }
+        if self.is_closed { self.since_division(rule).next_back() } else { None }
     }
 
     /// Whether a recount has closed some slices, and has not divided yet.
-    pub fn is_closed(&self) -> bool {
-        self.since.iter().any(|step| step.change == StepKind::Close)
+    pub const fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// The steps that an entry has yet to apply, if it has `taken` steps so far. Steps before the last division are

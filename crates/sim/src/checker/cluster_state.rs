@@ -73,8 +73,8 @@ pub(super) struct ClusterState<'s> {
     sides: (usize, usize),
     /// The most sides at the same time since the cluster last recovered. Each has a whole limit.
     most_sides: usize,
-    /// The same for the limits that continue.
-    most_continuing_sides: usize,
+    /// The most groups of running nodes that could not reach each other since then.
+    most_islands: usize,
     /// Whether the strategy makes all limits strict.
     is_strict: bool,
     fallback: Fallback,
@@ -108,7 +108,7 @@ impl<'s> ClusterState<'s> {
             has_failed: false,
             sides: (0, 0),
             most_sides: 1,
-            most_continuing_sides: 1,
+            most_islands: 1,
             is_strict: false,
             fallback: Fallback::default(),
             may_part: false,
@@ -128,10 +128,7 @@ impl<'s> ClusterState<'s> {
             Observation::Links { at, over, .. } => self.trouble(*at, !over),
             Observation::Fault { at, fault } => self.fault(*at, *fault),
             Observation::Sides { at, with_share, apart, sides, islands, .. } => {
-                // a takeover needs a member that is called dead, or one that a new node has never heard
-                if self.any_dead || self.may_part {
-                    self.most_continuing_sides = self.most_continuing_sides.max(*islands);
-                }
+                self.most_islands = self.most_islands.max(*islands);
                 self.most_sides = self.most_sides.max(*sides);
                 self.was_alone |= *with_share <= 1 || *sides > 1;
                 if self.sides != (*with_share, *apart) {
@@ -161,7 +158,7 @@ impl<'s> ClusterState<'s> {
     /// Ends each excuse for an overshoot whose cause is over. The cluster has settled, and has that many `sides`.
     fn end_excuses(&mut self, at: Nanos, sides: usize) {
         self.most_sides = sides.max(1);
-        self.most_continuing_sides = 1;
+        self.most_islands = 1;
         self.any_dead &= !self.nobody_missing(at);
         if !self.fallback.is_active() {
             self.fallback = Fallback::default();
@@ -272,9 +269,11 @@ impl<'s> ClusterState<'s> {
 
     /// The excuses for an overshoot that apply now.
     pub fn excuses(&self) -> Excuses {
+        // a takeover needs a member that is called dead, or one that a new node has never heard
+        let may_take_over = self.any_dead || self.may_part;
         Excuses {
             sides: self.most_sides,
-            continuing_sides: self.most_continuing_sides,
+            continuing_sides: if may_take_over { self.most_islands } else { 1 },
             is_strict: self.is_strict,
             redis_doubles_capacity: self.fallback.doubles_capacity(),
             redis_doubles_rate: self.fallback.doubles_rate(),

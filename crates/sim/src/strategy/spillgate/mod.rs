@@ -420,7 +420,7 @@ impl Spillgate {
         let apart = all.apart();
         let sides = all.count();
         let too_early = all.too_early();
-        let islands = world.stage().cluster.islands();
+        let islands = reach::islands(world.stage());
         world.observe(&Observation::Sides { at, with_share, apart, sides, islands, too_early });
     }
 

@@ -6,6 +6,7 @@ use spillgate_core::internals::escrow::share::WHOLE;
 use super::{PeerMessage, Process, Spillgate, time};
 use crate::observe::{Observation, Reach};
 use crate::scenario::Endpoint;
+use crate::stage::Stage;
 use crate::world::World;
 
 /// No workload has this key, so every node has the share of it that the last division has given it.
@@ -66,4 +67,13 @@ impl Spillgate {
             world.observe(&Observation::Reach { at, node, reach });
         }
     }
+}
+
+/// The number of groups of running nodes that can't reach each other. A paused node is a group of its own.
+pub(super) fn islands(stage: &Stage<'_>) -> usize {
+    let nodes = &stage.cluster.nodes;
+    let running = (0..nodes.len()).filter(|node| nodes[*node].runs());
+    let (paused, awake): (Vec<_>, Vec<_>) = running.partition(|node| nodes[*node].paused);
+
+    paused.len() + stage.links.islands(awake)
 }
