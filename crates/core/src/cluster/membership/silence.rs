@@ -71,6 +71,11 @@ impl Peer {
         self.hearing.is_some() && self.has_sent_list()
     }
 
+    /// Whether the peer counts that run as a member, and has not said that it misses it.
+    pub(super) fn hears(&self, node: &str, run: u64) -> bool {
+        self.list.has(node, run) && !self.misses(node, run)
+    }
+
     /// Whether the peer has said that it does not hear that run.
     fn misses(&self, node: &str, run: u64) -> bool {
         self.hearing.as_ref().is_some_and(|hearing| hearing.misses(node, run))
@@ -105,7 +110,7 @@ impl Membership {
     /// Whether a peer that this node hears still hears that member.
     pub fn is_heard_elsewhere(&self, node: &str, run: u64, now: Instant) -> bool {
         let mut others = self.peers.iter().filter(|(name, peer)| ***name != *node && self.is_heard(peer, now));
-        others.any(|(_, peer)| peer.list.has(node, run) && !peer.misses(node, run))
+        others.any(|(_, peer)| peer.hears(node, run))
     }
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.

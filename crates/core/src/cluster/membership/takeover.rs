@@ -161,7 +161,7 @@ impl Membership {
         }
 
         let is_ready = |(node, peer): (&Arc<str>, &Peer)| peer.takeover().proposal == proposal && !lists(behind, node);
-        let may_agree = proposal.is_some() && self.living(dead).all(is_ready);
+        let may_agree = proposal.is_some() && self.living(dead).all(is_ready) && !self.has_witness(dead, now.at);
         self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
 
         let division = self.takeover.status.agreed?;
@@ -173,8 +173,18 @@ impl Membership {
 
     /// The other members that are not dead, and can take part in a takeover.
     fn living<'a>(&'a self, dead: &'a [RunId]) -> impl Iterator<Item = (&'a Arc<str>, &'a Peer)> + Clone {
-        let can_take_part = |peer: &Peer| self.shares_table_with(peer) && peer.status.takeover.0.is_some();
-        self.peers.iter().filter(move |(node, peer)| can_take_part(peer) && !lists(dead, node))
+        self.peers.iter().filter(move |(node, peer)| self.can_take_part(peer) && !lists(dead, node))
+    }
+
+    fn can_take_part(&self, peer: &Peer) -> bool {
+        self.shares_table_with(peer) && peer.status.takeover.0.is_some()
+    }
+
+    /// Whether a member that can't propose anything, such as a joining one, still hears one of the `dead`.
+    fn has_witness(&self, dead: &[RunId], now: Instant) -> bool {
+        let others = self.peers.iter().filter(|(node, peer)| !self.can_take_part(peer) && !lists(dead, node));
+        let mut heard = others.filter(|(_, peer)| self.is_heard(peer, now));
+        heard.any(|(_, peer)| dead.iter().any(|run| peer.hears(&run.node, run.number)))
     }
 
     /// A hash of this run and those of the living members, each with a number. It is the same at all these members.
