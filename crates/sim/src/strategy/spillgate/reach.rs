@@ -4,6 +4,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::escrow::share::WHOLE;
 
 use super::{PeerMessage, Process, Spillgate, time};
+use crate::cluster::Status;
 use crate::observe::{Observation, Reach};
 use crate::scenario::Endpoint;
 use crate::stage::Stage;
@@ -70,10 +71,13 @@ impl Spillgate {
 }
 
 /// The number of groups of running nodes that can't reach each other. A paused node is a group of its own.
+///
+/// A node that is leaving may be no member any more. It then no longer joins the two ends of a broken link.
 pub(super) fn islands(stage: &Stage<'_>) -> usize {
     let nodes = &stage.cluster.nodes;
     let running = (0..nodes.len()).filter(|node| nodes[*node].runs());
     let (paused, awake): (Vec<_>, Vec<_>) = running.partition(|node| nodes[*node].paused);
+    let staying = awake.iter().copied().filter(|node| nodes[*node].status == Status::Up).collect();
 
-    paused.len() + stage.links.islands(awake)
+    paused.len() + stage.links.islands(awake).max(stage.links.islands(staying))
 }
