@@ -28,8 +28,11 @@ const BUSY: f64 = 100.0;
 /// of the relay has a resolution of a whole millisecond.
 const HANDLING: f64 = 0.005;
 
+/// Under `share`, the bound on the overshoot also holds while the network is split.
 fn limit(accuracy: &str) -> String {
-    format!("[[limit]]\nname = \"api\"\nrate = \"{RATE}/s\"\nburst = {BURST}\naccuracy = \"{accuracy}\"\n")
+    format!(
+        "[[limit]]\nname = 'api'\nrate = '{RATE}/s'\nburst = {BURST}\naccuracy = '{accuracy}'\non_partition = 'share'\n"
+    )
 }
 
 /// The same for the simulator, where the strategy sets the accuracy.
@@ -37,7 +40,7 @@ fn scenario(nodes: usize, path: &Path) -> String {
     let Path { delay, jitter, loss, .. } = path;
     format!(
         "[nodes]\ncount = {nodes}\n[network]\nlatency = '{}ms'\njitter = '{}ms'\nloss = {loss}\n\
-         [[limit]]\nrate = '{RATE}/s'\nburst = {BURST}\n",
+         [[limit]]\nrate = '{RATE}/s'\nburst = {BURST}\non_partition = 'share'\n",
         delay.as_millis(),
         jitter.as_millis()
     )
