@@ -174,10 +174,15 @@ impl Links {
     }
 
     /// The number of groups among `nodes` between which no message travels both ways, directly or through another node.
+    ///
+    /// A link that loses most messages counts as cut, because it can be silent for seconds.
     #[must_use]
     pub fn islands(&self, mut nodes: Vec<Endpoint>) -> usize {
-        let is_held = |from: Endpoint, to: Endpoint| self.now[from * self.endpoints + to].clogged > Nanos::ZERO;
-        let flows = |a, b| self.talk(a, b) && !is_held(a, b) && !is_held(b, a);
+        let carries = |from: Endpoint, to: Endpoint| {
+            let link = self.now[from * self.endpoints + to];
+            link.cut.is_none() && link.clogged == Nanos::ZERO && self.profiles[usize::from(link.profile)].loss <= 0.5
+        };
+        let flows = |a, b| carries(a, b) && carries(b, a);
 
         let mut islands = 0;
         while let Some(first) = nodes.pop() {

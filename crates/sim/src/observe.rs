@@ -336,6 +336,8 @@ pub enum Observation<'a> {
     DeniedWithoutShare {
         /// The denial.
         decided: &'a Decided,
+        /// Whether the node has had a share of the limits that continue, from a takeover.
+        had_taken_over: bool,
         /// Whether the node has been ready at some time since the request arrived.
         was_ready: bool,
         /// The tokens of the key that other requests wait for, at all nodes.

@@ -1,6 +1,7 @@
 //! The binary under test runs beside the last release.
 
 mod bans;
+mod dead_node;
 mod ledger;
 mod load;
 mod lower_rate;

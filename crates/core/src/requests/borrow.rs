@@ -84,7 +84,7 @@ impl<'a> Searcher<'a> {
     ) -> bool {
         // A piece is dropped unless the sender's slices come from the same recount as this node's. Its tokens are not
         // lost, because a recount makes all slices anew from the counts.
-        let is_kept = self.peers.shares_division(peer, rule);
+        let is_kept = self.peers.shares_division(peer, rule) && shard.is_same_division(key, rule);
         if is_kept {
             let entry = shard.entry_for(key, rule, now);
             metering::before_adding_piece(entry, piece, rule);

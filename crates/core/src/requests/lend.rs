@@ -58,10 +58,11 @@ impl Lender<'_> {
         // requests that must leave a reserve are ignored here, because the peer's request may have a higher priority.
         let is_queued = has_turns && shard.queued().before(key, 0) > 0;
         let claimed = Amount::tokens(shard.queued().claimed(key));
+        let is_same_division = shard.is_same_division(key, rule);
         let entry = shard.entry_for(key, rule, now);
 
         // the key's rule may differ from the peer's in whether it continues
-        let is_apart = !peers.shares_division(peer, entry.rule());
+        let is_apart = !is_same_division || !peers.shares_division(peer, entry.rule());
         let response = if is_queued || is_apart || must_keep_share(entry, peers, now) {
             KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) }
         } else {

@@ -71,8 +71,9 @@ impl Shard {
         if entry.rule().plain() == rule.plain() && !entry.has(Flag::Superseded) {
             return None;
         }
+
         let mut copy = entry.clone();
-        copy.set_rule(Arc::clone(rule), now.wall, now);
+        copy.change_rule(&self.steps, now, |copy| copy.set_rule(Arc::clone(rule), now.wall, now));
         Some(copy)
     }
 
@@ -227,9 +228,23 @@ impl Shard {
 
     /// Like [`Self::entry_for`], for a message about the peer's requests. If those define `of`, the entry follows them.
     pub fn entry_for_request(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> &mut Entry {
-        let entry = self.entry_for(key, of, now);
-        entry.follow_definition(of, now);
+        let index = self.index_for(key, of, now);
+        self.follow_definition(index, of, now)
+    }
+
+    /// Calls [`Entry::follow_definition`] on the entry at `index`, which must be up to date, and returns the entry.
+    #[inline]
+    pub fn follow_definition(&mut self, index: EntryIndex, rule: &Arc<Rule>, now: Now) -> &mut Entry {
+        let entry = &mut self.entries[index];
+        if rule.origin() == Origin::Inline {
+            self.needs_recount |= entry.change_rule(&self.steps, now, |entry| entry.follow_definition(rule, now));
+        }
         entry
+    }
+
+    /// Whether a piece that was cut under `rule` belongs to the same division as the key's slice.
+    pub fn is_same_division(&self, key: KeyId, rule: &Rule) -> bool {
+        self.entry(key).is_none_or(|entry| entry.is_in_division(self.steps.division_for(rule).1, &self.steps))
     }
 
     /// Like [`Self::entry_for`], but returns the entry's index.
@@ -407,7 +422,8 @@ impl Shard {
             if since < now.wall && rule.is_metered() {
                 self.metered().correct_ended_rows(index, &rule, since, now);
             }
-            self.entries[index].set_rule(rule, since, now);
+            let change = |entry: &mut Entry| entry.set_rule(rule, since, now);
+            self.needs_recount |= self.entries[index].change_rule(&self.steps, now, change);
         }
         if has_changed {
             self.note_changed(index);

@@ -179,3 +179,62 @@ fn a_request_that_names_share_gets_no_tokens_of_a_dead_node() {
         assert_eq!(granted, expected, "{choice:?}");
     }
 }
+
+/// Gives the limit of [`hourly`] another accuracy at all running nodes, one after the other.
+fn set_accuracy(cluster: &mut Cluster, accuracy: Accuracy) {
+    let changed = limits(limit(Algorithm::ExpiringCounter, &format!("{TOKENS}/h"), accuracy));
+    for i in cluster.up() {
+        cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now));
+        cluster.run(5 * MS);
+    }
+}
+
+#[test]
+fn random_keys_that_begin_to_continue_beside_a_dead_node_have_the_tokens_of_one_central_limiter() {
+    spillgate_seeds::run(0..40, |seed| {
+        let mut random = Random(seed);
+        let running = 2 + random.below(5) as usize;
+        let mut cluster = hourly(running, running);
+        set_accuracy(&mut cluster, Accuracy::Strict);
+
+        let dead = random.below(running as u64) as usize;
+        let used = 1 + random.below(TOKENS - 1);
+        assert!(cluster.request(dead, "k", used, 0).allowed);
+        cluster.run(100 * MS);
+        kill(&mut cluster, dead);
+
+        set_accuracy(&mut cluster, Accuracy::default());
+        cluster.run(random.below(3000) * MS);
+        let up = cluster.up();
+        assert_eq!(used + flood(&mut cluster, &up, "k"), TOKENS);
+    });
+}
+
+#[test]
+fn a_key_that_becomes_strict_beside_a_dead_node_gives_up_that_nodes_share() {
+    let mut cluster = hourly(3, 3);
+    kill(&mut cluster, 2);
+    assert!(cluster.request(0, "k", 3, 0).allowed);
+    cluster.run(100 * MS);
+
+    set_accuracy(&mut cluster, Accuracy::Strict);
+    assert_eq!(flood(&mut cluster, &[0, 1], "k"), (TOKENS - 3) * 2 / 3);
+}
+
+#[test]
+fn a_key_that_requests_define_as_strict_beside_a_dead_node_gives_up_that_nodes_share() {
+    let mut cluster = hourly(3, 3);
+    kill(&mut cluster, 2);
+
+    let mut ask = |accuracy, cost| {
+        let spec = limit(Algorithm::ExpiringCounter, &format!("{TOKENS}/h"), accuracy);
+        let rule = Rule::new("shop", Origin::Inline, spec).unwrap().into();
+        let decision = cluster.ask(0, &Check { limit: LimitRef::Inline(&rule), key: "k", cost, priority: "normal" });
+        cluster.run(25 * MS);
+        decision.allowed
+    };
+    assert!(ask(Accuracy::default(), 3));
+
+    let granted = (0..TOKENS).filter(|_| ask(Accuracy::Strict, 1)).count() as u64;
+    assert_eq!(granted, (TOKENS - 3) * 2 / 3);
+}

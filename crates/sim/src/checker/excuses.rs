@@ -28,12 +28,17 @@ impl Excuses {
 
     /// Whether the living nodes take over a dead member's share under this rule of the scenario.
     pub fn continues(self, rule: &Rule) -> bool {
-        let on_partition = if self.is_strict { rule.spec().on_partition } else { rule.on_partition(None) };
-        on_partition == OnPartition::Continue
+        continues(rule, self.is_strict)
     }
 
     /// How many groups of nodes may each have the whole limit.
     pub fn sides_of(self, rule: &Rule) -> usize {
         if self.continues(rule) { self.continuing_sides.max(self.sides) } else { self.sides }
     }
+}
+
+/// Like [`Excuses::continues`], under a strategy that makes all limits strict or under another.
+pub(super) fn continues(rule: &Rule, is_strict: bool) -> bool {
+    let on_partition = if is_strict { rule.spec().on_partition } else { rule.on_partition(None) };
+    on_partition == OnPartition::Continue
 }

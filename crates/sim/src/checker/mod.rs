@@ -134,7 +134,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         return vec![
             Box::new(holders::NeverMore::new(scenario, strategy)),
             Box::new(available::Available::new(scenario)),
-            Box::new(own_trouble::OwnTrouble::new(scenario)),
+            Box::new(own_trouble::OwnTrouble::new(scenario, strategy)),
             Box::new(memory::Memory::new(scenario)),
             Box::new(same_records::SameRecords::new(scenario)),
         ];
@@ -152,7 +152,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         // it checks no rate, and the report should show that
         Box::new(holders::NeverMore::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),
-        Box::new(own_trouble::OwnTrouble::new(scenario)),
+        Box::new(own_trouble::OwnTrouble::new(scenario, strategy)),
         Box::new(memory::Memory::new(scenario)),
         Box::new(same_records::SameRecords::new(scenario)),
     ]

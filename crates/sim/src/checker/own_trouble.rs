@@ -3,6 +3,7 @@
 use spillgate_core::limit::OnPartition;
 
 use super::cluster_state::{ByKey, named};
+use super::excuses::continues;
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::{Decided, Observation, Reason};
@@ -16,17 +17,20 @@ use crate::stage::Stage;
 /// - The key may be used up: the tokens that all nodes have granted for it in the whole run, and those that other
 ///   requests wait for, leave too few.
 /// - The node is ready, so it has asked its peers. One that may have the tokens has not answered.
+///
+/// A takeover gives such a node a share of the limits that continue. `within-limit` then checks its denials under those.
 pub(super) struct OwnTrouble<'s> {
     scenario: &'s Scenario,
+    is_strict: bool,
     granted: ByKey<u64>,
     tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> OwnTrouble<'s> {
-    pub fn new(scenario: &'s Scenario) -> Self {
+    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let tally = Tally::new(scenario, "a denial has a cause", Unit::Percent);
-        Self { scenario, granted: ByKey::new(scenario), tally, found: None }
+        Self { scenario, is_strict: strategy == "strict", granted: ByKey::new(scenario), tally, found: None }
     }
 
     fn check(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool, awaited: u64) {
@@ -61,7 +65,13 @@ impl Checker for OwnTrouble<'_> {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 *self.granted.at(decided.request.limit, decided.request.key, &0) += decided.request.cost;
             }
-            Observation::DeniedWithoutShare { decided, was_ready, awaited } => self.check(decided, was_ready, awaited),
+            Observation::DeniedWithoutShare { decided, was_ready, had_taken_over, awaited } => {
+                let rule = self.scenario.rule(decided.request.limit, decided.request.key);
+                let has_share = had_taken_over && continues(rule, self.is_strict);
+                if !has_share {
+                    self.check(decided, was_ready, awaited);
+                }
+            }
             _ => {}
         }
     }

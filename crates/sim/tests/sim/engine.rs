@@ -307,7 +307,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "bd392c44da72d251"), ("bounded", "327af35e62495723")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "713e10659113d495"), ("bounded", "4a305e56eca39462")];
 
 #[test]
 fn runs_repeat_in_every_profile() {

@@ -90,6 +90,16 @@ pub enum Continuing {
     Divided(u64),
 }
 
+impl Continuing {
+    /// The number of the takeover for which the slices have last been closed.
+    pub(super) const fn takeover(self) -> Option<u64> {
+        match self {
+            Self::Recounted => None,
+            Self::Closed(number) | Self::Divided(number) => Some(number),
+        }
+    }
+}
+
 /// How far a node has come in a takeover, see `takeover.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct TakeoverStatus {

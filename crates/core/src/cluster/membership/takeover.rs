@@ -29,8 +29,9 @@ use crate::model::time::{Instant, Now};
 pub(super) struct Takeover {
     /// What the node tells its peers.
     pub status: TakeoverStatus,
-    /// The other members with which the node has last closed, and the portion that it gets among them.
+    /// The other members that were living when the node last closed.
     living: Vec<RunId>,
+    /// The portion that the node gets among those that take part.
     portion: Arc<Portion>,
     /// When the node last closed.
     closed_at: Instant,
@@ -48,6 +49,12 @@ impl Takeover {
 impl Peer {
     fn takeover(&self) -> TakeoverStatus {
         self.status.takeover.0.unwrap_or_default()
+    }
+
+    /// Whether the peer's revision has no takeovers. It keeps the slices of the last recount, and under `continue` it
+    /// also grants by the level.
+    fn knows_no_takeover(&self) -> bool {
+        self.has_sent_list() && self.status.takeover.0.is_none()
     }
 
     /// Whether the peer takes some member for dead.
@@ -86,6 +93,7 @@ impl Membership {
         match (self.continuing(), peer.takeover().slices) {
             (Continuing::Recounted, Continuing::Recounted) => self.shares_division_with(peer),
             (Continuing::Divided(own), Continuing::Divided(theirs)) => own == theirs,
+            (Continuing::Divided(_), _) => peer.knows_no_takeover() && self.shares_division_with(peer),
             _ => false,
         }
     }
@@ -109,6 +117,15 @@ impl Membership {
     /// level then keeps this node from granting what that member has granted.
     pub const fn has_overlapped(&self) -> bool {
         self.takeover.has_overlapped
+    }
+
+    /// Notes that the peer `node` has not heard this node for a while. If that peer knows no takeover, it may have granted
+    /// this node's tokens meanwhile.
+    pub(super) fn note_missed_by(&mut self, node: &str) {
+        if self.peers.get(node).is_some_and(Peer::knows_no_takeover) {
+            self.takeover.has_overlapped = true;
+            self.request_recount();
+        }
     }
 
     /// Takes the next step of a takeover that is due. The members in `behind` have yet to be sent some counts.
@@ -165,8 +182,7 @@ impl Membership {
         self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
 
         let division = self.takeover.status.agreed?;
-        let has_closed =
-            matches!(self.continuing(), Continuing::Closed(own) | Continuing::Divided(own) if own == division);
+        let has_closed = self.continuing().takeover() == Some(division);
         let have_all_agreed = self.living(dead).all(|(_, peer)| peer.takeover().agreed == Some(division));
         (have_all_agreed && !has_closed).then(|| self.close_continuing(division, dead, now))
     }
@@ -180,11 +196,11 @@ impl Membership {
         self.shares_table_with(peer) && peer.status.takeover.0.is_some()
     }
 
-    /// Whether a member that can't propose anything, such as a joining one, still hears one of the `dead`.
+    /// Whether a member that can't propose anything, such as a joining one, may still hear one of the `dead`.
     fn has_witness(&self, dead: &[RunId], now: Instant) -> bool {
         let others = self.peers.iter().filter(|(node, peer)| !self.can_take_part(peer) && !lists(dead, node));
         let mut heard = others.filter(|(_, peer)| self.is_heard(peer, now));
-        heard.any(|(_, peer)| dead.iter().any(|run| peer.hears(&run.node, run.number)))
+        heard.any(|(_, peer)| !peer.has_sent_list() || dead.iter().any(|run| peer.hears(&run.node, run.number)))
     }
 
     /// A hash of this run and those of the living members, each with a number. It is the same at all these members.
@@ -202,7 +218,8 @@ impl Membership {
 
     fn close_continuing(&mut self, division: u64, dead: &[RunId], now: Now) -> Step {
         let run_of = |(node, peer): (&Arc<str>, &Peer)| RunId { node: Arc::clone(node), number: peer.status.run };
-        self.takeover.living = self.living(dead).map(run_of).collect();
+        let onlookers = self.peers.iter().filter(|(node, peer)| peer.knows_no_takeover() && !lists(dead, node));
+        self.takeover.living = self.living(dead).chain(onlookers).map(run_of).collect();
         self.takeover.portion = self.portion_among(self.living(dead));
         self.takeover.closed_at = now.at;
         self.takeover.status.slices = Continuing::Closed(division);
@@ -215,12 +232,10 @@ impl Membership {
     /// `CLOSING_TIMEOUT` at most. If it still runs, it is a side of its own until it closes.
     fn divide_if_all_closed(&mut self, now: Now) -> Option<Step> {
         let Continuing::Closed(division) = self.continuing() else { return None };
-        let has_closed = |run: &RunId| {
-            let slices = self.peers.get(&run.node).map(|peer| peer.takeover().slices);
-            matches!(slices, Some(Continuing::Closed(theirs) | Continuing::Divided(theirs)) if theirs == division)
-        };
+        let is_ready = |peer: &Peer| peer.takeover().slices.takeover() == Some(division) || peer.knows_no_takeover();
+        let are_all_ready = self.takeover.living.iter().all(|run| self.peers.get(&run.node).is_some_and(is_ready));
         let is_overdue = now.at.since(self.takeover.closed_at) >= CLOSING_TIMEOUT;
-        if !is_overdue && !self.takeover.living.iter().all(has_closed) {
+        if !is_overdue && !are_all_ready {
             return None;
         }
 

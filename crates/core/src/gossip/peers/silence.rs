@@ -69,11 +69,13 @@ impl Peers {
 
     /// The members that this node would leave out of a takeover.
     ///
-    /// If a peer proposes one, these include all unheard members. One failure detector that is late then holds up nobody.
+    /// Once one member is dead, or a peer proposes a takeover, these include all unheard members. A failure detector that
+    /// is late then holds up nobody.
     pub fn dead_members(&self, now: Instant) -> Vec<RunId> {
         let mut dead: Vec<RunId> =
             self.reported_dead().map(|(node, number)| RunId { node: node.into(), number }).collect();
-        if !self.unheard().is_empty() && self.live_members(now).any(|(_, member)| member.proposes_takeover()) {
+        let is_proposed = || self.live_members(now).any(|(_, member)| member.proposes_takeover());
+        if !self.unheard().is_empty() && (!dead.is_empty() || is_proposed()) {
             dead.extend(self.unheard().iter().filter(|run| self.membership.list().has(&run.node, run.number)).cloned());
         }
 

@@ -29,8 +29,7 @@ impl Replication {
         let Some((member, received)) = self.accept(from, update) else { return false };
         let place = metering::place_of(shard, from.link(), key, &received.update, now);
 
-        let entry = shard.at_touched(place.index);
-        entry.follow_definition(key.rule, now);
+        let entry = shard.follow_definition(place.index, key.rule, now);
         if update.cell.is_restored {
             self.fold_like_sender(entry, from.peers.membership(), member, now.at);
         }

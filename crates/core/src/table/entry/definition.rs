@@ -13,7 +13,7 @@ use super::{Entry, Flag};
 use crate::escrow::Slice;
 use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
-use crate::model::limit::{Origin, PARKED_FOR, PARKED_MAX, Rule};
+use crate::model::limit::{Accuracy, Origin, PARKED_FOR, PARKED_MAX, Rule};
 use crate::model::time::{Instant, Nanos, Now};
 
 /// Each change of the window keeps all cells from expiring. So a change drops those that have been the same for this long.
@@ -34,13 +34,12 @@ pub(super) struct Parked {
 }
 
 impl Entry {
-    /// Switches to `rule` if that is a definition from a request, and counts in another way than the entry's rule or names
-    /// another `on_partition`.
+    /// Switches to `rule` if that is a definition from a request, and counts in another way than the entry's rule. It
+    /// also does if the two rules differ in what decides whether they continue.
     #[inline]
     pub fn follow_definition(&mut self, rule: &Arc<Rule>, now: Now) {
-        let choice = rule.spec().chosen_on_partition();
-        let has_other_choice = || choice.is_some() && choice != self.rule.spec().chosen_on_partition();
-        if rule.origin() == Origin::Inline && (!self.rule.counts_like(rule) || has_other_choice()) {
+        let policy = |rule: &Rule| (rule.spec().chosen_on_partition(), rule.spec().accuracy == Accuracy::Strict);
+        if rule.origin() == Origin::Inline && (!self.rule.counts_like(rule) || policy(&self.rule) != policy(rule)) {
             self.set_rule(Arc::clone(rule), now.wall, now);
         }
     }

@@ -2,9 +2,11 @@
 //!
 //! A *recount* makes all slices anew when the members change. Entries apply its steps lazily, see `escrow/steps.rs`.
 
+use std::sync::Arc;
+
 use super::{Entry, Flag};
 use crate::escrow::share::Share;
-use crate::escrow::{Step, StepKind, Steps};
+use crate::escrow::{NO_RECOUNT, Step, StepKind, Steps};
 use crate::model::amount::Amount;
 use crate::model::time::Now;
 
@@ -33,6 +35,41 @@ impl Entry {
         self.lapse_if_due(now);
         self.end_old_debt_if_due(now);
         self.drop_expired_windows(now);
+    }
+
+    /// Calls `change`, which may switch the entry to another rule. Returns whether the entry has then got a new slice.
+    ///
+    /// It gets one if a takeover applies to only one of the two rules. For example, a key that becomes strict must give up
+    /// its part of the dead member's share. The peers do the same, but a piece in transit is lost until the next division.
+    #[inline]
+    pub fn change_rule(&mut self, steps: &Steps, now: Now, change: impl FnOnce(&mut Self)) -> bool {
+        let (_, before) = steps.division_for(&self.rule);
+        change(self);
+
+        let has_left = !self.is_in_division(before, steps);
+        if has_left {
+            self.divide_again(steps, now);
+        }
+        has_left
+    }
+
+    /// Whether the slice belongs to the division with that number, see [`Steps::division_for`]. A key with several windows
+    /// has one share for all of them.
+    #[inline]
+    pub fn is_in_division(&self, number: usize, steps: &Steps) -> bool {
+        steps.division_for(&self.rule).1 == number || self.has_parked()
+    }
+
+    /// Replaces the slice with this node's usual one under the entry's rule.
+    #[inline(never)]
+    fn divide_again(&mut self, steps: &Steps, now: Now) {
+        let rule = Arc::clone(&self.rule);
+        let (division, _) = steps.division_for(&rule);
+
+        self.divide(NO_RECOUNT, division.portion.share(self.key, &rule), now);
+        for step in steps.since_division(&rule) {
+            self.apply_step(&Step { at: now, ..step.clone() });
+        }
     }
 
     pub(super) fn apply_step(&mut self, step: &Step) {

@@ -420,7 +420,8 @@ impl Spillgate {
         let apart = all.apart();
         let sides = all.count();
         let too_early = all.too_early();
-        let islands = reach::islands(world.stage());
+        let has_share = |node: Endpoint| self.processes[node].as_ref().is_some_and(|up| up.node.summary().has_share);
+        let islands = reach::islands(world.stage(), has_share);
         world.observe(&Observation::Sides { at, with_share, apart, sides, islands, too_early });
     }
 

@@ -72,12 +72,16 @@ impl Spillgate {
 
 /// The number of groups of running nodes that can't reach each other. A paused node is a group of its own.
 ///
-/// A node that is leaving may be no member any more. It then no longer joins the two ends of a broken link.
-pub(super) fn islands(stage: &Stage<'_>) -> usize {
+/// A node that is leaving, or has no share yet, may be no member. It then does not join the two ends of a broken link.
+pub(super) fn islands(stage: &Stage<'_>, has_share: impl Fn(Endpoint) -> bool) -> usize {
     let nodes = &stage.cluster.nodes;
     let running = (0..nodes.len()).filter(|node| nodes[*node].runs());
     let (paused, awake): (Vec<_>, Vec<_>) = running.partition(|node| nodes[*node].paused);
-    let staying = awake.iter().copied().filter(|node| nodes[*node].status == Status::Up).collect();
 
-    paused.len() + stage.links.islands(awake).max(stage.links.islands(staying))
+    let staying: Vec<_> = awake.iter().copied().filter(|node| nodes[*node].status == Status::Up).collect();
+    let without = |joining: &Endpoint| staying.iter().copied().filter(|node| node != joining).collect();
+    let without_one = staying.iter().filter(|node| !has_share(**node)).map(without);
+
+    let views = [awake, staying.clone()].into_iter().chain(without_one);
+    paused.len() + views.map(|view| stage.links.islands(view)).max().unwrap_or_default()
 }

@@ -13,12 +13,14 @@ use crate::world::World;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Standing {
     had_share: Option<Nanos>,
+    had_taken_over: Option<Nanos>,
     was_ready: Option<Nanos>,
 }
 
 impl Standing {
     pub fn note(&mut self, summary: ClusterSummary, at: Nanos) {
         self.had_share = summary.has_share.then_some(at).or(self.had_share);
+        self.had_taken_over = summary.has_takeover.then_some(at).or(self.had_taken_over);
         self.was_ready = summary.is_ready().then_some(at).or(self.was_ready);
     }
 }
@@ -50,10 +52,11 @@ impl Spillgate {
         if !is_since_arrival(process.standing.had_share) {
             let decided = &Decided { at, request: *request, verdict };
             let was_ready = is_since_arrival(process.standing.was_ready);
+            let had_taken_over = is_since_arrival(process.standing.had_taken_over);
             let waiting = self.processes.iter().flatten().flat_map(|process| process.waiting.values());
             let of_key = waiting.filter(|other| (other.limit, other.key) == (request.limit, request.key));
             let awaited = of_key.map(|other| other.cost).sum();
-            world.observe(&Observation::DeniedWithoutShare { decided, was_ready, awaited });
+            world.observe(&Observation::DeniedWithoutShare { decided, was_ready, had_taken_over, awaited });
         }
     }
 }
