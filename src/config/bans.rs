@@ -1,6 +1,5 @@
-//! Reads and checks the `ban` of a limit, and keeps the part that older nodes can't read apart from a stored limit's text.
+//! Reads and checks the `ban` of a limit.
 
-use serde_json::{Map, Value};
 use spillgate_core::internals::bans::BanGrowth;
 use spillgate_core::limit::{Algorithm, Ban, Limits, Rule};
 use spillgate_core::time::Nanos;
@@ -67,34 +66,5 @@ fn longest_refill(rule: &Rule, cost: u64) -> Option<Nanos> {
         Algorithm::SlidingWindow => Some(Nanos(rule.window().0.saturating_add(rule.part()))),
         Algorithm::Concurrency => None,
         _ => Some(rule.window()),
-    }
-}
-
-/// If a limit's bans grow, leaves only the first ban in its `fields`, and returns the whole `ban` as a text.
-///
-/// A node of version 0.7.0 would reject the whole limit. This way it bans for the first time of the list.
-pub fn take_ban_growth(fields: &mut Map<String, Value>) -> Option<String> {
-    let ban = fields.get_mut("ban")?.as_object_mut()?;
-    let first = ban.get("for")?.as_array()?.first()?.clone();
-    let whole = Value::Object(ban.clone()).to_string();
-
-    ban.insert("for".to_owned(), first);
-    ban.retain(|field, _| field != "forget");
-    Some(whole)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_growing_ban_leaves_only_its_first_time_for_version_0_7_0() {
-        let ban = json!({"after": 1, "for": ["2s", "4s"], "forget": "1d"});
-        let mut limit = json!({"rate": "2/s", "ban": ban});
-
-        assert_eq!(take_ban_growth(limit.as_object_mut().unwrap()), Some(ban.to_string()));
-        assert_eq!(limit, json!({"rate": "2/s", "ban": {"after": 1, "for": "2s"}}));
     }
 }

@@ -43,7 +43,6 @@ use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Place};
 
-pub use self::bans::take_ban_growth;
 pub use self::redis::{ClientCertificate, RedisMode, RedisSection, RedisUrl, RedisUrlError, Sentinels};
 pub use cluster::{
     CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, FORGET_AFTER_DEFAULT,

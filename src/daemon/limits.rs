@@ -13,7 +13,7 @@ use spillgate_gateways::Gateways;
 use super::definitions::{definition, definitions};
 use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
-use crate::config::{limit_of_change, take_ban_growth};
+use crate::config::limit_of_change;
 use crate::driver::Driver;
 use crate::responses::HidingLimit;
 
@@ -108,13 +108,12 @@ impl LiveLimits {
         let mut fields = fields.cloned();
         let is_secret = fields.as_mut().is_some_and(|fields| take_flag(fields, "secret"));
         let protects_usage = fields.as_mut().is_some_and(|fields| take_flag(fields, "protect_usage"));
-        let growing_ban = fields.as_mut().and_then(take_ban_growth);
 
         let node = self.driver.node();
         let limit = fields.map(|fields| Value::Object(fields).to_string());
         let own = node.replica().node.to_string();
         let by = by.unwrap_or(&own).to_owned();
-        let flags = LimitChange { is_secret, protects_usage, growing_ban, ..LimitChange::default() };
+        let flags = LimitChange { is_secret, protects_usage, ..LimitChange::default() };
         let change = LimitChange { name: name.to_owned(), node: own, limit, by, ..flags };
         limit_of_change(&change)?;
 
@@ -128,13 +127,7 @@ impl LiveLimits {
         self.follow(&mut state);
 
         let set = change.limit.as_deref().map_or_else(|| "deleted".to_owned(), for_the_log);
-        tracing::info!(
-            limit = change.name,
-            set,
-            ban = change.growing_ban,
-            by = change.by,
-            "a caller has changed a limit"
-        );
+        tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
         drop(state);
         self.orphans.scan();
         Ok(true)

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spillgate_core::internals::wire::Revision;
 use spillgate_core::view::PeerState;
 
 use super::connection::{Connection, Write, Written};
@@ -76,10 +75,10 @@ impl Probe {
         super::hash(&format!("{} (probe) {node}", self.cluster))
     }
 
-    /// The running peers that write probes. Each has written its first one before it joined.
+    /// The running peers. Each has written its first probe before it joined.
     fn peers(&self) -> Vec<Arc<str>> {
         let mut peers = self.driver.node().peers(self.driver.now().at);
-        peers.retain(|peer| peer.state == PeerState::Alive && peer.revision >= Some(Revision::WRITES_PROBES));
+        peers.retain(|peer| peer.state == PeerState::Alive && peer.revision.is_some());
         peers.into_iter().take(PEERS_MAX).map(|peer| peer.replica.node).collect()
     }
 }

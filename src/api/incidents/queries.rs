@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spillgate_cluster::Cluster;
-use spillgate_core::internals::wire::Revision;
 use spillgate_core::limit::{Origin, format_instant};
 use spillgate_core::view::{PeerState, PeerView};
 use tokio::sync::OnceCell;
@@ -186,7 +185,7 @@ impl Coverage {
 async fn ask(cluster: &Cluster, peer: PeerView, query: &[u8], freshness: Freshness) -> (String, Option<Vec<u8>>) {
     let node = peer.replica.node.to_string();
     let is_skipped = freshness == Freshness::Cached && peer.state == PeerState::Silent;
-    if is_skipped || peer.revision < Some(Revision::OBEYS_SWITCHES) {
+    if is_skipped || peer.revision.is_none() {
         return (node, None);
     }
 

@@ -1,7 +1,6 @@
 //! Warns an operator of the nodes and the requests that a command does not reach.
 
 use spillgate_core::decision::LimitRef;
-use spillgate_core::internals::wire::Revision;
 use spillgate_core::limit::Origin;
 use spillgate_core::view::{PeerState, PeerView};
 use spillgate_gateways::is_mistyped_network;
@@ -38,7 +37,6 @@ impl Api {
         let peers = self.driver.peers();
         let name = |peer: &PeerView| peer.replica.node.to_string();
         let mut warnings = Vec::from_iter(self.unshared_warning());
-        warnings.extend(old_nodes_warning(peers.iter().map(|peer| (&*peer.replica.node, peer.revision))));
 
         let silent = peers.iter().filter(|peer| peer.state == PeerState::Silent).map(name);
         let silent = Vec::from_iter(silent.chain(self.control.members_away())).join(", ");
@@ -84,13 +82,6 @@ impl Api {
     }
 }
 
-/// Names the peers that know neither switches nor bans of networks.
-fn old_nodes_warning<'a>(peers: impl Iterator<Item = (&'a str, Option<Revision>)>) -> Option<Warning> {
-    let old = peers.filter(|(_, revision)| revision.is_some_and(|revision| revision < Revision::OBEYS_SWITCHES));
-    let names = Vec::from_iter(old.map(|(name, _)| name)).join(", ");
-    (!names.is_empty()).then(|| Warning::unreached(format!("these nodes are too old to obey this: {names}")))
-}
-
 impl Warning {
     /// A change stays at the node that has made it.
     pub(crate) fn unshared() -> Self {
@@ -120,17 +111,4 @@ fn namesake(limit: &str) -> Warning {
         "applications send their own limit {limit:?}, which is separate and stays as it is; commands reach that one \
          only while no configured limit has its name"
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_peers_that_are_known_to_be_too_old_are_named() {
-        let peers = [("a", None), ("b", Some(Revision::OBEYS_SWITCHES)), ("c", Some(Revision(32)))];
-
-        assert!(old_nodes_warning(peers.into_iter().take(2)).is_none());
-        assert!(old_nodes_warning(peers.into_iter()).unwrap().detail.ends_with("too old to obey this: c"));
-    }
 }

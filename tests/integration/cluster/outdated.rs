@@ -1,4 +1,4 @@
-//! A peer of version 0.2.0 is rejected. It has the same handshake as later versions, and differs in its first message.
+//! An outdated peer is rejected. It has the same handshake as any other, and differs in its first message.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
 use spillgate_core::internals::membership::{Listed, Listing, Run, Status, first_run};
-use spillgate_core::internals::records::{LimitChange, encode};
+use spillgate_core::internals::records::{LimitChange, Record, encode};
 use spillgate_core::internals::wire::{self, Header, Item, Outdated, Revision};
 use spillgate_core::view::ReplicaId;
 use spillgate_harness::command::run;
@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use super::forming::HUNDRED;
 
 const REFUSED: &str = "a peer of an old version of spillgate was refused";
-const REASON: &str = "node old is refused, because it runs version 0.2.0, and this node shares limits only with 0.3.0 \
-    and later: upgrade all nodes to 0.3.0 first";
+const REASON: &str = "node old is refused, because it runs a version before 0.8.0, with which this node shares no \
+    limits: upgrade all nodes to 0.9.0 first";
 
 /// A peer's message about records that sets a limit.
 pub fn set_limit(name: &str, text: &str) -> Vec<u8> {
     let change = LimitChange { name: name.into(), version: 9, limit: Some(text.into()), ..LimitChange::default() };
-    // changes are the first kind of message
-    encode(&(0_u8, vec![change.record()]))
+    // changes are the first kind of message, and limits are in its second list
+    encode(&(0_u8, Vec::<Record>::new(), vec![change.record()]))
 }
 
 /// Passes on the peers that come up.
@@ -47,12 +47,12 @@ impl Inbox for Ups {
     }
 }
 
-/// The first message of version 0.2.0, which would make the sender a member.
+/// The first message of the newest outdated revision, which would make the sender a member.
 fn first_message() -> Vec<u8> {
     let run = first_run(1);
     let listing = Listing { nodes: vec![Listed { node: "old".into(), run: Run::member(run), age: 0 }], round: 0 };
     let mut items = Vec::new();
-    wire::append_item(&Item::Hello(Revision(20)), &mut items);
+    wire::append_item(&Item::Hello(Revision(33)), &mut items);
     wire::append_item(&Item::Status(Some(listing), Box::new(Status { run, ..Status::default() })), &mut items);
     wire::encode(&Header { number: 1, ..Header::default() }, &items)
 }

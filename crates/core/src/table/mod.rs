@@ -48,7 +48,6 @@ pub use self::entry::{AtStore, Entry, Flag, Levels, Received, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::metering::MeteringState;
-pub use self::metering::log::with_merged_stays;
 use self::plans::Peeks;
 pub use self::queued::QueuedTokens;
 pub use self::shards::Table;

@@ -375,11 +375,11 @@ mod tests {
         assert_eq!(read, Ok(vec![status]));
     }
 
-    /// Version 0.3.0 reads the number in a hello, and takes a peer with less than 30 for an older one.
+    /// A peer finds the revision at this place in a hello, and rejects the node if it is too low.
     #[test]
-    fn version_0_3_0_does_not_take_this_node_for_an_older_one() {
+    fn a_hello_has_a_revision_that_peers_accept() {
         let mut bytes = Vec::new();
         append_item(&Item::Hello(Revision::CURRENT), &mut bytes);
-        assert!(matches!(bytes[..], [2, 0, revision] if revision >= 30), "{bytes:?}");
+        assert!(matches!(bytes[..], [2, 0, revision] if revision >= 34), "{bytes:?}");
     }
 }

@@ -140,8 +140,8 @@ impl Link {
     }
 
     /// Whether the peer has sent all its leases, given that it has taken part in a recount with this node.
-    pub fn has_sent_leases(&self) -> bool {
-        self.feed.leases.has_received_all || self.revision.is_some_and(|revision| revision < Revision::DEFERS_LEASES)
+    pub const fn has_sent_leases(&self) -> bool {
+        self.feed.leases.has_received_all
     }
 
     /// Stores the peer's revision of the protocol.
@@ -167,19 +167,6 @@ impl Link {
     /// Stores the `on_partition` for the next rule that the peer describes.
     pub const fn learn_on_partition(&mut self, choice: OnPartition) {
         self.names.learn_on_partition(choice);
-    }
-
-    /// Whether the peer has version 0.3.0.
-    ///
-    /// That version keeps one total for each row of a metered key instead of separate stays, and exchanges no moves.
-    /// See the terms in `internals.rs`.
-    pub fn merges_stays(&self) -> bool {
-        self.revision.is_some_and(|revision| revision < Revision::KEEPS_STAYS)
-    }
-
-    /// Whether the peer skips [`KeyItem::Cancel`], so that it may go on counting in a cancelled stay.
-    pub fn ignores_cancellations(&self) -> bool {
-        self.revision.is_some_and(|revision| revision < Revision::CANCELS_STAYS)
     }
 
     /// Stores a rule that the peer describes.

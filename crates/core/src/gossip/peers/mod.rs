@@ -32,7 +32,6 @@ pub use self::sharers::Sharers;
 use crate::cluster::clock::Votes;
 use crate::cluster::events::{Event, Transfer};
 use crate::cluster::membership::{Hearing, Membership, Peer, first_run, process_of};
-use crate::cluster::protocol::Revision;
 use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::cluster::view::{PeerView, ReplicaId};
 use crate::cluster::wire::Piece;
@@ -65,12 +64,6 @@ pub struct PeerIndex(usize);
 pub struct PeerRef<'p> {
     pub peers: &'p Peers,
     pub index: PeerIndex,
-}
-
-impl<'p> PeerRef<'p> {
-    pub fn link(self) -> &'p Link {
-        &self.peers[self.index]
-    }
 }
 
 /// The members, and the links to other processes.
@@ -161,12 +154,6 @@ impl Peers {
 
     fn find(&self, replica: &ReplicaId) -> Option<PeerIndex> {
         self.links.iter().position(|link| link.replica == *replica).map(PeerIndex)
-    }
-
-    /// Whether all peers save the cells of their metered keys, and not only totals. A peer whose revision is not known
-    /// yet is assumed to do so.
-    pub fn do_all_save_cells(&self) -> bool {
-        self.all().all(|peer| self[peer].revision.is_none_or(|revision| revision >= Revision::SAVES_CELLS))
     }
 
     /// Whether that process has sent a revision that this node has accepted.

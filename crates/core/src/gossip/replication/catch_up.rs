@@ -124,9 +124,7 @@ impl Replication {
         if matches!(wanted, Wanted::Copy) && !entry.rule().is_concurrency() {
             entry.retain_cells(|cell| !self.runs.is_folded(cell.run));
             entry.under_parked_windows(now).for_each(|parked| self.send_entry(link, &parked, now));
-
-            let merged = metering::copy_for_old_peer(link, entry, now);
-            self.send_entry(link, merged.as_ref().unwrap_or(entry), now);
+            self.send_entry(link, entry, now);
         }
     }
 

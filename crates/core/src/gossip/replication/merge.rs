@@ -16,7 +16,7 @@ impl Replication {
     ///
     /// Passes the key's entry to `visit` if the cell may be new. Returns whether the key's level has risen.
     ///
-    /// Unless the key is metered, its place is its own entry, and it is merged under the peer's rule if `is_after_reset`.
+    /// Unless the key is metered, its place is its own entry, and a cell from before its last reset is dropped.
     pub fn handle_update(
         &mut self,
         from: PeerRef<'_>,
@@ -27,7 +27,7 @@ impl Replication {
         visit: impl FnOnce(&mut Entry),
     ) -> bool {
         let Some((member, received)) = self.accept(from, update) else { return false };
-        let place = metering::place_of(shard, from.link(), key, &received.update, now);
+        let place = metering::place_of(shard, key, &received.update, now);
 
         let entry = shard.follow_definition(place.index, key.rule, now);
         if update.cell.is_restored {
@@ -36,8 +36,8 @@ impl Replication {
 
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
-        if let Some(rule) = metering::rule_for_merge(entry, from.link(), &place, is_after_reset, now) {
-            entry.merge(&beside_takeover(received, from.peers.membership(), member, entry.rule()), &rule, now);
+        if is_after_reset || metering::is_spared_by_reset(entry, &place, now) {
+            entry.merge(&beside_takeover(received, from.peers.membership(), member, entry.rule()), key.rule, now);
         }
         metering::after_merge(entry, &place);
         visit(entry);

@@ -255,7 +255,7 @@ impl Periods {
 
     /// The number of the last stay in `period` that had begun by the wall-clock time `wall`. The first stay has the
     /// number 0.
-    pub fn stay_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> u64 {
+    fn stay_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> u64 {
         let stays = self.ended.iter().map(Ended::numbered).chain([running]);
         let begun = stays.filter(|stay| (1..=wall).contains(&stay.rule.stay()) && stay.period() == period);
         begun.map(|stay| stay.rule.stay()).max().unwrap_or(0)

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::message::{Label, Message, PullCursor};
 use super::pull::{Pull, PullStep};
-use super::record::{Record, batches};
+use super::record::{Record, batches, decode, encode};
 use super::{Merged, Records};
 use crate::model::time::{Instant, Nanos};
 
@@ -108,7 +108,7 @@ impl<P: Ord + Clone> Exchange<P> {
     pub fn flush(&self, mut send: impl Transmit<P>) {
         let unsent = std::mem::take(&mut self.state.lock().unsent);
         for batch in batches(&unsent) {
-            send(None, Message::Changes(batch.to_vec()).into_bytes());
+            send(None, encode(&Message::changes(batch)));
         }
     }
 
@@ -148,23 +148,29 @@ impl<P: Ord + Clone> Exchange<P> {
         merge: impl FnOnce(Vec<Record>) -> Merged,
         mut send: impl Transmit<P>,
     ) -> (Merged, Option<PulledFrom>) {
-        let (message, label) = match Message::from_bytes(bytes) {
-            Ok(read) => read,
+        let message = match decode(bytes) {
+            Ok(message) => message,
             Err(error) => return (Merged { updates: Vec::new(), rejected: Some(error) }, None),
         };
         let is_starting = self.is_starting();
         let response = match message {
-            Message::Changes(changes) => return (merge(changes), None),
-            Message::Part(part, next) => {
+            Message::Changes(mut changes, limits) => {
+                changes.extend(limits);
+                return (merge(changes), None);
+            }
+            Message::Part(part, next, label) => {
                 let merged = merge(part);
                 return (merged, self.continue_pull(records, from, label, next, now, &mut send));
             }
-            Message::Compare(digest) => {
-                Message::Part(Vec::new(), (digest != records.digest()).then(PullCursor::default))
+            Message::Compare(digest, label) => {
+                let next = (digest != records.digest()).then(PullCursor::default);
+                Message::Part(Vec::new(), next, Label { is_starting, ..label })
             }
-            Message::Pull(cursor, digests) => Message::part(records, &cursor, &digests),
+            Message::Pull(cursor, digests, label) => {
+                Message::part(records, &cursor, &digests, Label { is_starting, ..label })
+            }
         };
-        send(Some(from), response.with_label(Label { is_starting, ..label.unwrap_or_default() }));
+        send(Some(from), encode(&response));
         (Merged::default(), None)
     }
 
@@ -189,7 +195,7 @@ impl<P: Ord + Clone> Exchange<P> {
         &self,
         records: &Records,
         peer: &P,
-        label: Option<Label>,
+        label: Label,
         next: Option<PullCursor>,
         now: Instant,
         send: &mut impl Transmit<P>,
@@ -201,8 +207,7 @@ impl<P: Ord + Clone> Exchange<P> {
         }
         let finished = state.pulls.extract_if(.., |pull| pull.step == PullStep::Finished).next();
         self.fetch_next(&mut state, records, now, send);
-        let was_starting = finished?.first_label.is_some_and(|label| label.is_starting);
-        Some(if was_starting { PulledFrom::Starting } else { PulledFrom::Running })
+        Some(if finished?.is_peer_starting { PulledFrom::Starting } else { PulledFrom::Running })
     }
 
     /// Lets a queued pull fetch if no other pull is fetching.

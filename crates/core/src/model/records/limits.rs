@@ -34,8 +34,8 @@ pub struct LimitChange {
     ///
     /// The flag is stored beside the limit's text, because version 0.3.0 would reject a text that has it.
     pub protects_usage: bool,
-    /// If the limit's bans grow, a text that takes the place of the `ban` in the limit's text. It is stored beside that
-    /// text, because version 0.7.0 would reject it.
+    /// A text that takes the place of the `ban` in the limit's text. No new change has one, but a peer's record or a stored
+    /// one may, and must encode to the same bytes again.
     pub growing_ban: Option<String>,
 }
 

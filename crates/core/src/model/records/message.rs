@@ -1,16 +1,11 @@
 //! The messages with which nodes exchange records. They may be lost, repeated or reordered.
-//!
-//! A [`Message::Changes`] is encoded as two lists, for compatibility with version 0.3.0. The message itself has all
-//! records except those of limits. The records of limits follow it as a second list.
-//!
-//! A [`Label`] follows all other messages. Versions up to 0.4.0 neither read nor write it.
 
 use std::ops::Range;
 
 use bincode::{Decode, Encode};
 
 use super::Records;
-use super::record::{BATCH_BYTES, Record, RecordError, decode, decode_first, encode};
+use super::record::{BATCH_BYTES, Record};
 
 /// Where a pull continues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -39,48 +34,32 @@ pub(super) struct Label {
 /// A message about records.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Message {
-    /// Changes that were made at the sender.
-    Changes(Vec<Record>),
+    /// Changes that were made at the sender: those of all records but limits, and those of limits.
+    Changes(Vec<Record>, Vec<Record>),
     /// The sender's digest of all records. The response is a part without records.
-    Compare(u64),
+    Compare(u64, Label),
     /// A request for the part at the cursor, with the digests of the sender's buckets. Buckets beyond that list are not
     /// sent.
-    Pull(PullCursor, Vec<u64>),
+    Pull(PullCursor, Vec<u64>, Label),
     /// Records of buckets that differ, and where to continue. `None` ends the pull.
-    Part(Vec<Record>, Option<PullCursor>),
+    Part(Vec<Record>, Option<PullCursor>, Label),
 }
 
 impl Message {
-    pub fn into_bytes(self) -> Vec<u8> {
-        let Self::Changes(records) = self else { return encode(&self) };
-        let (limits, others): (Vec<_>, _) = records.into_iter().partition(Record::is_limit);
-        encode(&(Self::Changes(others), limits))
-    }
-
-    pub fn with_label(self, label: Label) -> Vec<u8> {
-        encode(&(self, label))
-    }
-
-    pub fn from_bytes(bytes: &[u8]) -> Result<(Self, Option<Label>), RecordError> {
-        match decode_first(bytes)? {
-            (message, []) => Ok((message, None)),
-            (Self::Changes(mut records), limits) => {
-                records.extend(decode::<Vec<Record>>(limits)?);
-                Ok((Self::Changes(records), None))
-            }
-            (message, label) => Ok((message, Some(decode(label)?))),
-        }
+    pub fn changes(records: &[Record]) -> Self {
+        let (limits, others) = records.iter().cloned().partition(Record::is_limit);
+        Self::Changes(others, limits)
     }
 
     /// The request for the part of these `buckets` at `cursor`.
-    pub fn pull(records: &Records, buckets: Range<usize>, cursor: PullCursor) -> Self {
+    pub fn pull(records: &Records, buckets: Range<usize>, cursor: PullCursor, label: Label) -> Self {
         let mut digests = vec![0; buckets.start];
         digests.extend(records.buckets[buckets].iter().map(|bucket| bucket.read().digest()));
-        Self::Pull(cursor, digests)
+        Self::Pull(cursor, digests, label)
     }
 
     /// The response to [`Self::Pull`].
-    pub fn part(records: &Records, cursor: &PullCursor, digests: &[u64]) -> Self {
+    pub fn part(records: &Records, cursor: &PullCursor, digests: &[u64], label: Label) -> Self {
         let mut part = Vec::new();
         let mut size = 0;
         for (index, (bucket, digest)) in (0..).zip(records.buckets.iter().zip(digests)).skip(cursor.bucket as usize) {
@@ -93,11 +72,11 @@ impl Message {
                 if size >= BATCH_BYTES {
                     let next = PullCursor { bucket: index, after: record.name.clone() };
                     part.push(record);
-                    return Self::Part(part, Some(next));
+                    return Self::Part(part, Some(next), label);
                 }
                 part.push(record);
             }
         }
-        Self::Part(part, None)
+        Self::Part(part, None, label)
     }
 }

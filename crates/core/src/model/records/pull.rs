@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::message::{Label, Message, PullCursor};
+use super::record::encode;
 use super::{LIMITS_BUCKET, Records};
 use crate::model::time::Instant;
 
@@ -28,8 +29,8 @@ pub(super) struct Pull<P> {
     pub step: PullStep,
     /// When the pull last sent a request or got a response.
     pub since: Instant,
-    /// The label of the peer's first response. A peer that sends none can't serve several lanes.
-    pub first_label: Option<Label>,
+    /// Whether the peer was starting when it compared the digests.
+    pub is_peer_starting: bool,
     pub number: u64,
     /// For each lane, whether it has further parts.
     lanes: Vec<bool>,
@@ -38,14 +39,17 @@ pub(super) struct Pull<P> {
 impl<P> Pull<P> {
     /// Begins a pull, and returns it with its first request.
     pub fn begin(records: &Records, peer: P, number: u64, now: Instant) -> (Self, Vec<u8>) {
-        let request = Message::Compare(records.digest()).with_label(Label { pull: number, ..Label::default() });
-        (Self { peer, step: PullStep::Comparing, since: now, first_label: None, number, lanes: Vec::new() }, request)
+        let request = encode(&Message::Compare(records.digest(), Label { pull: number, ..Label::default() }));
+        (
+            Self { peer, step: PullStep::Comparing, since: now, is_peer_starting: false, number, lanes: Vec::new() },
+            request,
+        )
     }
 
     /// Lets a queued pull fetch, and returns the first request of each lane.
     pub fn fetch(&mut self, records: &Records, is_starting: bool, now: Instant) -> Vec<Vec<u8>> {
         debug_assert_eq!(self.step, PullStep::Queued);
-        let lanes = if is_starting && self.first_label.is_some() { LANES } else { 1 };
+        let lanes = if is_starting { LANES } else { 1 };
         self.lanes = vec![true; lanes.into()];
         self.step = PullStep::Fetching;
         self.since = now;
@@ -57,34 +61,30 @@ impl<P> Pull<P> {
     pub fn handle_response(
         &mut self,
         records: &Records,
-        label: Option<Label>,
+        label: Label,
         next: Option<PullCursor>,
         now: Instant,
     ) -> Option<Vec<u8>> {
         // on a slow link, this pull's responses wait behind those of an earlier one
         self.since = now;
-        if label.is_some_and(|label| label.pull != self.number) {
+        if label.pull != self.number {
             return None;
         }
         if self.step == PullStep::Comparing {
-            self.first_label = label;
+            self.is_peer_starting = label.is_starting;
             self.step = if next.is_some() { PullStep::Queued } else { PullStep::Finished };
             return None;
         }
-        let lane = label.unwrap_or_default().lane;
-        *self.lanes.get_mut(usize::from(lane))? = next.is_some();
+        *self.lanes.get_mut(usize::from(label.lane))? = next.is_some();
         if !self.lanes.contains(&true) {
             self.step = PullStep::Finished;
         }
-        Some(self.request(records, lane, next?))
+        Some(self.request(records, label.lane, next?))
     }
 
     fn request(&self, records: &Records, lane: u8, cursor: PullCursor) -> Vec<u8> {
-        Message::pull(records, self.buckets(lane), cursor).with_label(Label {
-            pull: self.number,
-            lane,
-            is_starting: false,
-        })
+        let label = Label { pull: self.number, lane, is_starting: false };
+        encode(&Message::pull(records, self.buckets(lane), cursor, label))
     }
 
     fn buckets(&self, lane: u8) -> Range<usize> {

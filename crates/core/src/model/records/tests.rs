@@ -1,7 +1,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::message::Message;
+use super::message::{Label, Message};
 use super::*;
 use crate::model::time::{Instant, Nanos};
 
@@ -97,13 +97,6 @@ fn a_pull_takes_few_round_trips_and_has_only_the_buckets_that_differ() {
     assert_eq!((b.counts(), pull(&b, &a, at(DAY))), (a.counts(), (1, 0)));
     set(&a, of(Kind::Settings, "new"), None, at(DAY));
     assert!((1..300).contains(&pull(&b, &a, at(DAY)).1) && a.digest() == b.digest());
-}
-
-#[test]
-fn a_peer_that_sends_no_labels_is_asked_for_one_part_after_the_other() {
-    let without_label = |response: Vec<u8>| encode(&decode::<Message>(&response).expect("a message"));
-    let carry = |responses: Vec<_>| responses.into_iter().map(without_label).collect();
-    assert!(matches!(pull_through(&Records::default(), &customers(20_000), carry, at(DAY)), (3..10, 20_000)));
 }
 
 #[test]
@@ -239,10 +232,14 @@ fn changed_limits_follow_the_message_and_have_the_last_bucket() {
     let (records, now) = (Records::default(), at(DAY));
     let (limit, ban) =
         (limit(&records, "api", Some("text"), now).expect("room"), set(&records, of(Kind::Ban, "k"), None, now));
-    let changes = Message::Changes(vec![ban.clone(), limit]);
-    assert_eq!(decode(&changes.clone().into_bytes()), Ok(Message::Changes(vec![ban.clone()])));
-    assert_eq!(Message::from_bytes(&changes.clone().into_bytes()), Ok((changes, None)));
-    assert_eq!(Message::part(&records, &Default::default(), &[0; KEY_BUCKETS]), Message::Part(vec![ban], None));
+    let changes = Message::changes(&[limit.clone(), ban.clone()]);
+    assert_eq!(encode(&changes), encode(&(0_u8, vec![ban.clone()], vec![limit])));
+    assert_eq!(decode(&encode(&changes)), Ok(changes));
+
+    let label = Label { pull: 7, lane: 2, is_starting: true };
+    let part = Message::part(&records, &Default::default(), &[0; KEY_BUCKETS], label);
+    assert_eq!(part, Message::Part(vec![ban], None, label));
+    assert_eq!(encode(&Message::Compare(9, label)), [1, 9, 7, 2, 1]);
 }
 
 #[test]
@@ -296,15 +293,18 @@ proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(kind in 0..4u8, bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
         let records = Records::default();
-        match Message::from_bytes(&[&[kind], &bytes[..]].concat()).map(|(message, _)| message) {
-            Ok(Message::Changes(all) | Message::Part(all, _)) => {
-                let kept = records.merge(all, at(0)).updates.len();
-                prop_assert!(records.counts().records <= kept);
+        let merge = |all| {
+            let kept = records.merge(all, at(0)).updates.len();
+            prop_assert!(records.counts().records <= kept);
+            Ok(())
+        };
+        match decode(&[&[kind], &bytes[..]].concat()) {
+            Ok(Message::Changes(others, limits)) => merge([others, limits].concat())?,
+            Ok(Message::Part(all, ..)) => merge(all)?,
+            Ok(Message::Pull(cursor, digests, label)) => {
+                prop_assert_eq!(Message::part(&records, &cursor, &digests, label), Message::Part(Vec::new(), None, label));
             }
-            Ok(Message::Pull(cursor, digests)) => {
-                prop_assert_eq!(Message::part(&records, &cursor, &digests), Message::Part(Vec::new(), None));
-            }
-            Ok(Message::Compare(_)) | Err(_) => {}
+            Ok(Message::Compare(..)) | Err(_) => {}
         }
     }
 }

@@ -93,7 +93,7 @@ impl MeteredKeys<'_> {
         }
     }
 
-    /// Takes in a metered key's text and moves from a member's copy of the table, or from this node's disk. Does
+    /// Takes in a metered key's text from a member's copy of the table, or from this node's disk. Does
     /// nothing if the key has no entry.
     pub fn install_name(&mut self, key: KeyId, of: &Rule, name: &Name) {
         if self.shard.is_named(key, of, name)
@@ -101,7 +101,6 @@ impl MeteredKeys<'_> {
         {
             entry.learn_text(&name.text);
             entry.metered().set_named_at(name.named_at);
-            entry.metered().edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
         }
     }
 

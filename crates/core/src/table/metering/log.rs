@@ -192,8 +192,10 @@ impl MeteredKeys<'_> {
         }
 
         if let Some(name) = name {
-            let moves = if moves.is_empty() { name.moves.clone() } else { Vec::new() };
-            self.install_name(key, rule, &Name { moves, ..Name::clone(name) });
+            if moves.is_empty() {
+                entry.metered().edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
+            }
+            self.install_name(key, rule, name);
         }
         self.shard.metering.unsaved.is_tracked = is_tracked;
     }
@@ -215,7 +217,7 @@ fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<S
 
 /// A copy of the entry in the form that version 0.3.0 understands, with the stays of each row merged into one. `None`
 /// if no tokens have moved, so that the entry needs no conversion.
-pub fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
+fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
     if entry.periods().moves().iter().all(Move::is_in_place) {
         return None;
     }

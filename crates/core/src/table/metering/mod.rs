@@ -2,7 +2,7 @@
 
 mod cancel;
 mod keys;
-pub(super) mod log;
+mod log;
 mod rows;
 mod unsaved;
 

@@ -43,14 +43,6 @@ impl Shard {
         any.map_or(stay, |index| self.entries[index].periods().row_of(stay)).period()
     }
 
-    /// Returns the rule `of` with the number of the last stay that the count `id` has had in the period `part`.
-    ///
-    /// This is for updates from version 0.3.0, which does not say to which stay its tokens belong.
-    pub fn in_last_stay(&self, id: KeyId, of: &Arc<Rule>, part: u64) -> Arc<Rule> {
-        let entry = self.entry(id).filter(|entry| !entry.periods().moves().is_empty());
-        of.with_stay(entry.map_or(0, |entry| entry.periods().stay_at(entry.running(), of.period(part), u64::MAX)))
-    }
-
     /// Removes from `previous`, an entry of a joining node's old table, the moves that the node has made after the
     /// wall-clock time `saved`.
     ///

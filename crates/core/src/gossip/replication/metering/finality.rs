@@ -103,8 +103,8 @@ impl Replication {
         if peers.membership().is_settled() && has_met_all {
             let counted = members.iter().map(|peer| peers[*peer].feed().counted_until);
             *moved = counted.fold(*reported, u64::min).max(*moved);
-            let others = members.iter().filter(|peer| !peers[**peer].merges_stays());
-            *complete = others.map(|peer| peers[*peer].feed().moved_until).fold(*moved, u64::min).max(*complete);
+            let moved_at_peers = members.iter().map(|peer| peers[*peer].feed().moved_until);
+            *complete = moved_at_peers.fold(*moved, u64::min).max(*complete);
         }
 
         for peer in peers.all() {

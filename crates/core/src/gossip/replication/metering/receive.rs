@@ -1,11 +1,7 @@
 //! Finds the count and the stay for a peer's cell.
 
-use std::borrow::Cow;
-use std::sync::Arc;
-
 use crate::cluster::wire::Piece;
 use crate::crdt::CellUpdate;
-use crate::gossip::peers::Link;
 use crate::metering::Numbered;
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::Now;
@@ -16,57 +12,34 @@ pub struct Place<'r> {
     pub index: EntryIndex,
     /// Whether this is another of the key's counts. The peer's reset mark is not meant for that.
     pub has_own_resets: bool,
-    rule: Cow<'r, Arc<Rule>>,
-    part: u64,
-}
-
-impl Place<'_> {
-    fn stay(&self) -> Numbered<'_> {
-        Numbered { rule: &self.rule, part: self.part }
-    }
+    stay: Numbered<'r>,
 }
 
 /// Finds or creates the entry for an update, and brings it up to date.
 #[inline]
-pub fn place_of<'r>(shard: &mut Shard, from: &Link, named: RuledKey<'r>, update: &CellUpdate, now: Now) -> Place<'r> {
+pub fn place_of<'r>(shard: &mut Shard, named: RuledKey<'r>, update: &CellUpdate, now: Now) -> Place<'r> {
     let RuledKey { key, rule } = named;
-    let part = update.cell.part;
-    let rule = if from.merges_stays() { Cow::Owned(shard.in_last_stay(key, rule, part)) } else { Cow::Borrowed(rule) };
-
-    let stay = Numbered { rule: &rule, part };
+    let stay = Numbered { rule, part: update.cell.part };
     let holder = shard.metered().holder_of_cell(key, stay, &update.cell, now);
-    let index = shard.index_for(holder, &rule, now);
+    let index = shard.index_for(holder, rule, now);
     if update.cell.counted.granted > 0 && !shard.at_touched(index).running().excludes(stay, now) {
         shard.note_latest(index);
     }
 
-    shard.at_touched(index).metered().spare_rows(update.reset, &rule);
-    Place { index, has_own_resets: holder != key, rule, part }
+    shard.at_touched(index).metered().spare_rows(update.reset, rule);
+    Place { index, has_own_resets: holder != key, stay }
 }
 
-/// The rule under which a cell is merged. `None` if a reset has cancelled the cell. A reset spares a metered key's other
-/// periods, so their cells count even if they are from before it.
+/// Whether a cell from before the key's last reset counts all the same. A reset spares a metered key's other periods.
 #[inline]
-pub fn rule_for_merge<'p>(
-    entry: &Entry,
-    from: &Link,
-    place: &'p Place<'_>,
-    is_after_reset: bool,
-    now: Now,
-) -> Option<Cow<'p, Arc<Rule>>> {
-    if !is_after_reset && entry.cancelled_until(&place.rule, place.part, now) > 0 {
-        None
-    } else if from.ignores_cancellations() {
-        Some(Cow::Owned(entry.periods().skip_cancelled(place.stay())))
-    } else {
-        Some(Cow::Borrowed(&place.rule))
-    }
+pub fn is_spared_by_reset(entry: &Entry, place: &Place<'_>, now: Now) -> bool {
+    entry.cancelled_until(place.stay.rule, place.stay.part, now) == 0
 }
 
 /// Repeats a cancellation if the peer still counts in its stay. The peer may have evicted the key, and forgotten the reset.
 #[inline]
 pub fn after_merge(entry: &mut Entry, place: &Place<'_>) {
-    if entry.periods().is_cancelled(place.stay()) {
+    if entry.periods().is_cancelled(place.stay) {
         entry.metered().announce_name();
     }
 }

@@ -158,7 +158,7 @@ impl Replication {
             let has_reported = self.runs.find(&run).is_some_and(|run| self.runs.highest(run) > 0);
             (!has_reported).then_some(Progress { run, complete: 0, highest: 0, forgotten_in: None, is_folded: false })
         });
-        SavedDigest { progress: progress.chain(unreported).collect(), have_all_cells: peers.do_all_save_cells() }
+        SavedDigest { progress: progress.chain(unreported).collect(), have_all_cells: true }
     }
 
     /// Takes in the cells and the digest of a part of the saved usage. The part was written at the wall-clock time
@@ -211,7 +211,7 @@ impl Replication {
     /// Returns the id of the members' table if this node has to replace it with the table from its own disk.
     ///
     /// That is so if the cluster is less than a day old, began without this disk's usage, and has at most half of the
-    /// `last_members` that the disk names. All nodes must also save their cells.
+    /// `last_members` that the disk names. All of them must also have saved their cells.
     ///
     /// While the status of one of these members is awaited, the cluster is assumed to lack too many of them. The node
     /// must then neither copy nor replace the table.
@@ -225,11 +225,10 @@ impl Replication {
         let tables = peers.live_members(now.at).filter_map(|(_, member)| Some((member.status.table?, &member.status)));
         let (table, status) = tables.max_by_key(|(table, _)| table.rank())?;
         let lineage = lineage_of(status)?;
-        let has_cells = cells.have_all_cells && peers.do_all_save_cells();
         let is_young = Nanos(now.wall).since(Nanos(table.cluster)) < AWAY_MAX;
         let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len()
             || peers.membership().awaits_status_of(last_members, now.at);
-        let is_replaceable = has_cells && is_young && is_minority;
+        let is_replaceable = cells.have_all_cells && is_young && is_minority;
         let is_outdated = is_replaceable && lineage.has_begun_without(&self.lineage, cells.saved);
         is_outdated.then_some(table)
     }

@@ -10,7 +10,7 @@ use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::Rule;
 use crate::model::time::Now;
-use crate::table::{Entry, Flag, with_merged_stays};
+use crate::table::{Entry, Flag};
 
 /// Passes to `send` what must precede a key's running counts in a report.
 #[inline]
@@ -71,11 +71,6 @@ pub fn before_piece(link: &mut Link, entry: &Entry, now: Now) {
     }
 }
 
-/// The entry to copy in place of `entry`, if the peer's version can't keep its stays apart.
-pub fn copy_for_old_peer(link: &Link, entry: &Entry, now: Now) -> Option<Entry> {
-    if link.merges_stays() { with_merged_stays(entry, now) } else { None }
-}
-
 /// Completes the copy of an entry, whose level and cells have been sent as `copied`.
 pub fn after_copy(link: &mut Link, entry: &Entry, copied: &Copied, runs: &Runs) {
     send_excess(link, entry.key(), entry.running(), copied.level.uses.first().copied().unwrap_or_default());
@@ -100,10 +95,7 @@ pub fn send_name(link: &mut Link, entry: &Entry) {
     if let Some(item) = entry.cancellations_item() {
         link.queue_for_key(entry.key(), entry.rule(), item);
     }
-    let Some(mut name) = entry.name() else { return };
-    if link.merges_stays() {
-        name.moves = entry.periods().moved_periods(entry.running());
-    }
+    let Some(name) = entry.name() else { return };
     link.queue_for_key(entry.key(), entry.rule(), KeyItem::Name(Box::new(name)));
     for one in entry.periods().moves() {
         link.queue_for_key(entry.key(), one.target().rule, one.item());
