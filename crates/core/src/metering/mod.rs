@@ -17,6 +17,18 @@
 //! - A *top-up* is extra tokens for one key in one period. An import raises a key's usage to what another system has
 //!   counted.
 //!
+//! # The way of a grant
+//!
+//! | step | where |
+//! | --- | --- |
+//! | If the period is over, the running stay joins the ended ones. | `Entry::roll`, `MeteredKey::end_period` |
+//! | The grant is decided and counted in the level, as for any key. | `requests` |
+//! | A report sends the key's name, moves and ended stays before its cell. | `before_report` in `gossip` |
+//! | A peer finds the key's count that has the cell's stay. | `place_of` in `gossip` |
+//! | It merges the cell into an ended stay, or else into the level. | `MeteredKey::merge_if_ended`, `Entry::merge` |
+//! | Each node saves the key's stays with their cells. | `MeteredKeys::save_usage` |
+//! | A list sums up the stays of each row. | `Periods::rows` |
+//!
 //! `crdt` defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Cursor, Entry, Table};
+use super::{Cursor, Entry, Table, Timing};
 use crate::cluster::wire::saved::{KEYS_MAX, PartBuilder, SavedKey, SavedLapse};
 use crate::metering::Numbered;
 use crate::model::algorithm::usage::{self, Used};
@@ -89,9 +89,9 @@ impl Table {
             if entry.part() > level.uses().0 {
                 return true;
             }
-            // The snapshot's level already includes the ended stays in the running row. This empty edit marks them as
-            // carried before the level is replaced, so that they are not added again.
-            entry.metered().edit_periods(then, |_, _| {});
+            // The snapshot's level already includes the ended stays in the running row. They are marked as carried
+            // before the level is replaced, so that they are not added again.
+            entry.metered().update_carried(Timing::Open, then);
         }
 
         if shard.entry(key).is_none_or(|entry| has_other_window || *entry.level() != level) {

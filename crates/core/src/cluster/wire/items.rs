@@ -8,7 +8,7 @@ use crate::crdt::lease_state::{LeaseState, Want};
 use crate::crdt::{CellUpdate, Lineage, Progress, RunId, RunIndex};
 use crate::escrow::share::Share;
 use crate::model::amount::Amount;
-use crate::model::limit::{OnPartition, Period, WireRule, WireSource};
+use crate::model::limit::{OnPartition, Period, StayNumber, WireRule, WireSource};
 
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -57,8 +57,8 @@ pub enum Item {
     CountedUntil(u64),
     /// Metered usage that the sender has evicted from its full table. The item is a part of a copy of the table.
     Forgotten(Forgotten),
-    /// The stay of the rule in the next [`Item::Rule`]. The item is left out if the stay is 0.
-    Stay(u64),
+    /// The stay of the rule in the next [`Item::Rule`]. The item is left out for the first stay.
+    Stay(StayNumber),
     /// The sender has received `CountedUntil` with this time from all members, and so knows all their moves.
     ///
     /// It has also sent all its counts that those moves assign to a period which has ended by this time.

@@ -6,7 +6,7 @@ use super::CELLS_MAX;
 use crate::crdt::Cell;
 use crate::model::algorithm::usage::Reading;
 use crate::model::amount::Amount;
-use crate::model::limit::Period;
+use crate::model::limit::{Period, StayNumber};
 
 /// The most moved periods in a [`Name`].
 pub const MOVES_MAX: usize = 16;
@@ -43,7 +43,7 @@ pub struct Cancellation {
     /// The period of the stays.
     pub period: Period,
     /// The numbers of the stays.
-    pub stays: std::ops::Range<u64>,
+    pub stays: std::ops::Range<StayNumber>,
     /// The [mark](super::LastReset::mark) of the last of these resets.
     pub mark: u64,
     /// The wall-clock time until which the tokens would have been kept.

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::crdt::{Cell, Counter, Progress, RunId, RunIndex, Runs};
 use crate::model::amount::Amount;
-use crate::model::limit::{Period, Rule, WireRule, WireSource, describe, describe_source};
+use crate::model::limit::{Period, Rule, StayNumber, WireRule, WireSource, describe, describe_source};
 use crate::model::records::{decode, encode};
 
 /// In an encoded part, [`UsagePart::gone`] may go on with this id, and then with the encoded [`Counters`].
@@ -80,8 +80,8 @@ pub struct Counters {
     pub keys: Vec<SavedCounter>,
     /// The reports whose metered cells are in this part or in earlier ones.
     pub digest: Option<SavedDigest>,
-    /// The index and the stay of each rule whose stay is not 0.
-    pub stays: Vec<(u16, u64)>,
+    /// The index and the stay of each rule whose stay is not the first.
+    pub stays: Vec<(u16, StayNumber)>,
     /// The cancelled stays of the keys that have any, by the keys' indices. Version 0.4.0 lacks this field.
     pub cancellations: BTreeMap<u32, Vec<Cancellation>>,
 }
@@ -210,7 +210,7 @@ impl UsageBuilder {
             self.counters.keys.clear();
         }
         let stays = self.numbers.values().map(|(index, rule)| (*index, rule.stay()));
-        self.counters.stays = stays.filter(|(_, stay)| *stay > 0).collect();
+        self.counters.stays = stays.filter(|(_, stay)| *stay != StayNumber::FIRST).collect();
         self.counters.stays.sort_unstable();
         if self.is_empty() && self.counters == Counters::default() {
             return None;
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn counters_are_stored_after_the_ids_of_removed_counts() {
         let part = UsagePart { wall: 9, gone: vec![[7; 16]], ..UsagePart::default() };
-        let counters = Counters { stays: vec![(4, 5)], ..Counters::default() };
+        let counters = Counters { stays: vec![(4, StayNumber(5))], ..Counters::default() };
         let bytes = [&[9, 0, 3][..], &[7; 16], &[255; 16], &[0, 0, 0, 1, 4, 5], &[0; 10], &[0, 0, 0]].concat();
         assert_eq!(encode_with_counters(part.clone(), &counters), bytes);
         assert_eq!(encode_with_counters(part.clone(), &Counters::default()), encode(&part));

@@ -10,7 +10,7 @@ use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{Item, KeyItem, Revision};
 use crate::crdt::{RunId, RunIndex, Runs};
 use crate::model::key::KeyId;
-use crate::model::limit::{Catalog, OnPartition, Rule, WireRule, WireSource};
+use crate::model::limit::{Catalog, OnPartition, Rule, StayNumber, WireRule, WireSource};
 use crate::model::time::{Instant, Nanos};
 
 /// The link to one process of a peer.
@@ -160,7 +160,7 @@ impl Link {
     }
 
     /// Stores the [`Rule::stay`] for the next rule that the peer describes.
-    pub const fn learn_stay(&mut self, stay: u64) {
+    pub const fn learn_stay(&mut self, stay: StayNumber) {
         self.names.learn_stay(stay);
     }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use super::channel::Channel;
 use crate::cluster::wire::{CELLS_MAX, Item, RULES_MAX, RUNS_MAX};
 use crate::crdt::{RunIndex, Runs};
-use crate::model::limit::{Catalog, OnPartition, Origin, Rule, WireRule, WireSource, describe, describe_source};
+use crate::model::limit::{
+    Catalog, OnPartition, Origin, Rule, StayNumber, WireRule, WireSource, describe, describe_source,
+};
 
 /// The numbers in use on a link, in both directions.
 #[derive(Debug, Default)]
@@ -20,7 +22,7 @@ pub struct Names {
     their_runs: BTreeMap<RunIndex, RunIndex>,
     /// The [`WireSource`] for the next rule that the peer describes. `their_stay` is that rule's [`Rule::stay`].
     their_source: Option<WireSource>,
-    their_stay: u64,
+    their_stay: StayNumber,
     /// The `on_partition` that a request has named for that rule.
     their_on_partition: Option<OnPartition>,
 }
@@ -40,7 +42,7 @@ impl Names {
         if let Some(source) = describe_source(rule) {
             channel.queue(&Item::Source(source));
         }
-        if rule.stay() > 0 {
+        if rule.stay() != StayNumber::FIRST {
             channel.queue(&Item::Stay(rule.stay()));
         }
         if rule.origin() == Origin::Inline
@@ -82,7 +84,7 @@ impl Names {
     }
 
     /// Stores the [`Rule::stay`] for the next rule that the peer describes.
-    pub const fn learn_stay(&mut self, stay: u64) {
+    pub const fn learn_stay(&mut self, stay: StayNumber) {
         self.their_stay = stay;
     }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::{Numbered, Periods};
 use crate::cluster::wire::{CANCELLATIONS_MAX, Cancellation};
 use crate::metering::Ended;
-use crate::model::limit::{Period, Rule};
-use crate::model::time::{Nanos, Now, WallNanos};
+use crate::model::limit::{Period, Rule, StayNumber};
+use crate::model::time::{Now, WallNanos};
 
 impl Cancellation {
     /// Whether the stays of both are in one period, without a gap between them.
@@ -28,26 +28,6 @@ impl Cancellation {
     }
 }
 
-/// The number of the stay in which a key goes on after the reset with that `mark` has cancelled `stay`.
-///
-/// The number grows with the mark. So the later of two resets wins, even if its node has not heard of the earlier one.
-///
-/// A stay is a key's unbroken time in one billing period, and `mark` is the reset's Unix time in milliseconds. A move
-/// (a change of the key's calendar) has a time in nanoseconds, and takes the stays with lower numbers to another row.
-/// The new number must keep the key on the same side of past moves. For example, with a mark of 5,000:
-///
-/// | `stay` | result | why |
-/// | --- | --- | --- |
-/// | 0, the period's first | 5,000 | below all moves, so those that take the first stay take this one too |
-/// | 3,000,000,000, running | 5,000,000,000 | the key has returned after a move, and must remain above it |
-/// | 3,000,000,000, ended | 3,000,000,001 | the key may have returned again, and that usage can be in another row |
-fn stay_after(stay: u64, is_running: bool, mark: u64) -> u64 {
-    // only a key that has left the period and returned has a stay that is numbered in nanoseconds
-    let has_returned = stay > mark;
-    let number = if has_returned && is_running { Nanos::from_millis(mark).0 } else { mark };
-    number.max(stay.saturating_add(1))
-}
-
 impl Periods {
     pub fn cancellations(&self) -> &[Cancellation] {
         &self.cancellations
@@ -58,7 +38,7 @@ impl Periods {
         let kept_until = self.all_kept_until(running);
         let cancellation = |stay: Numbered<'_>| {
             let number = stay.rule.stay();
-            let next = stay_after(number, stay.is_same_stay(running), mark);
+            let next = number.after_reset(mark, stay.is_same_stay(running));
             Cancellation { period: stay.period(), stays: number..next, mark, kept_until }
         };
         let carried = self.ended.iter().map(Ended::numbered).filter(|stay| self.is_carried(running, *stay, now));
@@ -68,7 +48,8 @@ impl Periods {
     /// Notes that the reset with that `mark` has cancelled no stay.
     pub fn cancel_nothing(&mut self, running: Numbered<'_>, mark: u64) {
         let kept_until = self.all_kept_until(running);
-        self.cancel(&[Cancellation { period: Period { starts: 0, ends: 0 }, stays: 0..0, mark, kept_until }]);
+        let stays = StayNumber::FIRST..StayNumber::FIRST;
+        self.cancel(&[Cancellation { period: Period { starts: 0, ends: 0 }, stays, mark, kept_until }]);
     }
 
     /// Adds cancellations, and empties the ended stays that they name. Returns whether any of them was new.

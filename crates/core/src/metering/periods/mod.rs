@@ -23,7 +23,7 @@ use super::Ended;
 use crate::cluster::wire::{Cancellation, CopiedPeriod, MOVES_KEPT};
 use crate::crdt::{Cell, Counted, Pending, Reporter};
 use crate::model::amount::Amount;
-use crate::model::limit::{Period, Rule};
+use crate::model::limit::{Period, Rule, StayNumber};
 use crate::model::time::{Now, WallNanos};
 
 /// The ended stays of one count of a key, and the moves that say in which period's row each stay is billed.
@@ -330,7 +330,7 @@ impl Periods {
     }
 }
 
-fn order(ended: &Ended) -> (u64, u64, u64) {
+fn order(ended: &Ended) -> (u64, u64, StayNumber) {
     let Period { starts, ends } = ended.period();
     (ends, starts, ended.rule().stay())
 }

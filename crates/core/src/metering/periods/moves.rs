@@ -8,7 +8,7 @@
 //! rows, in whichever order they have heard of grants and changes.
 //!
 //! A key can return to a period whose tokens have moved. It then begins another stay in that period. The stay's number
-//! is the time of the return (see [`Rule::stay`]), and only later moves apply to it.
+//! is the time of the return (see [`StayNumber`]), and only later moves apply to it.
 //!
 //! A row shows the plan of the last move into it. So a change of only the plan or the rate is a move from a period into
 //! itself, which is called a move *in place*.
@@ -19,7 +19,7 @@ use super::{Numbered, Periods};
 use crate::cluster::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
 use crate::metering::Ended;
 use crate::model::amount::Amount;
-use crate::model::limit::{Period, Rule};
+use crate::model::limit::{Period, Rule, StayNumber};
 use crate::model::time::{Now, WallNanos};
 
 impl Rule {
@@ -163,7 +163,7 @@ impl Periods {
     /// Moves the rows for which `is_wrong` returns true into the `running` period, unless that is shorter. Their tokens
     /// were counted under a wrong clock. Returns whether any row has moved.
     pub fn move_rows(&mut self, running: Numbered<'_>, is_wrong: impl Fn(Period) -> bool, now: Now) -> bool {
-        let last_stay = self.ended.iter().map(|ended| ended.rule().stay()).max().unwrap_or(0);
+        let last_stay = self.ended.iter().map(|ended| ended.rule().stay().since()).max().unwrap_or(0);
         let at = self.next_time(now.wall.max(last_stay.saturating_add(1)));
         let rows = self.ended.iter().map(|ended| self.row_of(ended.numbered()));
         let wrong = rows.filter(|row| is_wrong(row.period()) && !row.rule.outlasts(running.rule));
@@ -212,9 +212,14 @@ impl Periods {
         (differs && self.rule_by_moves(own.period()).is_none()).then(|| Move::new(0, own.period(), own))
     }
 
+    /// The number of the stay of a key that returns to a period at the wall-clock time `since`.
+    pub fn next_stay(&self, since: WallNanos) -> StayNumber {
+        StayNumber::of_return(self.next_time(since))
+    }
+
     /// The time to give a new move or stay. That is `since`, unless a known move or the stay after a reset is as late.
     pub fn next_time(&self, since: WallNanos) -> u64 {
-        let stays = self.cancellations.iter().map(|one| one.stays.end);
+        let stays = self.cancellations.iter().map(|one| one.stays.end.since());
         let last = stays.chain(self.moves.last().map(|last| last.at)).max();
         last.map_or(since, |last| since.max(last.saturating_add(1)))
     }
@@ -239,7 +244,7 @@ impl Periods {
         if self.moves.is_empty() {
             return stay;
         }
-        self.last_move(stay.period(), stay.rule.stay()).map_or(stay, Move::target)
+        self.last_move(stay.period(), stay.rule.stay().since()).map_or(stay, Move::target)
     }
 
     /// Whether a move has taken the tokens of the `running` stay to the row of another period. That happens if a peer
@@ -250,15 +255,15 @@ impl Periods {
 
     /// The period whose row now has whatever was added to `period` at the wall-clock time `wall`, such as a top-up.
     pub fn row_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> Period {
-        self.last_move(period, self.stay_at(running, period, wall)).map_or(period, |last| last.into)
+        self.last_move(period, self.stay_at(running, period, wall).since()).map_or(period, |last| last.into)
     }
 
-    /// The number of the last stay in `period` that had begun by the wall-clock time `wall`. The first stay has the
-    /// number 0.
-    fn stay_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> u64 {
+    /// The last stay in `period` that had begun by the wall-clock time `wall`.
+    fn stay_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> StayNumber {
         let stays = self.ended.iter().map(Ended::numbered).chain([running]);
-        let begun = stays.filter(|stay| (1..=wall).contains(&stay.rule.stay()) && stay.period() == period);
-        begun.map(|stay| stay.rule.stay()).max().unwrap_or(0)
+        let later = stays.filter(|stay| stay.rule.stay() != StayNumber::FIRST && stay.period() == period);
+        let begun = later.map(|stay| stay.rule.stay()).filter(|number| number.since() <= wall);
+        begun.max().unwrap_or(StayNumber::FIRST)
     }
 
     /// The period whose row now has the tokens that `one` has moved.
@@ -316,7 +321,8 @@ impl Periods {
                 let row = if is_running { running } else { self.rule_by_moves(period).unwrap_or_else(by_stays) };
                 let moved_out = self.moves.iter().rfind(|one| one.leaves(period));
                 let has_running_stay = is_running && self.row_of(running).period() == period;
-                let number = if has_running_stay { running.rule.stay() } else { moved_out.map_or(0, |one| one.at) };
+                let after_moves = moved_out.map_or(StayNumber::FIRST, |one| StayNumber::of_return(one.at));
+                let number = if has_running_stay { running.rule.stay() } else { after_moves };
                 let rule = self.skip_cancelled(Numbered { rule: &row.rule.with_stay(number), ..row });
                 rows.push((period, Ended::new(rule, row.part, Amount::ZERO)));
                 rows.len() - 1

@@ -161,7 +161,7 @@ fn a_row_has_the_rate_of_its_last_stay_with_tokens() {
     let other = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
     let (mut periods, running) = (Periods::default(), period_at(&rule, 10));
     for (number, (of, granted)) in (1..).zip([(&other, 0), (&rule, 7), (&other, 0)]) {
-        periods.count(running, period_at(&of.with_stay(number.into()), 0), cell(number, granted), None);
+        periods.count(running, period_at(&of.with_stay(StayNumber(number.into())), 0), cell(number, granted), None);
     }
     let rows = periods.rows(&stay(running, 0), at(10));
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.capacity))), [(7, Some(1000))]);
@@ -232,7 +232,7 @@ fn a_later_stay_in_a_period_does_not_follow_an_earlier_move() {
     let (short, long) = (rule(10), rule(60));
     let mut periods = having_used(&short, &[(3, 5)]);
     periods.move_into(period_at(&long, 32), Some(short.period(3)), at(32).wall, at(32));
-    periods.end(&stay(period_at(&short.with_stay(at(34).wall), 35), 7));
+    periods.end(&stay(period_at(&short.with_stay(StayNumber::of_return(at(34).wall)), 35), 7));
     assert_eq!(listed(&periods, &short, 40), [(0, 5, Age::Current), (30, 7, Age::Previous)]);
 }
 
@@ -250,7 +250,7 @@ fn a_count_with_more_moves_than_it_keeps_loses_no_token() {
     let mut periods = having_used(&first, &[(period_at(&first, 9).part, 5)]);
     periods.move_into(period_at(&rules[0], 9), Some(period_at(&first, 9).period()), 1, at(9));
     for n in 1..=3 * MOVES_KEPT {
-        let rule = rules[n % 2].with_stay(periods.next_time(1));
+        let rule = rules[n % 2].with_stay(periods.next_stay(1));
         periods.move_into(period_at(&rule, 9), Some(period_at(&rules[1 - n % 2], 9).period()), 1, at(9));
         periods.add(period_at(&rule, 9), &stay(period_at(&rule, 9), 1));
     }
@@ -271,7 +271,7 @@ proptest! {
         let rows = |items: &[(u32, (u64, u64, _, _))]| {
             let (mut periods, own) = (Periods::default(), rule(7));
             for &(serial, (from, into, time, tokens)) in items {
-                let (from, into, running) = (rule(100 * from).with_stay(time), rule(100 * into), period_at(&own, 9));
+                let (from, into, running) = (rule(100 * from).with_stay(StayNumber(time)), rule(100 * into), period_at(&own, 9));
                 match tokens {
                     0 => _ = periods.add_moves(running, &[Move::new(time, from.period(0), period_at(&into, 9))]),
                     _ => periods.count(running, period_at(&from, 9), cell(serial, tokens), None),

@@ -32,6 +32,8 @@ pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec, PlanSpec, UnknownPlan};
 pub use self::period::Period;
 pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
+#[doc(hidden)]
+pub use self::rule::StayNumber;
 pub use self::rule::{Origin, Rule};
 pub(crate) use self::rule::{PARKED_FOR, PARKED_MAX};
 pub use self::settings::{KeySettings, SettingsError};

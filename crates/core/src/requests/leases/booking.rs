@@ -223,7 +223,7 @@ fn reset_outcome(cx: &Context<'_>, lease: &Lease, count: KeyId, now: Now) -> Opt
 /// Returns the hash that identifies a stay in the bookings of a lease. `None` unless the stay is metered.
 fn hash_of(stay: Numbered<'_>) -> Option<u64> {
     let Period { starts, ends } = stay.metered_period()?;
-    Some(fnv(0, [starts, ends, stay.rule.stay()].into_iter().flat_map(u64::to_le_bytes)))
+    Some(fnv(0, [starts, ends, stay.rule.stay().0].into_iter().flat_map(u64::to_le_bytes)))
 }
 
 /// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`, in the entry at `index`.

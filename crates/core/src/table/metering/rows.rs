@@ -169,7 +169,7 @@ impl MeteredKeys<'_> {
         self.leave_ended_row(index, now);
         let entry = self.shard.at(index, now);
         if of.outlasts(entry.rule()) {
-            entry.count_again(own, &of.with_stay(entry.periods().next_time(0)), now);
+            entry.count_again(own, &of.with_stay(entry.periods().next_stay(0)), now);
         } else {
             entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(entry.rule()), now);
         }

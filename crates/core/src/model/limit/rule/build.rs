@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Origin, Rule, RuleSource};
+use super::{Origin, Rule, RuleSource, StayNumber};
 use crate::model::limit::calendar::Calendar;
 use crate::model::limit::error::LimitError;
 use crate::model::limit::fill::Fill;
@@ -95,7 +95,7 @@ impl Rule {
             source: RuleSource::default(),
             plan: None,
             count_tag: 0,
-            stay: 0,
+            stay: StayNumber::FIRST,
             plain: None,
             banned_until: None,
         }

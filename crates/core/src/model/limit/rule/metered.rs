@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Rule;
+use super::{Rule, StayNumber};
 use crate::model::limit::fill::Fill;
 use crate::model::limit::rate::CAPACITY_MAX;
 
@@ -53,10 +53,9 @@ impl Rule {
 
     /// Identifies the *stay* that the rule belongs to: one of the times that a metered key has been in a period.
     ///
-    /// The value is usually 0. Suppose that a key gets another billing day, so that its tokens move to the new period.
-    /// If the change is undone, the key begins a second stay in the old period. The value is then the time of that
-    /// return. A reset also begins a stay, whose value follows from the reset's mark.
-    pub(crate) const fn stay(&self) -> u64 {
+    /// That is usually the first. Suppose that a key gets another billing day, so that its tokens move to the new period.
+    /// If the change is undone, the key begins a second stay in the old period. A reset also begins a stay.
+    pub(crate) const fn stay(&self) -> StayNumber {
         self.stay
     }
 
@@ -72,7 +71,7 @@ impl Rule {
         self.for_period(extra, self.stay)
     }
 
-    pub(crate) fn with_stay(self: &Arc<Self>, stay: u64) -> Arc<Self> {
+    pub(crate) fn with_stay(self: &Arc<Self>, stay: StayNumber) -> Arc<Self> {
         self.for_period(self.extra(), stay)
     }
 
@@ -81,13 +80,13 @@ impl Rule {
         self.for_period(other.extra(), other.stay)
     }
 
-    fn for_period(self: &Arc<Self>, extra: u64, stay: u64) -> Arc<Self> {
+    fn for_period(self: &Arc<Self>, extra: u64, stay: StayNumber) -> Arc<Self> {
         let rule = self.plain();
         let extra = if self.rate().is_fixed() { 0 } else { extra };
         if extra == self.extra() && stay == self.stay {
             return Arc::clone(self);
         }
-        let is_plain = extra == 0 && stay == 0;
+        let is_plain = extra == 0 && stay == StayNumber::FIRST;
         if is_plain || !rule.is_metered() {
             return Arc::clone(rule);
         }

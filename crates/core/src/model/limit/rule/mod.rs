@@ -4,12 +4,14 @@ mod build;
 mod count_tag;
 mod metered;
 mod source;
+mod stay;
 mod window;
 
 use std::sync::Arc;
 
 pub(super) use self::build::is_name;
 pub use self::source::RuleSource;
+pub use self::stay::StayNumber;
 pub(crate) use self::window::{PARKED_FOR, PARKED_MAX};
 use super::calendar::Calendar;
 use super::fill::Fill;
@@ -52,8 +54,8 @@ pub struct Rule {
     /// See [`Self::count_tag`].
     count_tag: u64,
     /// See [`Self::stay`].
-    stay: u64,
-    /// If the rule has a top-up or a [`Self::stay`] other than 0, the same rule without them.
+    stay: StayNumber,
+    /// If the rule has a top-up or a [`Self::stay`] other than the first, the same rule without them.
     plain: Option<Arc<Self>>,
     /// For the rule of a banned key, the end of the ban in milliseconds since the Unix epoch.
     banned_until: Option<u64>,

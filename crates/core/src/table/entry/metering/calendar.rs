@@ -8,9 +8,9 @@ use std::sync::Arc;
 use super::MeteredKey;
 use crate::metering::Numbered;
 use crate::model::amount::Amount;
-use crate::model::limit::Rule;
+use crate::model::limit::{Rule, StayNumber};
 use crate::model::time::{Now, WallNanos};
-use crate::table::entry::{Entry, Flag};
+use crate::table::entry::{Entry, Flag, Timing};
 
 impl Entry {
     /// Merges `other`, another count of the same key, into this entry. Returns whether a central store has to hear of
@@ -161,16 +161,16 @@ impl MeteredKey<'_> {
     /// new grants would be billed in that row too.
     pub fn enter_period(&mut self, since: WallNanos, now: Now) {
         if self.entry.periods().is_moved_away(self.entry.running()) {
-            self.begin_stay(self.entry.periods().next_time(since), now);
+            self.begin_stay(self.entry.periods().next_stay(since), now);
             self.announce_name();
         }
     }
 
     /// Ends the running stay, and begins another one in the same period. `stay` is the number of the new stay.
-    pub(crate) fn begin_stay(&mut self, stay: u64, now: Now) {
+    pub(crate) fn begin_stay(&mut self, stay: StayNumber, now: Now) {
         self.end_stay();
         self.entry.convert(self.entry.rule.plain().with_stay(stay), now);
-        self.edit_periods(now, |_, _| {});
+        self.update_carried(Timing::Open, now);
     }
 
     /// Adjusts the rule and the slice after the level has gained or lost the tokens of ended stays. `before` is the

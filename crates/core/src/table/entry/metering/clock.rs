@@ -29,7 +29,7 @@ impl MeteredKey<'_> {
         self.entry.flags.set(Flag::Reopened, self.entry.periods().has_row(self.entry.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
         if self.entry.periods().is_moved_away(self.entry.running()) {
-            self.begin_stay(self.entry.periods().next_time(0), now);
+            self.begin_stay(self.entry.periods().next_stay(0), now);
         }
         self.follow_carried(used, now);
     }

@@ -79,6 +79,21 @@ impl Entry {
         let used = self.level.uses().1.first().copied().unwrap_or_default();
         Ended::new(Arc::clone(&self.rule), self.part(), used - self.periods().carried())
     }
+
+    /// The ended stay to which another run's cell belongs, as a rule and the number of a period under that rule. `None` if
+    /// the cell belongs to the running stay.
+    ///
+    /// A new cell belongs to the stay that the peer has `named`. A known one remains in the stay that has it, which may be
+    /// another after [`Periods::merge_stays`].
+    #[inline]
+    fn ended_stay_of(&self, cell: &Cell, named: Numbered<'_>, now: Now) -> Option<(Arc<Rule>, u64)> {
+        if let Some(holder) = self.periods().with_cell(cell) {
+            return Some((Arc::clone(holder.rule()), holder.part()));
+        }
+
+        let is_new_in_other = self.running().excludes(named, now) && self.counter().find(cell).is_none();
+        is_new_in_other.then(|| (Arc::clone(named.rule), named.part))
+    }
 }
 
 impl MeteredKey<'_> {
@@ -129,7 +144,7 @@ impl MeteredKey<'_> {
     }
 
     /// Merges a peer's cell that was counted under the rule `of`, unless it belongs to the running stay. Returns whether it
-    /// did.
+    /// did. In either case, the key first follows the peer into a later stay.
     #[inline]
     pub fn merge_if_ended(
         &mut self,
@@ -139,34 +154,37 @@ impl MeteredKey<'_> {
         timing: Timing,
         now: Now,
     ) -> bool {
-        let Some((rule, part)) = self.stay_for_cell(of, cell, now) else { return false };
+        let named = Numbered { rule: of, part: cell.part };
+        self.follow_later_stay(named, now);
+
+        // only now, because a stay that has just ended may have the cell
+        let ended = self.entry.ended_stay_of(cell, named, now);
+        self.settle_terms(named, ended.is_some());
+
+        let Some((rule, part)) = ended else { return false };
         self.count_in_stay(Numbered { rule: &rule, part }, *cell, increase, timing, now);
         true
     }
 
-    /// Finds the ended stay to which another run's cell belongs, as a rule and the number of a period under that rule.
-    /// Returns `None` if the cell belongs to the running stay.
-    ///
-    /// `of` is the rule under which the cell was counted. A cell that this node already has remains in the stay that
-    /// has it. If the peer has begun a later stay in the running period, this node begins that stay too.
-    fn stay_for_cell(&mut self, of: &Arc<Rule>, cell: &Cell, now: Now) -> Option<(Arc<Rule>, u64)> {
-        let stay = Numbered { rule: of, part: cell.part };
-        let is_later_stay = of.stay() > self.entry.rule.stay() && self.entry.runs_in(stay.period());
-        if is_later_stay {
+    /// Begins the stay that a peer has `named`, if that is a later one in the running period. The slice pays for any usage
+    /// that this brings into the level.
+    #[inline]
+    fn follow_later_stay(&mut self, named: Numbered<'_>, now: Now) {
+        if named.rule.stay() > self.entry.rule.stay() && self.entry.runs_in(named.period()) {
             let before = self.entry.missing(now);
-            self.begin_stay(of.stay(), now);
+            self.begin_stay(named.rule.stay(), now);
             self.follow_carried(before, now);
         }
-        // Look for the cell only now, because the stay that has just ended above may have it. A table that was copied
-        // from version 0.3.0 has all cells in the first stay.
-        let holder = self.entry.periods().with_cell(cell).map(|ended| (Arc::clone(ended.rule()), ended.part()));
-        let is_new_in_other = || self.entry.running().excludes(stay, now) && self.entry.counter().find(cell).is_none();
-        let is_other = holder.is_some() || is_new_in_other();
-        if let Some(in_place) = self.entry.periods().move_for_dispute(self.entry.running(), stay, is_other) {
+    }
+
+    /// Makes and announces a move in place, if a peer has `named` a stay under another plan or rate than this node has for
+    /// it. See [`Periods::move_for_dispute`].
+    #[inline]
+    fn settle_terms(&mut self, named: Numbered<'_>, is_ended: bool) {
+        if let Some(in_place) = self.entry.periods().move_for_dispute(self.entry.running(), named, is_ended) {
             self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
             self.announce_name();
         }
-        holder.or_else(|| is_other.then(|| (Arc::clone(of), cell.part)))
     }
 
     /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
@@ -274,7 +292,7 @@ mod tests {
     use crate::escrow::Steps;
     use crate::escrow::share::WHOLE;
     use crate::model::key::KeyId;
-    use crate::model::limit::{Algorithm, Origin, RuleSpec};
+    use crate::model::limit::{Algorithm, Origin, RuleSpec, StayNumber};
     use crate::model::time::Instant;
     use crate::table::Received;
 
@@ -341,35 +359,36 @@ mod tests {
     #[test]
     fn a_reset_spares_the_returns_after_a_carried_stay() {
         let (mut entry, rule) = monthly();
-        entry.metered().begin_stay(500, NOW);
+        entry.metered().begin_stay(StayNumber(500), NOW);
         entry.add_pending(entry.part(), Counted::grant(1), false);
-        entry.metered().begin_stay(900, NOW);
+        entry.metered().begin_stay(StayNumber(900), NOW);
         let cancellations = entry.periods().to_cancel(entry.running(), 2, NOW);
         entry.metered().cancel(&cancellations, NOW);
-        let is_cancelled =
-            |stay| entry.periods().is_cancelled(Numbered { rule: &rule.with_stay(stay), part: entry.part() });
+        let is_cancelled = |stay| {
+            entry.periods().is_cancelled(Numbered { rule: &rule.with_stay(StayNumber(stay)), part: entry.part() })
+        };
         assert_eq!([500, 700, 900].map(is_cancelled), [true, false, true]);
     }
 
     #[test]
     fn the_slice_pays_for_an_import_into_an_earlier_stay() {
         let (mut entry, rule) = monthly();
-        entry.metered().begin_stay(5, NOW);
+        entry.metered().begin_stay(StayNumber(5), NOW);
         let counted = Counted::grant(600);
         let cell = Cell { run: RunIndex(1), part: entry.part(), counted, is_restored: true, ..Cell::default() };
         entry.merge(&received(cell), &rule, NOW);
         assert_eq!(entry.slice.level(&entry.rule, NOW), Amount::tokens(400));
     }
 
-    /// Version 0.3.0 does not number stays, so a node that has copied its table has all cells in the first stay. A
-    /// later update may name another stay for the same cell.
+    /// A node that has merged the stays of a row has all their cells in one stay. A later update may name another stay
+    /// for the same cell.
     #[test]
     fn a_cell_counts_once_if_a_later_count_names_another_stay() {
         let (mut entry, rule) = monthly();
         for (report, (stay, granted)) in (1..).zip([(0, 10), (5, 50), (5, 57)]) {
             let (part, counted) = (entry.part(), Counted::grant(granted));
             let cell = Cell { run: RunIndex(1), report, part, counted, ..Cell::default() };
-            entry.merge(&received(cell), &rule.with_stay(stay), NOW);
+            entry.merge(&received(cell), &rule.with_stay(StayNumber(stay)), NOW);
             assert_eq!(crate::table::eviction::billed_tokens(&entry), Amount::tokens(granted));
         }
     }
