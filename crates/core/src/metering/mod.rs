@@ -32,6 +32,7 @@
 //! `crdt` defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;
+pub(crate) mod migrations;
 mod periods;
 
 use std::sync::Arc;

@@ -168,13 +168,7 @@ impl Metering<'_> {
         let (mut part, mut counters) = decode_usage(bytes)?;
         let cluster = &mut *self.0.lock();
         let catalog = Arc::clone(&self.0.table().catalog());
-        let described = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref()));
-        let mut rules: Vec<_> = described.collect();
-        for (index, stay) in &counters.stays {
-            if let Some(Some(rule)) = rules.get_mut(usize::from(*index)) {
-                *rule = rule.with_stay(*stay);
-            }
-        }
+        let rules = part.rules(&counters, &catalog);
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         if !part.keys.is_empty() {
             cluster.replication.note_saved_usage();

@@ -4,6 +4,7 @@
 //! earlier parts say about them. For *cell*, *row*, *stay* and *move*, see the terms in `internals.rs`.
 
 use std::collections::BTreeMap;
+use std::iter::{once, repeat_with};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::crdt::{Cell, Counter, Progress, RunId, RunIndex, Runs};
 use crate::model::amount::Amount;
-use crate::model::limit::{Period, Rule, StayNumber, WireRule, WireSource, describe, describe_source};
+use crate::model::limit::{Catalog, Period, Rule, StayNumber, WireRule, WireSource, describe, describe_source};
 use crate::model::records::{decode, encode};
 
 /// In an encoded part, [`UsagePart::gone`] may go on with this id, and then with the encoded [`Counters`].
@@ -45,6 +46,20 @@ pub struct UsagePart {
     pub forgotten: Vec<Forgotten>,
 }
 
+impl UsagePart {
+    /// The part's rules, each in its stay. An invalid one is `None`.
+    pub(crate) fn rules(&self, counters: &Counters, catalog: &Catalog) -> Vec<Option<Arc<Rule>>> {
+        let mut rules: Vec<_> =
+            self.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref())).collect();
+        for (index, stay) in &counters.stays {
+            if let Some(Some(rule)) = rules.get_mut(usize::from(*index)) {
+                *rule = rule.with_stay(*stay);
+            }
+        }
+        rules
+    }
+}
+
 /// One count of a metered key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedUsage {
@@ -58,6 +73,20 @@ pub struct SavedUsage {
     pub running: SavedPeriod,
     /// The ended periods.
     pub ended: Vec<SavedPeriod>,
+}
+
+impl SavedUsage {
+    /// The running stay and then the ended ones, each with its cells. `counter` is the key's item in [`Counters::keys`].
+    pub(crate) fn stays<'a>(
+        &'a self,
+        counter: Option<&'a SavedCounter>,
+    ) -> impl Iterator<Item = (SavedPeriod, PeriodCounter)> {
+        let stays = counter.and_then(|counter| counter.stays.split_first());
+        let (running, ended) = stays.unwrap_or((&self.running, &self.ended));
+
+        let counters = counter.into_iter().flat_map(|counter| counter.periods.iter().cloned());
+        once(running).chain(ended).copied().zip(counters.chain(repeat_with(PeriodCounter::default)))
+    }
 }
 
 /// The usage of one period.

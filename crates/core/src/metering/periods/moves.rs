@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use super::{Numbered, Periods};
-use crate::cluster::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
+use crate::cluster::wire::{KeyItem, MOVES_KEPT};
 use crate::metering::Ended;
 use crate::model::amount::Amount;
 use crate::model::limit::{Period, Rule, StayNumber};
@@ -331,31 +331,5 @@ impl Periods {
         }
         rows.sort_by_key(|(period, _)| (period.ends, period.starts));
         rows.into_iter().map(|(_, row)| row).collect()
-    }
-
-    /// The moves in the format of version 0.3.0. That format has no times and no stays, only the period that each
-    /// period's tokens have ended up in.
-    pub fn moved_periods(&self, running: Numbered<'_>) -> Vec<MovedPeriod> {
-        let mut all: Vec<MovedPeriod> = Vec::new();
-        for from in self.moves.iter().map(|one| one.from) {
-            let into = self.row_at(running, from, u64::MAX);
-            if into != from && all.iter().all(|known| known.from != from) {
-                all.push(MovedPeriod { from, into });
-            }
-        }
-        all.split_off(all.len().saturating_sub(MOVES_MAX))
-    }
-
-    /// Adds moves that are in the format of version 0.3.0, so that late updates and the settlements of leases find the
-    /// right row. That format has no times, so these moves get the time 1.
-    pub fn add_moved_periods(&mut self, running: Numbered<'_>, all: &[MovedPeriod]) {
-        let known = self.ended.iter().map(Ended::numbered).chain(running.rule.has_periods().then_some(running));
-        let find = |period| known.clone().find(|known| known.period() == period);
-        let convert = |one: &MovedPeriod| {
-            let into = find(one.into)?;
-            find(one.from).is_none().then(|| Move::new(1, one.from, into))
-        };
-        let moves: Vec<Move> = all.iter().filter_map(convert).collect();
-        self.add_moves(running, &moves);
     }
 }

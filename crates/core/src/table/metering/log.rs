@@ -11,6 +11,7 @@ use crate::cluster::wire::usage::{
 };
 use crate::cluster::wire::{Cancellation, LastReset, Name};
 use crate::crdt::{Counter, Runs};
+use crate::metering::migrations::{add_moved_periods, moved_periods};
 use crate::metering::{Ended, Move, Numbered, Periods};
 use crate::model::algorithm::usage::Reading;
 use crate::model::amount::Amount;
@@ -70,16 +71,13 @@ impl Table {
     ) -> Option<()> {
         let saved = &part.keys[index];
         let counter = counters.keys.get(index);
-        let period = |(index, saved): (usize, &SavedPeriod)| {
-            let PeriodCounter { excess, cells } =
-                counter.and_then(|counter| counter.periods.get(index)).cloned().unwrap_or_default();
+        let restore_stay = |(saved, PeriodCounter { excess, cells }): (SavedPeriod, PeriodCounter)| {
             let rule = rules.get(usize::from(saved.rule))?.clone()?;
             Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(cells, []))
         };
-        let stays = counter.and_then(|counter| counter.stays.split_first());
-        let (running, ended) = stays.unwrap_or((&saved.running, &saved.ended));
-        let running = period((0, running))?;
-        let ended = (1..).zip(ended).filter_map(period).collect();
+        let mut stays = saved.stays(counter).map(restore_stay);
+        let running = stays.next()??;
+        let ended = stays.flatten().collect();
 
         let restore_move = |&SavedMove { at, from, rule, part }: &SavedMove| {
             Some(Move::new(at, from, Numbered { rule: rules.get(usize::from(rule))?.as_ref()?, part }))
@@ -135,7 +133,7 @@ impl MeteredKeys<'_> {
         let mut counter = SavedCounter { carrier, periods, ..SavedCounter::default() };
         if let Some(merged) = with_merged_stays(entry, now) {
             counter.stays = std::mem::replace(&mut rows, saved_stays(&merged, builder, runs).0);
-            name = name.map(|name| Name { moves: entry.periods().moved_periods(entry.running()), ..name });
+            name = name.map(|name| Name { moves: moved_periods(entry.periods(), entry.running()), ..name });
         }
 
         for one in entry.periods().moves() {
@@ -193,7 +191,7 @@ impl MeteredKeys<'_> {
 
         if let Some(name) = name {
             if moves.is_empty() {
-                entry.metered().edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
+                entry.metered().edit_periods_only(|periods, running| add_moved_periods(periods, running, &name.moves));
             }
             self.install_name(key, rule, name);
         }
@@ -215,8 +213,9 @@ fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<S
     [running].into_iter().chain(ended).unzip()
 }
 
-/// A copy of the entry in the form that version 0.3.0 understands, with the stays of each row merged into one. `None`
-/// if no tokens have moved, so that the entry needs no conversion.
+/// A copy of the entry with the stays of each row merged into one. `None` if no tokens have moved.
+///
+/// [`SavedUsage::ended`] is cut to [`PERIODS_MAX`]. That is enough for the rows, but a key with moves can have more stays.
 fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
     if entry.periods().moves().iter().all(Move::is_in_place) {
         return None;
