@@ -297,8 +297,7 @@ impl Cluster {
         self.shared.mesh.send(to, bytes);
     }
 
-    /// Sends a query to a peer's [`Inbox::respond`], and returns its response. The caller must set a timeout. Versions up
-    /// to 0.5.0 never respond.
+    /// Sends a query to a peer's [`Inbox::respond`], and returns its response. The caller must set a timeout.
     pub async fn query(&self, peer: &ReplicaId, query: &[u8]) -> Option<Vec<u8>> {
         let session = self.shared.mesh.registry.session(peer)?;
         connections::queries::send(&session.connection, query).await

@@ -28,7 +28,7 @@ pub(crate) async fn advertised(
         return local;
     }
 
-    // by default, a node of 0.6.0 can dial only IPv4
+    // IPv4 comes first, because a peer that listens on an IPv4 address can't dial any other
     let mut seeds = Vec::from_iter(seeds.await.into_iter().map(canonical));
     seeds.sort_by_cached_key(|seed| (seed.ip().is_loopback(), seed.is_ipv6(), is_of_this_machine(seed.ip())));
 

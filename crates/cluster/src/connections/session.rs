@@ -91,7 +91,7 @@ pub(crate) struct Receivers {
     pub(crate) events: mpsc::Sender<SessionEvent>,
 }
 
-/// The type of a datagram (its last byte) or of a stream (its first byte). Version 0.2.0 has used the number 4.
+/// The type of a datagram (its last byte) or of a stream (its first byte). The number 4 is reserved.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Tag {

@@ -123,7 +123,7 @@ impl Puppet {
     }
 }
 
-/// The first message of an exchange, as version 0.9.0 sends it after these nodes have departed from `address`.
+/// The first message of an exchange, from a peer that still lists these nodes, which have departed from `address`.
 fn syn_with_departed(numbers: Range<usize>, address: SocketAddr) -> ChitchatMessage {
     let mut bytes = (numbers.len() as u16).serialize_to_vec();
     for number in numbers {

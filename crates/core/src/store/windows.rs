@@ -1,8 +1,7 @@
 //! The other windows of a key in Memcached. `table/entry/definition.rs` explains why a key needs them, if its requests define
 //! several.
 //!
-//! They follow the value's usage, in words of eight bytes that begin with [`MARK`]. Versions up to 0.7.0 take such a word
-//! for a claim from a wrong clock, and drop it.
+//! They follow the value's usage, in words of eight bytes that begin with [`MARK`].
 
 use std::sync::Arc;
 

@@ -50,7 +50,7 @@ pub struct Cancellation {
     pub kept_until: u64,
 }
 
-/// The text and the plan changes of a metered key. A peer needs these beside the counts to list the key's usage.
+/// The text of a metered key, and when its plan was chosen. A peer needs these beside the counts to list the key's usage.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Name {
     /// The key's text.
@@ -58,14 +58,12 @@ pub struct Name {
     /// The wall-clock time at which a request last changed the key's plan. 0 if none has. If two nodes have different
     /// plans for the key, the one with the later time wins.
     pub named_at: u64,
-    /// The key's moves in the format of version 0.3.0, for exchange with that version. Only a joining node takes them
-    /// over.
+    /// Where the key's tokens have ended up. Only saved usage has any. A message has an empty list, and its sender sends
+    /// [`super::KeyItem::Move`] instead.
     pub moves: Vec<MovedPeriod>,
 }
 
-/// A move in the format of version 0.3.0: the usage of one period has become usage of another.
-///
-/// Later versions send [`super::KeyItem::Move`] instead.
+/// A move without a time: the usage of one period has become usage of another. See `metering/migrations.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MovedPeriod {
     /// The period under the old rule.

@@ -45,9 +45,9 @@ pub struct Part {
     /// - In a part without keys and rules, the list has the names of the members.
     /// - Each handover to a central store is encoded as text, with a number that is no rule's index.
     /// - The [sources](super::WireSource) of the rules come last. Each is encoded as text, and has its rule's index as
-    ///   the number. A snapshot of version 0.2.0 has none.
+    ///   the number. A rule may lack its source.
     ///
-    /// Older versions skip the items that they don't know.
+    /// A reader skips the items that it doesn't know.
     pub replicas: Vec<(String, u64)>,
     /// The rules of the part's keys.
     pub rules: Vec<WireRule>,
@@ -77,7 +77,7 @@ impl Part {
         &self.replicas[..self.replicas.iter().take_while(|(text, _)| !text.starts_with(SOURCE_MARK)).count()]
     }
 
-    /// The names of the cluster's members, if the part has nothing else. Older versions skip such a part.
+    /// The names of the cluster's members, if the part has nothing else.
     pub(crate) fn members(&self) -> Option<Vec<Arc<str>>> {
         let has_only_names = self.keys.is_empty() && self.rules.is_empty();
         has_only_names.then(|| self.runs().iter().map(|(name, _)| name.as_str().into()).collect())
@@ -105,10 +105,9 @@ pub struct SavedKey {
     pub rule: u16,
     /// The key's usage.
     pub used: Used,
-    /// Counters of other processes: index in [`Part::replicas`], granted, refunded. This version writes
-    /// only a lapse here, which older versions ignore.
+    /// The key's lapse, if it has one. Any other item is ignored.
     pub counts: Vec<(u16, u64, u64)>,
-    /// Tokens that not all peers knew to be granted. Not written by this version.
+    /// Unused, and written as 0.
     pub unheard: u64,
 }
 

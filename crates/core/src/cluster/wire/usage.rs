@@ -20,9 +20,6 @@ use crate::model::limit::{Catalog, Period, Rule, StayNumber, WireRule, WireSourc
 use crate::model::records::{decode, encode};
 
 /// In an encoded part, [`UsagePart::gone`] may go on with this id, and then with the encoded [`Counters`].
-///
-/// Version 0.3.0 takes these bytes for the ids of removed counts that it does not have, and ignores them. So a node can
-/// be rolled back.
 const COUNTERS_FOLLOW: [u8; 16] = [u8::MAX; 16];
 /// A part with this many cells gets no further key, so that it can be decoded within the limit on memory.
 const CELLS_ENOUGH: usize = 16_384;
@@ -100,7 +97,7 @@ pub struct SavedPeriod {
     pub used: Amount,
 }
 
-/// The fields of a part that the format of version 0.3.0 lacks. New fields must be added at the end.
+/// The further fields of a part, stored after the ids in [`UsagePart::gone`]. New fields must be added at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Counters {
     /// The runs that the keys name by their indices.
@@ -111,11 +108,11 @@ pub struct Counters {
     pub digest: Option<SavedDigest>,
     /// The index and the stay of each rule whose stay is not the first.
     pub stays: Vec<(u16, StayNumber)>,
-    /// The cancelled stays of the keys that have any, by the keys' indices. Version 0.4.0 lacks this field.
+    /// The cancelled stays of the keys that have any, by the keys' indices.
     pub cancellations: BTreeMap<u32, Vec<Cancellation>>,
 }
 
-/// The fields of a [`SavedUsage`] that the format of version 0.3.0 lacks.
+/// The further fields of a [`SavedUsage`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SavedCounter {
     /// See [`super::LastReset::carrier`].
@@ -143,7 +140,7 @@ pub struct SavedMove {
     pub part: u64,
 }
 
-/// The fields of a [`SavedPeriod`] that the format of version 0.3.0 lacks.
+/// The further fields of a [`SavedPeriod`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct PeriodCounter {
     /// See [`Amount::excess`].
@@ -157,7 +154,7 @@ pub struct PeriodCounter {
 pub struct SavedDigest {
     /// One item for each run.
     pub progress: Vec<Progress>,
-    /// Whether all nodes of the cluster save their cells.
+    /// Whether all nodes of the cluster have saved their cells. Always true in a new digest, but not in every stored one.
     pub have_all_cells: bool,
 }
 
@@ -263,7 +260,7 @@ fn decode_with_counters(bytes: &[u8]) -> Result<(UsagePart, Counters), DecodeErr
     let Some(marker) = part.gone.iter().position(|id| *id == COUNTERS_FOLLOW) else {
         return Ok((part, Counters::default()));
     };
-    // a field that an earlier version lacks is read from these zeros, and is empty
+    // a field that the part lacks is read from these zeros, and is empty
     part.gone.push([0; 16]);
     let encoded = part.gone[marker + 1..].as_flattened();
     let counters = decode(encoded).map_err(|error| DecodeError::Malformed(error.to_string()))?;

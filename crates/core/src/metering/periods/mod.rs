@@ -317,8 +317,7 @@ impl Periods {
     /// Drops the cells for which `keep` returns false. Their tokens stay in the usage.
     ///
     /// `keep` also gets the wall-clock time until which the cell may still grow. That is the end of the stay's period,
-    /// or of the row that the stay has moved to if that is later. A node of version 0.3.0 keeps adding to a cell after
-    /// a move.
+    /// or of the row that the stay has moved to if that is later.
     pub fn retain_cells(&mut self, keep: impl Fn(u64, &Cell) -> bool) {
         for position in 0..self.ended.len() {
             let ended = &self.ended[position];

@@ -18,7 +18,7 @@ pub struct Reading {
     /// For a window, the number of its current part. For a bucket, the milliseconds until its lapse.
     pub part: u64,
     /// For a window, the tokens used in the current part and in the earlier parts, the newest first. For a bucket with a
-    /// lapse, zero and the tokens that will lapse. Version 0.6.0 ignores both.
+    /// lapse, zero and the tokens that will lapse.
     pub uses: Vec<Amount>,
 }
 

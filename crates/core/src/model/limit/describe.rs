@@ -71,8 +71,7 @@ bincode::impl_borrow_decode!(WireRule);
 
 /// The second half of a rule's description: how the rule was chosen for its key, and how it is metered.
 ///
-/// These fields are separate because the format of [`WireRule`] can't be extended. Snapshots of version 0.2.0 lack
-/// them.
+/// These fields are separate because the format of [`WireRule`] can't be extended. A snapshot may lack them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct WireSource {
     /// The plan that the request has named.

@@ -1,7 +1,6 @@
 //! The records that remember a key's automatic bans, so that its next ban lasts longer.
 //!
-//! They are apart from the ban's own record. Version 0.7.0 takes a ban with further content for an administrator's, but
-//! it keeps and passes on a kind of record that it does not know.
+//! They are apart from the ban's own record, whose content is only its author.
 
 use bincode::{Decode, Encode};
 

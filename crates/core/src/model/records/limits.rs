@@ -30,9 +30,7 @@ pub struct LimitChange {
     pub by: String,
     /// Whether the limit's keys are secrets. The stored record has this flag beside the limit's text.
     pub is_secret: bool,
-    /// See [`crate::model::limit::Limit::protects_usage`].
-    ///
-    /// The flag is stored beside the limit's text, because version 0.3.0 would reject a text that has it.
+    /// See [`crate::model::limit::Limit::protects_usage`]. This flag is stored beside the limit's text too.
     pub protects_usage: bool,
     /// A text that takes the place of the `ban` in the limit's text. No new change has one, but a peer's record or a stored
     /// one may, and must encode to the same bytes again.

@@ -1,8 +1,7 @@
 //! Merges the settings of a key one by one, so that changes of different settings at different nodes all last.
 //!
 //! The record of a patch has all settings of its key, followed by a version for each. In any other record, all settings
-//! have the record's own version. Version 0.4.0 ignores the further versions, and keeps the later of two records. So a
-//! record that is made of two gets a version above both.
+//! have the record's own version. A record that is made of two gets a version above both, so that it replaces them.
 
 use std::cmp::Reverse;
 

@@ -131,7 +131,7 @@ pub enum Author {
 }
 
 impl Value {
-    /// Who has set this ban. `None` for a ban by a version up to 0.5.0.
+    /// Who has set this ban. `None` if the record does not say.
     #[must_use]
     pub fn ban_author(&self) -> Option<Author> {
         [Author::Administrator, Author::Program].into_iter().find(|author| self.content == [*author as u8])

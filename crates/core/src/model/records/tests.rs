@@ -214,7 +214,7 @@ fn stored_limits_are_capped_and_deletions_do_not_count() {
 }
 
 #[test]
-fn of_limits_with_the_same_version_the_same_one_wins_as_in_version_0_2_0() {
+fn of_limits_with_the_same_version_the_greater_change_wins() {
     let change =
         |node: &str| LimitChange { name: "api".into(), version: DAY, node: node.into(), ..LimitChange::default() };
     let (records, wins) = (Records::default(), LimitChange { is_secret: true, ..change("b") });

@@ -324,7 +324,7 @@ fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shar
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(entry.rule()));
     let index = shard.index_for(key, &rule, now);
-    // A booking names no stay if its rule is not metered, or if version 0.4.0 has made it.
+    // A booking names no stay if its rule is not metered. One from a disk may name none either.
     let is_stay_unknown = is_taken_back && charged.is_none();
     if let Some(end) = overrun
         && is_stay_unknown

@@ -9,9 +9,9 @@
 //! a cluster has begun without most of the last members, a node with a newer disk begins another cluster in its place.
 //! The members then join that cluster, and bring their cells.
 //!
-//! Version 0.3.0 saves only totals. When such a node joins, it raises the cluster's usage outside cells to its own
-//! total. If the cluster had restored cells, the same tokens would count twice. So a cluster keeps the cells only if
-//! all nodes have saved theirs. Its [lineage](crate::crdt::Lineage) then tells nodes of 0.3.0 to add nothing.
+//! A disk may also have only totals. When its node joins, it raises the cluster's usage outside cells to its own total.
+//! If the cluster had restored cells, the same tokens would count twice. So a cluster keeps the cells only if all nodes
+//! have saved theirs. Its [lineage](crate::crdt::Lineage) then tells a node with only totals to add nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -17,8 +17,8 @@ pub struct RuleSource {
     pub(crate) settings: Option<Arc<[u8]>>,
     /// Whether it is unknown why the rule applies.
     ///
-    /// This is the case for a rule from a snapshot of version 0.2.0 that matches none of the limit's rules. The flag is
-    /// kept in later snapshots and in messages to peers.
+    /// This is the case for a rule that a snapshot has without its source, and that matches none of the limit's rules. The
+    /// flag is kept in later snapshots and in messages to peers.
     pub(crate) is_unknown: bool,
 }
 

@@ -52,7 +52,7 @@ impl Entry {
 
 impl MeteredKey<'_> {
     /// Notes that the reset with that `mark` lowers no row, if it was made under a rule `of` that is not metered. A node
-    /// with a metered rule would otherwise take it for a reset of version 0.4.0.
+    /// with a metered rule would otherwise take it for a reset that names no stays, and clear a period.
     pub fn spare_rows(&mut self, mark: u64, of: &Rule) {
         let may_be_mistaken =
             mark > 0 && !of.is_metered() && self.entry.is_billed() && self.entry.flags.has(Flag::Clustered);
@@ -63,7 +63,7 @@ impl MeteredKey<'_> {
     }
 
     /// Applies a reset that names no stays, and was `made` at that wall-clock time. Such resets come from a node without
-    /// peers, and from version 0.4.0.
+    /// peers, or from a disk.
     pub(crate) fn clear_period(&mut self, made: WallNanos, now: Now) {
         let running = self.entry.running().period();
         // If this node's clock is slightly behind, the reset was made in a period that has yet to begin here. It must not
