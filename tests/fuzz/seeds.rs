@@ -9,7 +9,7 @@ use spillgate_core::internals::wire::saved::{Part, SavedKey, SavedLease, encode_
 use spillgate_core::internals::wire::{
     self, Copied, CopyHead, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used, WireRule,
 };
-use spillgate_core::lease::{Booking, End, LeaseId, LeaseState, Want};
+use spillgate_core::lease::{Booking, Bookings, End, LeaseId, LeaseState, Want};
 use spillgate_core::time::{Nanos, Now};
 
 use crate::targets::node;
@@ -82,10 +82,11 @@ fn leases() -> [(LeaseState, u64); 3] {
         window_end: u64::MAX,
         renewed: 0,
         end: None,
-        bookings: Vec::new(),
+        bookings: Bookings::default(),
     };
     let settled = LeaseState { id: LeaseId(2), end: Some(End { at: 1, cost: Some(20) }), ..held.clone() };
-    let bookings = [1, 2].map(|run| Booking { run, counted: Counted::grant(11) }).to_vec();
+    let of_runs = [1, 2].map(|run| Booking { run, counted: Counted::grant(11) }).to_vec();
+    let bookings = Bookings { of_runs, ..Bookings::default() };
     [(held, 600_100_000_000), (settled.clone(), 1), (LeaseState { bookings, ..settled }, 600_000_000_000)]
 }
 
@@ -103,7 +104,7 @@ fn status(cluster: u64, stage: Stage, state: RunState) -> Item {
     let listed = |node: &str, state| Listed { node: node.into(), run: Run { number: first_run(7), state }, age: 9 };
     let nodes = vec![listed("a", state), listed("b", RunState::Member), listed("c", RunState::Ended)];
     let (run, table) = (first_run(7), Some(TableId { cluster, members: 2 }));
-    let (ended, ancestors) = (digest(), vec![(5, 6)]);
+    let (ended, ancestors) = (digest(), vec![(5, 6).into()]);
     let status = Status { run, table, stage, recount: 1, closing_timeout: 1000, ended, ancestors, ..Status::default() };
     Item::Status(Some(Listing { nodes, round: 0 }), Box::new(status))
 }
@@ -130,7 +131,7 @@ fn messages() -> Vec<Vec<u8>> {
 
     let recount = [Stage::Prepared, Stage::Synced, Stage::Closed, Stage::Divided].map(member);
     let rest = [Item::Reported { run: RunIndex(1), after: 0, until: 1 }, Item::AskCopy(1)];
-    let lineage = Lineage { cluster: 9, ancestors: vec![(5, 6)] };
+    let lineage = Lineage { cluster: 9, ancestors: vec![(5, 6).into()] };
     let head = CopyHead { attempt: 1, hash_key: [7; 16], lineage, digest: digest() };
     let copy = [status(9, Stage::Divided, RunState::Member), Item::BeginCopy(Box::new(head))];
 

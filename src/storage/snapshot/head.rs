@@ -45,7 +45,7 @@ impl Identity {
     pub fn with_origin(&self, origin: &TableOrigin, saved: u64, keyring: &Keyring) -> Self {
         Self {
             hash_key: if self.cluster.is_some() { keyring.keep(&origin.hash_key) } else { None },
-            lineage: Some((origin.lineage.cluster, origin.lineage.ancestors.clone())),
+            lineage: Some((origin.lineage.cluster, origin.lineage.ancestors.iter().copied().map(Into::into).collect())),
             saved: Some(saved),
             ..Self::new(&self.node, self.cluster.as_deref(), self.incarnation, &origin.hash_key)
         }
@@ -59,6 +59,8 @@ impl Identity {
             // a cluster must tell the tables of single nodes apart, and takes them to be older than itself
             cluster = u64::from_str_radix(self.fingerprint().get(..8)?, 16).ok()?;
         }
+
+        let ancestors = ancestors.into_iter().map(Into::into).collect();
         Some((Lineage { cluster, ancestors }, self.saved?))
     }
 

@@ -184,7 +184,7 @@ fn the_identity_of_the_last_run_can_be_read_before_the_node_exists() {
 #[test]
 fn a_table_origin_of_maximum_length_is_restored() {
     let directory = tempfile::tempdir().unwrap();
-    let lineage = Lineage { cluster: u64::MAX, ancestors: vec![(u64::MAX, u64::MAX); ANCESTORS_MAX] };
+    let lineage = Lineage { cluster: u64::MAX, ancestors: vec![(u64::MAX, u64::MAX).into(); ANCESTORS_MAX] };
     let origin = TableOrigin { hash_key: [2; 16], lineage: lineage.clone(), run: 1 };
     let keyring = Keyring { seals: vec![[3; 32]], derived: vec![[1; 16]] };
     let name = "n".repeat(255);

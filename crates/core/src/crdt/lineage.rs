@@ -5,8 +5,8 @@
 //! table with the cluster's, to find out what it can add without counting tokens twice.
 //!
 //! The usage of metered keys can be saved in two ways. With the *cells* of their PN-counters, two tables can be merged
-//! exactly. With only the totals, as version 0.3.0 saves them, the higher total wins. `gossip/replication/metering/saved_cells.rs`
-//! has the details.
+//! exactly. If a snapshot has only the totals, the higher total wins. `gossip/replication/metering/saved_cells.rs` has
+//! the details.
 
 use bincode::{Decode, Encode};
 
@@ -28,9 +28,8 @@ const USAGE_SAVED_WITHIN: Nanos = Nanos::SECOND;
 pub struct Lineage {
     /// Identifies the cluster. An older cluster has a smaller number. 0 stands for a snapshot that names no cluster.
     pub cluster: u64,
-    /// Earlier clusters whose counts are included, in the form in which they are sent and saved. Each pair has a cluster
-    /// and an encoded time. The youngest cluster comes first.
-    pub ancestors: Vec<(u64, u64)>,
+    /// Earlier clusters whose counts are included. The youngest comes first.
+    pub ancestors: Vec<Ancestor>,
 }
 
 /// What another table, such as the table that a joining node brings, adds to a cluster's table.
@@ -66,7 +65,7 @@ impl Lineage {
     /// Whether neither cluster descends from the other, and they have no common ancestor. Their totals then don't show
     /// whether they have counted the same tokens.
     pub(crate) fn is_unrelated_to(&self, other: &Self) -> bool {
-        let has_common_ancestor = other.ancestors().any(|theirs| self.included(theirs.cluster).is_some());
+        let has_common_ancestor = other.ancestors.iter().any(|theirs| self.included(theirs.cluster).is_some());
         self.addition(other, 0) == Addition::Both && !has_common_ancestor
     }
 
@@ -77,24 +76,25 @@ impl Lineage {
 
     /// Whether this cluster includes a table that was saved before that wall-clock time.
     pub(crate) fn has_disk_from_before(&self, time: WallNanos) -> bool {
-        self.ancestors().any(|ancestor| ancestor.saved < time)
+        self.ancestors.iter().any(|ancestor| ancestor.saved < time)
     }
 
     /// Whether this cluster began with the cells on a disk, and the `other` has that disk's usage only as totals.
     pub(crate) fn has_cells_for_totals_of(&self, other: &Self) -> bool {
-        let is_related = self.ancestors().any(|ancestor| other.included(ancestor.cluster).is_some());
+        let is_related = self.ancestors.iter().any(|ancestor| other.included(ancestor.cluster).is_some());
         is_related && self.has_begun_with_cells() && !other.shares_cells_with(self)
     }
 
     /// Whether this cluster has kept the cells of one of the `other`'s ancestors.
     fn shares_cells_with(&self, other: &Self) -> bool {
-        let mut theirs = other.ancestors().map(|ancestor| Self { cluster: ancestor.cluster, ancestors: Vec::new() });
+        let mut theirs =
+            other.ancestors.iter().map(|ancestor| Self { cluster: ancestor.cluster, ancestors: Vec::new() });
         theirs.any(|ancestor| self.has_cells_of(&ancestor) && self.has_kept_cells_since(&ancestor))
     }
 
     /// Whether this cluster includes nothing but the cells of the `other` and of its ancestors.
     pub(crate) fn includes_only(&self, other: &Self) -> bool {
-        self.ancestors().all(|ancestor| ancestor.has_cells && other.has_cluster(ancestor.cluster))
+        self.ancestors.iter().all(|ancestor| ancestor.has_cells && other.has_cluster(ancestor.cluster))
     }
 
     /// Whether a table of the lineage `other` was saved after the last state of it that this cluster includes.
@@ -108,7 +108,7 @@ impl Lineage {
         if self.addition(other, 0) != Addition::Both {
             return false;
         }
-        for theirs in other.ancestors() {
+        for theirs in &other.ancestors {
             if let Some(included) = self.included(theirs.cluster) {
                 return included >= theirs.saved;
             }
@@ -140,13 +140,13 @@ impl Lineage {
     /// Both clusters must have begun from cells, and not from totals. An ancestor that only `other` has must be
     /// included there with its cells.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
-        let is_covered = |theirs: Ancestor| match self.included(theirs.cluster) {
+        let is_covered = |theirs: &Ancestor| match self.included(theirs.cluster) {
             Some(included) => included >= theirs.saved,
             None => theirs.has_cells,
         };
-        let is_related = other.ancestors().any(|theirs| self.included(theirs.cluster).is_some());
+        let is_related = other.ancestors.iter().any(|theirs| self.included(theirs.cluster).is_some());
         let both_began_with_cells = self.has_begun_with_cells() && other.has_begun_with_cells();
-        is_related && both_began_with_cells && other.ancestors().all(is_covered)
+        is_related && both_began_with_cells && other.ancestors.iter().all(is_covered)
     }
 
     /// Whether this cluster is younger than the `other`, and began from a saved table whose metered cells it has kept.
@@ -157,48 +157,45 @@ impl Lineage {
     /// Whether the cluster began with the cells of its last ancestor's metered keys, and not only with their totals.
     /// Also true if it has no ancestor.
     fn has_begun_with_cells(&self) -> bool {
-        self.ancestors().next().is_none_or(|last| last.has_cells)
-    }
-
-    fn ancestors(&self) -> impl Iterator<Item = Ancestor> {
-        self.ancestors.iter().copied().map(Ancestor::decode)
+        self.ancestors.first().is_none_or(|last| last.has_cells)
     }
 
     /// When the included counts of `cluster` were saved. `None` if it is no ancestor.
     fn included(&self, cluster: u64) -> Option<u64> {
-        self.ancestors().find(|ancestor| ancestor.cluster == cluster).map(|ancestor| ancestor.saved)
+        self.ancestors.iter().find(|ancestor| ancestor.cluster == cluster).map(|ancestor| ancestor.saved)
     }
 
     /// Whether the cluster of `other` is an ancestor of this one, and the cells of its metered keys were kept.
     pub(crate) fn has_cells_of(&self, other: &Self) -> bool {
-        self.ancestors().any(|ancestor| ancestor.cluster == other.cluster && ancestor.has_cells)
+        self.ancestors.iter().any(|ancestor| ancestor.cluster == other.cluster && ancestor.has_cells)
     }
 
     /// Whether the cells of the metered keys were kept for each ancestor from the cluster of `other` onward.
     pub(crate) fn has_kept_cells_since(&self, other: &Self) -> bool {
-        self.ancestors().all(|ancestor| ancestor.cluster < other.cluster || ancestor.has_cells)
+        self.ancestors.iter().all(|ancestor| ancestor.cluster < other.cluster || ancestor.has_cells)
     }
 
     /// Notes that this cluster has kept the cells of the metered keys of its ancestor `other`.
     pub(crate) fn include_cells(&mut self, other: &Self) {
-        self.include([Ancestor { cluster: other.cluster, saved: 0, has_cells: true }.encode()]);
+        self.include(&[Ancestor { cluster: other.cluster, saved: 0, has_cells: true }]);
     }
 
-    /// Adds encoded ancestors. Of an ancestor that is named twice, the later time is kept.
-    pub(crate) fn include(&mut self, ancestors: impl IntoIterator<Item = (u64, u64)>) {
-        let added = ancestors.into_iter().map(Ancestor::decode).filter(|ancestor| ancestor.cluster != self.cluster);
-        let mut all: Vec<Ancestor> = self.ancestors().chain(added).collect();
+    /// Adds ancestors. Of an ancestor that is named twice, the later time is kept.
+    pub(crate) fn include(&mut self, ancestors: &[Ancestor]) {
+        let mut all = std::mem::take(&mut self.ancestors);
+        all.extend(ancestors.iter().filter(|ancestor| ancestor.cluster != self.cluster));
         all.sort_unstable_by_key(|ancestor| std::cmp::Reverse((ancestor.cluster, ancestor.saved)));
-        self.ancestors.clear();
+
         for of_cluster in all.chunk_by(|one, next| one.cluster == next.cluster).take(ANCESTORS_MAX) {
             let latest = of_cluster[0];
             let has_cells = of_cluster.iter().any(|ancestor| ancestor.has_cells);
-            self.ancestors.push(Ancestor { has_cells, ..latest }.encode());
+            self.ancestors.push(Ancestor { has_cells, ..latest });
         }
     }
 
     /// Notes that a table of the lineage `other` is included, as it was when the wall clock showed `saved`.
     pub(crate) fn include_table(&mut self, other: &Self, saved: WallNanos) {
-        self.include(other.ancestors.iter().copied().chain([(other.cluster, saved)]));
+        self.include(&other.ancestors);
+        self.include(&[Ancestor { cluster: other.cluster, saved, has_cells: false }]);
     }
 }

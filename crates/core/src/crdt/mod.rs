@@ -23,6 +23,7 @@ mod pending;
 pub(crate) mod reset;
 mod runs;
 
+pub use self::ancestor::Ancestor;
 pub(crate) use self::counter::Counter;
 pub use self::counter::{Cell, CellUpdate, Counted, RunIndex};
 pub(crate) use self::lineage::Addition;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use super::{Membership, Peer, Phase, Slices, Stage};
 use crate::cluster::events::Event;
-use crate::crdt::Progress;
+use crate::crdt::{Ancestor, Progress};
 use crate::escrow::portion::Portion;
 use crate::escrow::{Scope, Step, StepKind};
 use crate::model::key::fnv;
@@ -86,7 +86,7 @@ impl Membership {
     /// Begins the recount for the current list.
     ///
     /// The arguments become the fields of the same names in this node's [`super::Status`].
-    pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<(u64, u64)>, capacities: Vec<(LimitId, u64)>) {
+    pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<Ancestor>, capacities: Vec<(LimitId, u64)>) {
         debug_assert_eq!(self.phase, Phase::Changed);
         self.own.ended = ended;
         self.own.ancestors = ancestors;

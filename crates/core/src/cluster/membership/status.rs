@@ -4,7 +4,7 @@ use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
-use crate::crdt::Progress;
+use crate::crdt::{Ancestor, Progress};
 use crate::model::limit::LimitId;
 use crate::model::time::WallNanos;
 
@@ -65,8 +65,8 @@ pub struct Status {
     /// For each ended run whose reports some member may lack, the reports that this node has. Peers send it the rest
     /// before they close.
     pub ended: Vec<Progress>,
-    /// See [`field@crate::crdt::Lineage::ancestors`].
-    pub ancestors: Vec<(u64, u64)>,
+    /// See [`crate::crdt::Lineage::ancestors`].
+    pub ancestors: Vec<Ancestor>,
     /// For each limit that is or was small, the largest capacity that the node knows.
     ///
     /// A limit is *small* if all announced capacities are below the number of members. Each of its keys is then divided

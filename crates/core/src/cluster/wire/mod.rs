@@ -316,8 +316,8 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
 fn validate_lease(record: &LeaseState, kept: u64) -> Result<(), DecodeError> {
     let LeaseState { key, holder, run, cost, ttl, end, bookings, .. } = record;
     at_most("bookings", bookings.len(), BOOKINGS_MAX)?;
-    let is_sorted = bookings.is_sorted_by(|one, next| one.run < next.run);
-    within("a booking", is_sorted && bookings.iter().all(|booking| is_counted(booking.counted)))?;
+    let is_sorted = bookings.of_runs.is_sorted_by(|one, next| one.run < next.run);
+    within("a booking", is_sorted && bookings.stored().all(|booking| is_counted(booking.counted)))?;
     within("a lease's cost", end.and_then(|end| end.cost).unwrap_or(0).max(*cost) <= COST_MAX)?;
     within("a lease's life", *ttl <= LEASE_TTL_MAX.0 && kept <= KEPT_MAX.0.saturating_mul(2))?;
     let is_short = holder.as_ref().is_none_or(|holder| holder.len() <= HOLDER_BYTES_MAX);

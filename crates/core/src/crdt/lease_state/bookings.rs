@@ -1,22 +1,11 @@
-//! The list in which messages and snapshots store the bookings of a lease. It is sorted by [`Booking::run`].
-//!
-//! The format has no fields for a lease's [`Notes`]. So each note is stored as a booking of a reserved run, which older
-//! versions keep and merge without knowing what it means.
+//! What the keepers of a lease have charged and refunded, and what else the lease remembers of that.
 
 use bincode::{Decode, Encode};
 
 use crate::crdt::Counted;
 
-/// The most runs that may charge or refund tokens for one lease. Usually only one run does.
+/// The most bookings and notes that one lease may have. Usually only one run books anything.
 pub const BOOKINGS_MAX: usize = 64;
-/// The reserved runs for the marks of resets. They both charge and refund the mark, so the lease's cost stays the same.
-const CANCELLED_BY: u64 = 0;
-const SPARED_BY: u64 = 1;
-/// The reserved run that books the opposite of [`Notes::requested`]. So the list adds up to zero if exactly one run has
-/// carried the request out.
-const REQUESTED: u64 = 2;
-/// The last reserved run. It refunds [`Notes::waived`], so version 0.4.0 takes those tokens for refunded.
-const WAIVED: u64 = 3;
 /// The bits of [`Booking::run`] that name a stay, in the bookings of a cost above the estimate.
 const STAY_BITS: u64 = u32::MAX as u64;
 
@@ -45,9 +34,9 @@ impl Booking {
     }
 }
 
-/// What a lease remembers besides the bookings of runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Notes {
+/// What a lease remembers besides the bookings of runs. Each number only grows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Notes {
     /// The mark of the last reset that has cancelled the lease's tokens. 0 if there is none.
     pub cancelled_by: u64,
     /// The mark of the last reset that has not cancelled them. 0 if there is none.
@@ -59,95 +48,77 @@ pub(super) struct Notes {
     pub waived: u64,
 }
 
-/// An addition to the [`Notes`]. Tokens add up, and the later of two marks is kept.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Note {
-    Reset { mark: u64, is_cancelled: bool },
-    Requested(Counted),
-    Waived { tokens: u64 },
-}
-
-pub(super) fn notes(list: &[Booking]) -> Notes {
-    Notes {
-        cancelled_by: booked_by(list, CANCELLED_BY).granted,
-        spared_by: booked_by(list, SPARED_BY).granted,
-        requested: opposite(booked_by(list, REQUESTED)),
-        waived: booked_by(list, WAIVED).refunded,
+impl Notes {
+    /// How many of the notes are set.
+    fn count(self) -> usize {
+        let numbers = [self.cancelled_by, self.spared_by, self.waived];
+        numbers.iter().filter(|number| **number > 0).count() + usize::from(self.requested != Counted::default())
     }
-}
 
-/// Returns whether the list has changed.
-pub(super) fn add_note(list: &mut Vec<Booking>, note: Note) -> bool {
-    match note {
-        Note::Reset { mark, is_cancelled } => {
-            let run = if is_cancelled { CANCELLED_BY } else { SPARED_BY };
-            let increase = mark.saturating_sub(booked_by(list, run).granted);
-            add(list, run, Counted { granted: increase, refunded: increase })
+    fn merged(self, other: Self) -> Self {
+        Self {
+            cancelled_by: self.cancelled_by.max(other.cancelled_by),
+            spared_by: self.spared_by.max(other.spared_by),
+            requested: self.requested.plus(other.requested.since(self.requested)),
+            waived: self.waived.max(other.waived),
         }
-        Note::Requested(counted) => add(list, REQUESTED, opposite(counted)),
-        Note::Waived { tokens } => add(list, WAIVED, Counted { granted: 0, refunded: tokens }),
     }
 }
 
-/// The bookings that runs have made, without the notes.
-pub(super) fn of_runs(list: &[Booking]) -> impl Iterator<Item = &Booking> {
-    list.iter().filter(|booking| booking.run > WAIVED)
+/// The bookings and the notes of a lease. `encoding.rs` has their format.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Bookings {
+    /// Sorted by [`Booking::run`].
+    pub of_runs: Vec<Booking>,
+    /// The notes.
+    pub notes: Notes,
 }
 
-/// Adds to the booking of a run, if the list has room for it. Returns whether the list has changed.
-pub(super) fn add(list: &mut Vec<Booking>, run: u64, more: Counted) -> bool {
-    if more == Counted::default() {
-        return false;
+impl Bookings {
+    /// The number of bookings and notes.
+    pub(crate) fn len(&self) -> usize {
+        self.of_runs.len() + self.notes.count()
     }
-    match list.binary_search_by_key(&run, |known| known.run) {
-        Ok(index) => list[index].counted = list[index].counted.plus(more),
-        Err(index) if list.len() < BOOKINGS_MAX => list.insert(index, Booking { run, counted: more }),
-        Err(_) => return false,
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
     }
-    true
-}
 
-/// Keeps the higher numbers of each booking and each note. Returns whether `list` has changed.
-pub(super) fn merge(list: &mut Vec<Booking>, other: &[Booking]) -> bool {
-    let mut has_changed = false;
-    for theirs in other {
-        let increase = theirs.counted.since(booked_by(list, theirs.run));
-        has_changed |= add(list, theirs.run, increase);
-    }
-    has_changed
-}
-
-/// What the runs have booked beyond the requested tokens. Waived tokens count as refunded.
-///
-/// Only the difference between grants and refunds has a meaning, because the marks of resets are in both.
-pub(super) fn sum(list: &[Booking]) -> Counted {
-    list.iter().fold(Counted::default(), |sum, booking| sum.plus(booking.counted))
-}
-
-fn booked_by(list: &[Booking], run: u64) -> Counted {
-    list.iter().find(|booking| booking.run == run).map(|booking| booking.counted).unwrap_or_default()
-}
-
-const fn opposite(counted: Counted) -> Counted {
-    Counted { granted: counted.refunded, refunded: counted.granted }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::model::records::encode;
-
-    #[test]
-    fn notes_are_stored_as_bookings_of_the_runs_0_to_3() {
-        let mut list = Vec::new();
-        add(&mut list, 99, Counted::grant(7));
-        add_note(&mut list, Note::Waived { tokens: 4 });
-        add_note(&mut list, Note::Requested(Counted::grant(7)));
-        for (mark, is_cancelled) in [(10, true), (30, true), (20, false), (15, false)] {
-            add_note(&mut list, Note::Reset { mark, is_cancelled });
+    /// Adds to the booking of a run, if there is room for it. Returns whether anything has changed.
+    pub(super) fn add(&mut self, run: u64, more: Counted) -> bool {
+        if more == Counted::default() {
+            return false;
         }
-        assert_eq!(encode(&list), [5, 0, 30, 30, 1, 20, 20, 2, 0, 7, 3, 0, 4, 99, 7, 0]);
-        assert_eq!(notes(&list), Notes { cancelled_by: 30, spared_by: 20, requested: Counted::grant(7), waived: 4 });
-        assert_eq!(of_runs(&list).count(), 1);
+
+        match self.of_runs.binary_search_by_key(&run, |known| known.run) {
+            Ok(index) => self.of_runs[index].counted = self.of_runs[index].counted.plus(more),
+            Err(index) if self.len() < BOOKINGS_MAX => self.of_runs.insert(index, Booking { run, counted: more }),
+            Err(_) => return false,
+        }
+        true
+    }
+
+    /// Raises the notes to those of `other`, if there is room for them. Returns whether anything has changed.
+    pub(super) fn note(&mut self, other: Notes) -> bool {
+        let merged = self.notes.merged(other);
+        let has_room = self.of_runs.len() + merged.count() <= BOOKINGS_MAX;
+        has_room && std::mem::replace(&mut self.notes, merged) != merged
+    }
+
+    /// Keeps the higher numbers of each booking and each note. Returns whether anything has changed.
+    pub(super) fn merge(&mut self, other: &Self) -> bool {
+        let mut has_changed = self.note(other.notes);
+        for theirs in &other.of_runs {
+            let own = self.of_runs.iter().find(|own| own.run == theirs.run).map(|own| own.counted);
+            has_changed |= self.add(theirs.run, theirs.counted.since(own.unwrap_or_default()));
+        }
+        has_changed
+    }
+
+    /// What the runs have booked beyond the requested tokens. Waived tokens count as refunded.
+    pub(super) fn sum(&self) -> Counted {
+        let Notes { requested, waived, .. } = self.notes;
+        let offset = Counted { granted: requested.refunded, refunded: requested.granted.saturating_add(waived) };
+        self.of_runs.iter().fold(offset, |sum, booking| sum.plus(booking.counted))
     }
 }

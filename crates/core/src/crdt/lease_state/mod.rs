@@ -14,6 +14,7 @@
 //! This module has the types that callers and messages use. The module `requests::leases` keeps a node's leases.
 
 mod bookings;
+mod encoding;
 mod record;
 
 use std::fmt;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-pub use self::bookings::{BOOKINGS_MAX, Booking};
+pub use self::bookings::{BOOKINGS_MAX, Booking, Bookings, Notes};
 pub use self::record::{End, LeaseState};
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::LeaseId;
-use super::bookings::{self, BOOKINGS_MAX, Booking, Note, Notes};
+use super::bookings::{BOOKINGS_MAX, Booking, Bookings, Notes};
 use crate::crdt::{Counted, RunId};
 use crate::model::time::Nanos;
 
@@ -43,8 +43,8 @@ pub struct LeaseState {
     pub renewed: u64,
     /// The release or settlement with which the holder has ended the lease.
     pub end: Option<End>,
-    /// What the lease's keepers have charged and refunded since the grant, and the lease's encoded notes.
-    pub bookings: Vec<Booking>,
+    /// What the lease's keepers have charged and refunded since the grant, and the lease's notes.
+    pub bookings: Bookings,
 }
 
 /// A release or a settlement. If a lease has several, the smallest one wins, which is the earliest.
@@ -71,7 +71,7 @@ impl LeaseState {
             self.is_counted = other.is_counted;
             has_changed = true;
         }
-        has_changed |= bookings::merge(&mut self.bookings, &other.bookings);
+        has_changed |= self.bookings.merge(&other.bookings);
         has_changed
     }
 
@@ -89,20 +89,20 @@ impl LeaseState {
     /// If no other run has carried it out, the bookings then add up to zero, and the keeper has nothing to correct.
     pub fn book_request(&mut self, run: u64, counted: Counted) {
         self.book(run, counted);
-        bookings::add_note(&mut self.bookings, Note::Requested(counted));
+        self.bookings.note(Notes { requested: self.bookings.notes.requested.plus(counted), ..Notes::default() });
     }
 
     /// The tokens that an [`IdempotentRequest`](super::IdempotentRequest) has charged or refunded. 0 for an ordinary lease.
     #[must_use]
     pub fn requested(&self) -> u64 {
-        let requested = self.notes().requested;
+        let requested = self.bookings.notes.requested;
         requested.granted.max(requested.refunded)
     }
 
     /// Adds to the booking of a run. Returns whether that changes the lease's state. It doesn't if `more` is zero, or
     /// if the run has no booking yet and the lease already has `BOOKINGS_MAX`.
     pub fn book(&mut self, run: u64, more: Counted) -> bool {
-        bookings::add(&mut self.bookings, run, more)
+        self.bookings.add(run, more)
     }
 
     /// Whether this state stands for a charge or a refund with an idempotency key.
@@ -113,7 +113,9 @@ impl LeaseState {
     /// Notes whether the reset with that `mark` has cancelled the lease's tokens. Returns whether that changes the
     /// lease's state.
     pub fn note_reset(&mut self, mark: u64, is_cancelled: bool) -> bool {
-        bookings::add_note(&mut self.bookings, Note::Reset { mark, is_cancelled })
+        let none = Notes::default();
+        let note = if is_cancelled { Notes { cancelled_by: mark, ..none } } else { Notes { spared_by: mark, ..none } };
+        self.bookings.note(note)
     }
 
     /// Whether a reset has cancelled the lease's tokens, so that they must not be refunded.
@@ -122,13 +124,9 @@ impl LeaseState {
     /// note from [`Self::note_reset`] takes precedence over that time.
     #[must_use]
     pub fn is_cancelled(&self, cancelled_until: u64) -> bool {
-        let notes = self.notes();
+        let notes = self.bookings.notes;
         let spared_until = self.granted.max(Nanos::from_millis(notes.spared_by).0);
         notes.cancelled_by > 0 || spared_until < cancelled_until
-    }
-
-    fn notes(&self) -> Notes {
-        bookings::notes(&self.bookings)
     }
 
     /// The settlement, if its cost is above the estimate.
@@ -148,13 +146,13 @@ impl LeaseState {
     /// The sum of the grant and all bookings. Waived tokens count as refunded.
     #[must_use]
     pub fn counted(&self) -> Counted {
-        Counted::grant(self.cost).plus(bookings::sum(&self.bookings))
+        Counted::grant(self.cost).plus(self.bookings.sum())
     }
 
     /// What is left to charge or to refund, so that the lease costs `due`.
     pub(crate) fn unbooked(&self, due: u64) -> Counted {
         let Counted { granted, refunded } = self.counted();
-        let waived = self.notes().waived;
+        let waived = self.bookings.notes.waived;
         Counted {
             granted: due.saturating_add(refunded - waived).saturating_sub(granted),
             refunded: granted.saturating_sub(due.saturating_add(refunded)),
@@ -162,18 +160,18 @@ impl LeaseState {
     }
 
     /// Whether another run can book tokens, and waive the rest.
-    pub(crate) const fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bookings.len() + 2 <= BOOKINGS_MAX
     }
 
     /// Gives up the refund of `tokens`. Returns whether that changes the lease's state.
     pub(crate) fn waive(&mut self, tokens: u64) -> bool {
-        bookings::add_note(&mut self.bookings, Note::Waived { tokens })
+        self.bookings.note(Notes { waived: self.bookings.notes.waived.saturating_add(tokens), ..Notes::default() })
     }
 
     /// The tokens above the estimate that all runs together have left in the stay with this hash.
     pub(crate) fn charged_in(&self, stay: u64) -> u64 {
-        let in_stay = self.bookings.iter().filter(|booking| booking.is_in_stay(stay));
+        let in_stay = self.bookings.of_runs.iter().filter(|booking| booking.is_in_stay(stay));
         let sum = in_stay.fold(Counted::default(), |sum, booking| sum.plus(booking.counted));
         sum.granted.saturating_sub(sum.refunded)
     }
@@ -181,12 +179,12 @@ impl LeaseState {
     /// Whether tokens above the estimate are left in a stay that has none of these hashes.
     pub(crate) fn is_charged_outside(&self, stays: &[u64]) -> bool {
         let is_outside = |booking: &&Booking| !stays.iter().any(|stay| booking.is_in_stay(*stay));
-        bookings::of_runs(&self.bookings).filter(is_outside).any(|booking| self.charged_in(booking.run) > 0)
+        self.bookings.of_runs.iter().filter(is_outside).any(|booking| self.charged_in(booking.run) > 0)
     }
 
     /// Whether more than one run has charged or refunded tokens for the lease.
     pub(crate) fn has_several_bookers(&self) -> bool {
-        let mut of_runs = bookings::of_runs(&self.bookings);
+        let mut of_runs = self.bookings.of_runs.iter();
         let Some(first) = of_runs.next() else { return false };
         of_runs.any(|other| !other.is_of_run(first.run))
     }
@@ -200,9 +198,10 @@ mod tests {
 
     fn records() -> impl Strategy<Value = LeaseState> {
         let end = proptest::option::of((0..3u64, proptest::option::of(0..3u64)));
-        let bookings = proptest::collection::vec((0..3u64, 0..3u64, 0..3u64), 0..4);
+        let bookings = proptest::collection::vec((4..7u64, 0..3u64, 0..3u64), 0..4);
+        let notes = [0..3u64, 0..3u64, 0..3u64, 0..3u64];
 
-        (0..3u64, end, bookings, 0..3u64).prop_map(|(renewed, end, bookings, granted)| {
+        (0..3u64, end, bookings, notes, 0..3u64).prop_map(|(renewed, end, bookings, notes, granted)| {
             let mut record = LeaseState {
                 id: LeaseId(1),
                 key: "k".into(),
@@ -218,11 +217,14 @@ mod tests {
                 window_end: 0,
                 renewed,
                 end: end.map(|(at, cost)| End { at, cost }),
-                bookings: Vec::new(),
+                bookings: Bookings::default(),
             };
             for (run, granted, refunded) in bookings {
                 record.book(run, Counted { granted, refunded });
             }
+
+            let [cancelled_by, spared_by, requested, waived] = notes;
+            record.bookings.note(Notes { cancelled_by, spared_by, requested: Counted::grant(requested), waived });
             record
         })
     }
@@ -237,7 +239,7 @@ mod tests {
         #[test]
         fn an_undo_charges_only_what_was_refunded_twice(record in records(), applied in [0..=5u64, 0..=5u64]) {
             let [one, other] = [0, 1].map(|n| {
-                let mut record = LeaseState { bookings: Vec::new(), ..record.clone() };
+                let mut record = LeaseState { bookings: Bookings::default(), ..record.clone() };
                 record.book(10 + n as u64, Counted { granted: 0, refunded: applied[n] });
                 record.waive(5 - applied[n]);
                 record

@@ -31,7 +31,7 @@ use self::metering::HiddenUsage;
 use self::metering::finality::Finality;
 pub use self::report::has_announcement;
 use crate::cluster::membership::{List, Peer, Stage};
-use crate::crdt::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
+use crate::crdt::{Ancestor, Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::gossip::peers::{PeerIndex, Peers};
 use crate::model::time::{Instant, Nanos, Now};
 
@@ -127,8 +127,8 @@ impl Replication {
     }
 
     /// Notes that the cluster's table includes the counts of these earlier clusters.
-    pub fn include_ancestors(&mut self, ancestors: &[(u64, u64)]) {
-        self.lineage.include(ancestors.iter().copied());
+    pub fn include_ancestors(&mut self, ancestors: &[Ancestor]) {
+        self.lineage.include(ancestors);
     }
 
     /// This node's digest of the runs that have ended, and whose counts some member may lack.

@@ -51,5 +51,5 @@ fn a_node_begins_a_cluster_once_it_expects_no_peer_and_has_the_time() {
     peers.membership_mut().set_discovering(false);
     assert!(replication.join(&mut peers, &table, false, at(1)).is_none() && !replication.has_table());
     let id = replication.join(&mut peers, &table, true, at(1)).expect("a table");
-    assert_eq!(*replication.lineage(), Lineage { cluster: id.cluster, ancestors: vec![(7, 99)] });
+    assert_eq!(*replication.lineage(), Lineage { cluster: id.cluster, ancestors: vec![(7, 99).into()] });
 }

@@ -301,8 +301,8 @@ fn leaves_correction(cx: &Context<'_>, lease: &Lease) -> bool {
     let LeaseState { run, bookings, .. } = &lease.record;
     let members = cx.peers.membership().list().members().map(|(node, number)| RunId { node: Arc::clone(node), number });
     let mut before_this = members.filter(|member| member == run || *member.node < *cx.peers.me());
-    let has_booked = |member: RunId| bookings.iter().any(|booking| booking.is_of_run(booker(&member)));
-    !bookings.is_empty() && before_this.any(has_booked)
+    let has_booked = |member: RunId| bookings.of_runs.iter().any(|booking| booking.is_of_run(booker(&member)));
+    !bookings.of_runs.is_empty() && before_this.any(has_booked)
 }
 
 /// Finds or makes the table entry that a booking of the lease goes to, and returns it with its locked shard.

@@ -12,7 +12,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 use super::booking::booker;
 use super::{Context, Lease, Leases, describable};
 use crate::crdt::Counted;
-use crate::crdt::lease_state::{End, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED};
+use crate::crdt::lease_state::{Bookings, End, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED};
 use crate::model::decision::{CheckError, LimitRef};
 use crate::model::limit::Origin;
 use crate::model::records::encode;
@@ -133,6 +133,6 @@ fn new_record(cx: &Context<'_>, request: &IdempotentRequest<'_>, now: Now) -> Le
         window_end: 0,
         renewed: 0,
         end: Some(End { at: now.wall, cost: None }),
-        bookings: Vec::new(),
+        bookings: Bookings::default(),
     }
 }

@@ -35,7 +35,8 @@ use self::registry::{IdempotencyKeys, Registry};
 use self::sending::Batch;
 pub use self::slots::{Ahead, rounding};
 use crate::crdt::lease_state::{
-    Change, End, HOLDER_BYTES_MAX, LeaseError, LeaseId, LeaseRequest, LeaseState, LeaseView, REMEMBERED, State, Terms,
+    Bookings, Change, End, HOLDER_BYTES_MAX, LeaseError, LeaseId, LeaseRequest, LeaseState, LeaseView, REMEMBERED,
+    State, Terms,
 };
 use crate::model::decision::{Check, CheckError, Decision, Refunded, validate};
 use crate::model::key::KeyId;
@@ -321,7 +322,7 @@ fn new_lease(
         window_end: u64::MAX,
         renewed: 0,
         end: None,
-        bookings: Vec::new(),
+        bookings: Bookings::default(),
     };
     Lease::new(record, key, describable(rule), now.at.plus(ttl).plus(REMEMBERED), true)
 }

@@ -79,7 +79,7 @@ impl Replication {
     /// Takes in the lineage of a snapshot. Must be called before the node meets a peer.
     pub fn restore_lineage(&mut self, lineage: Lineage) {
         self.lineage.cluster = lineage.cluster;
-        self.lineage.include(lineage.ancestors);
+        self.lineage.include(&lineage.ancestors);
     }
 
     /// Takes in the members that a snapshot names.

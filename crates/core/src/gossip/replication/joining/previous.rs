@@ -105,7 +105,7 @@ impl Replication {
         if addition == Addition::Both && has_brought_cells {
             // The previous table's counts were added as cells, so its cluster is not noted as an ancestor. The other
             // nodes of that cluster then add cells too. If they added totals, the same grants would count twice.
-            self.lineage.include(previous.lineage.ancestors.iter().copied());
+            self.lineage.include(&previous.lineage.ancestors);
         } else if addition != Addition::Cells && joining.saved > 0 {
             self.lineage.include_table(&previous.lineage, joining.saved);
         }
