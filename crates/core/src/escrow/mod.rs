@@ -13,7 +13,7 @@ mod demand;
 pub(crate) mod denial_class;
 pub mod policy;
 pub(crate) mod portion;
-mod search;
+pub(crate) mod search;
 pub mod share;
 mod steps;
 pub(crate) mod throttle;

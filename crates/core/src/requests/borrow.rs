@@ -12,6 +12,7 @@ use crate::cluster::events::Event;
 use crate::cluster::wire::{KeyItem, Piece};
 use crate::escrow::policy;
 use crate::escrow::portion::Portion;
+use crate::escrow::search::{Asked, Ending, Next, Situation};
 use crate::escrow::share::{WHOLE, part_of};
 use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
 use crate::gossip::peers::{PeerIndex, Peers, Sharers};
@@ -49,8 +50,8 @@ impl<'a> Searcher<'a> {
             let mut shard = limiter.table.lock(*key);
             let Some(entry) = shard.find(*key, now) else { return false };
             entry.follow_search(now);
-            if entry.search_mut().skip_responses() {
-                self.go_on(entry, now);
+            if !entry.search_mut().resume(now.at) {
+                self.advance(entry, now);
                 return entry.search().is_idle();
             }
 
@@ -62,10 +63,10 @@ impl<'a> Searcher<'a> {
             }
 
             let Some(entry) = shard.find_untouched(*key) else { return false };
-            entry.search_mut().begin(now.at);
-            let is_running =
-                self.ask_likely(entry, &portion, &sharers.partners, now) || self.ask_some(entry, &sharers, now);
-            !is_running
+            if !self.ask_likely(entry, &portion, &sharers.partners, now) {
+                self.advance(entry, now);
+            }
+            entry.search().is_idle()
         });
         keys
     }
@@ -118,23 +119,35 @@ impl<'a> Searcher<'a> {
 
         let own = entry.levels(now).own;
         if entry.search_mut().handle_response(is_useful, left, own) {
-            self.go_on(entry, now);
+            self.advance(entry, now);
         }
     }
 
-    /// Ends a search that has found enough, or else asks more peers.
-    fn go_on(&mut self, entry: &mut Entry, now: Now) {
-        let own = entry.levels(now).own;
-        let lacks_share = self.lacks_share(entry, now);
+    /// Takes the next step of a search that waits for no response, or has enough tokens.
+    fn advance(&mut self, entry: &mut Entry, now: Now) {
         let sharers = self.peers.sharers(entry.rule(), now.at);
-        if entry.search_mut().has_succeeded(own) {
-            if !lacks_share {
-                return end(entry, &sharers, self.peers.longest_trip(self.peers.all()), now.at);
+        let situation = Situation {
+            level: entry.levels(now).own,
+            lacks_share: self.lacks_share(entry, now),
+            total: reliable_total(entry, sharers.members, now),
+            may_lag: is_fast_bucket(entry.rule()),
+            partners: sharers.partners.len(),
+            reaches_all: reaches_all_tokens(&sharers),
+            trip: self.peers.longest_trip(sharers.partners.iter().copied()),
+        };
+
+        match entry.search_mut().advance(&situation, now.at) {
+            Next::Ask => {
+                let peers = self.next_peers(entry, &sharers.partners, now);
+                self.ask(entry, &peers, Asked::Next, now);
             }
-            // the rest of the batch may not have responded yet
-            entry.search_mut().skip_responses();
+            Next::Wait => {}
+            Next::Succeed => {
+                let ending = ending(entry.rule(), &sharers, self.peers.longest_trip(self.peers.all()));
+                entry.search_mut().end(ending, now.at);
+            }
+            Next::Fail => self.fail(entry, &sharers, situation.trip, now),
         }
-        self.ask_some(entry, &sharers, now);
     }
 
     /// Whether the slice has too little share to refill a large request, which is granted or still waits.
@@ -159,9 +172,8 @@ impl<'a> Searcher<'a> {
     /// Ends the entry's search if a peer has left it without a response for so long that it counts as silent.
     pub fn time_out(&self, entry: &mut Entry, now: Instant) {
         if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_response_timeout(now)) {
-            entry.search_mut().abandon_responses();
-            end(entry, &self.peers.sharers(entry.rule(), now), Nanos::ZERO, now);
-            entry.search_mut().note_unanswered();
+            let ending = ending(entry.rule(), &self.peers.sharers(entry.rule(), now), Nanos::ZERO);
+            entry.search_mut().abandon(Ending { is_unanswered: true, ..ending }, now);
         }
     }
 
@@ -178,71 +190,30 @@ impl<'a> Searcher<'a> {
         cells.sort_by_key(|cell| std::cmp::Reverse(cell.changed));
         let grantors = cells.iter().filter_map(|cell| self.replication.runs().id(cell.run));
         names.extend(grantors.map(|run| &*run.node).take(LAST_GRANTORS));
+
         let likely = self.peers.among(partners, &names);
-        self.ask(entry, &likely, true, now);
+        if !likely.is_empty() {
+            self.ask(entry, &likely, Asked::Likely, now);
+        }
         !likely.is_empty()
     }
 
-    /// Asks the next peers of a search. Returns false if the search has ended instead.
-    ///
-    /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails.
-    fn ask_some(&mut self, entry: &mut Entry, sharers: &Sharers, now: Now) -> bool {
-        let partners = &sharers.partners;
-        self.repeat_if_needed(entry, sharers, now);
-
-        let next = self.next_peers(entry, partners, now);
-        if !next.is_empty() {
-            self.ask(entry, &next, false, now);
-            return true;
-        }
-
-        if entry.search().has_late_responses() && !partners.is_empty() {
-            entry.search_mut().await_late_responses();
-            return true;
-        }
-
-        self.fail(entry, sharers, now);
-        false
-    }
-
-    /// Begins another round of the search if a peer has returned, or if all partners have been asked and the key still
-    /// has enough tokens. The search has then missed some that were in transit or held back, or it has asked for too few.
-    fn repeat_if_needed(&self, entry: &mut Entry, sharers: &Sharers, now: Now) {
-        let partners = &sharers.partners;
-        let need = entry.search().need();
-        let known = known_tokens(entry, sharers.members, now);
-        let has_missed = need > Amount::ZERO && known.is_some_and(|known| known.covers(need));
-
-        let are_all = reaches_all_tokens(sharers);
-        let search = entry.search_mut();
-        search.note_available(partners.len(), are_all);
-
-        // unless all members can be asked, the tokens may be out of reach, so one more round has to do
-        let may_repeat = are_all || !search.has_repeated();
-        if has_missed && may_repeat {
-            search.repeat_if_done(partners.len(), self.peers.longest_trip(partners.iter().copied()), now.at);
-        }
-    }
-
-    /// Ends a search that has found too few tokens at its partners. That may begin a throttle.
-    fn fail(&self, entry: &mut Entry, sharers: &Sharers, now: Now) {
+    /// Ends a search that has found too few tokens at its partners, whose longest round trip is `trip`. That may begin a
+    /// throttle.
+    fn fail(&self, entry: &mut Entry, sharers: &Sharers, trip: Nanos, now: Now) {
         let Levels { own, total } = entry.levels(now);
         let need = entry.search().need();
-        let trip = self.peers.longest_trip(sharers.partners.iter().copied());
-
         if let Some(seen) = entry.search_mut().note_failure(reaches_all_tokens(sharers).then_some(own), now.at) {
             self.begin_throttle(entry, found(seen, total, need), trip, now.at);
         }
-        end(entry, sharers, trip, now.at);
 
         // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
         // this process was suspended, all peers seem silent until their messages have been read.
-        if sharers.silent > 0 {
-            entry.search_mut().note_unanswered();
-        }
+        let ending = Ending { is_unanswered: sharers.silent > 0, ..ending(entry.rule(), sharers, trip) };
+        entry.search_mut().end(ending, now.at);
     }
 
-    /// The partners that the entry's search asks next. Empty if it has asked all.
+    /// The partners that the entry's search asks next.
     ///
     /// Near peers come first. Far ones are asked together with them if the near ones can't have enough.
     fn next_peers(&self, entry: &Entry, partners: &[PeerIndex], now: Now) -> Vec<PeerIndex> {
@@ -290,9 +261,8 @@ impl<'a> Searcher<'a> {
         *entry.search_mut().throttle_mut() = Some(throttle);
     }
 
-    /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,
-    /// the search goes on to all other peers.
-    fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
+    /// Asks `peers` for the tokens that the entry's search needs.
+    fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], whom: Asked, now: Now) {
         let share = entry.slice().share();
         let own = entry.levels(now).own;
         let demand = self.demand_to_state(entry, now) as f32;
@@ -308,7 +278,7 @@ impl<'a> Searcher<'a> {
         // millisecond, so that the responses are already overdue at that retry.
         let overdue =
             policy::overdue_after(self.peers.longest_trip(peers.iter().copied())).since(Nanos::from_millis(1));
-        entry.search_mut().note_asked(peers.len(), are_likely, overdue, now.at);
+        entry.search_mut().note_asked(peers.len(), whom, overdue, now.at);
     }
 
     /// The demand that the entry's search tells the peers.
@@ -331,9 +301,9 @@ const fn reaches_all_tokens(sharers: &Sharers) -> bool {
     sharers.are_all_partners() && sharers.is_settled
 }
 
-fn end(entry: &mut Entry, sharers: &Sharers, trip: Nanos, now: Instant) {
-    let longest = policy::longest_pause(entry.rule(), sharers.members);
-    entry.search_mut().end(now, trip, longest, !sharers.is_settled);
+fn ending(rule: &Rule, sharers: &Sharers, trip: Nanos) -> Ending {
+    let longest_pause = policy::longest_pause(rule, sharers.members);
+    Ending { trip, longest_pause, is_incomplete: !sharers.is_settled, is_unanswered: false }
 }
 
 /// The tokens from which a throttle begins. A failed search for `need` tokens has `seen` some, and the key's level is
@@ -354,7 +324,11 @@ fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
     rule.rate().time_for(rule.capacity().max(2 * members as u64)) <= search_time.times(4)
 }
 
-/// The tokens that a key has after a round of its search. `None` if no figure is reliable enough to ask again for.
+fn is_fast_bucket(rule: &Rule) -> bool {
+    !rule.is_slow() && !rule.algorithm().windowed()
+}
+
+/// The key's level after a round of its search. `None` if it is not reliable enough to ask again for.
 ///
 /// The peers have reported their grants with their responses. So the level of a window or a slow limit is right.
 ///
@@ -362,10 +336,10 @@ fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
 /// The responses then show more. Under overload, the level drifts above what the slices hold, because pieces in transit
 /// are not refilled. So there is no figure if a search has failed lately. Nor is there one for a busy bucket that
 /// [`outruns_search`]: its level stays nearly full under any load.
-fn known_tokens(entry: &Entry, members: usize, now: Now) -> Option<Amount> {
+fn reliable_total(entry: &Entry, members: usize, now: Now) -> Option<Amount> {
     let rule = entry.rule();
-    let Levels { own, total } = entry.levels(now);
-    if rule.is_slow() || rule.algorithm().windowed() {
+    let total = entry.levels(now).total;
+    if !is_fast_bucket(rule) {
         return Some(total);
     }
 
@@ -373,7 +347,7 @@ fn known_tokens(entry: &Entry, members: usize, now: Now) -> Option<Amount> {
     let granted = entry.counter().cells().map(|cell| cell.counted.granted).fold(0, u64::saturating_add);
     let is_busy = granted / 2 > rule.capacity();
     let remains_full = is_busy && outruns_search(rule, members, now.at.since(search.began()));
-    (search.is_calm(rule, now.at) && !remains_full).then(|| total.max(own + search.left()))
+    (search.is_calm(rule, now.at) && !remains_full).then_some(total)
 }
 
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut

@@ -148,7 +148,7 @@ fn may_overdraw(entry: &Entry, levels: Levels, amount: Amount, now: Now, summary
 /// Whether no search can bring tokens for now.
 fn has_search_ended(entry: &Entry, now: Now, summary: ClusterSummary) -> bool {
     let search = entry.search();
-    let is_outdated = search.is_incomplete() && !summary.is_recounting;
+    let is_outdated = search.outcome().is_incomplete && !summary.is_recounting;
     summary.is_closed || search.is_over(now.at) && !is_outdated
 }
 
@@ -169,7 +169,7 @@ fn reason_for_denial(entry: &Entry, levels: Levels, need: Amount, now: Now, summ
     // A failed search proves that the limit is used up only if it could see all tokens. It can't during a recount,
     // when some tokens are in no slice, or if a peer has not responded. And while a central store's level caps what
     // the slice may spend, the denial may be due to that cap.
-    let has_seen_all = !summary.is_recounting && !entry.search().is_unanswered();
+    let has_seen_all = !summary.is_recounting && !entry.search().outcome().is_unanswered;
     if has_seen_all && entry.stored().is_none() { Reason::OverLimit } else { Reason::Unconfirmed }
 }
 

@@ -190,14 +190,13 @@ impl Limiter {
         let key = entry.key();
         let rule = Arc::clone(entry.rule());
         let search = entry.search_mut();
-        if search.is_incomplete() && !self.summary.of(&rule).is_recounting {
+        if search.outcome().is_incomplete && !self.summary.of(&rule).is_recounting {
             search.forget_results();
         }
         if search.is_over(now) {
             return;
         }
-        let must_begin = search.request(need, rule, now);
-        if must_begin || search.take_overdue(now) {
+        if search.request(need, rule, now) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);
         }

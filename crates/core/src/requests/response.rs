@@ -108,7 +108,7 @@ impl Limiter {
         // If a search has just failed, `remaining` must not promise more tokens than it has found at all nodes, even if
         // the level is higher.
         let has_search_failed = reason.is_some() && entry.search().is_over(now.at);
-        let total = if has_search_failed { entry.search().held().min(levels.total) } else { levels.total };
+        let total = if has_search_failed { entry.search().outcome().held.min(levels.total) } else { levels.total };
         let remaining = Levels { total, ..levels }.remaining();
 
         let retry_after = match reason {
@@ -207,20 +207,22 @@ impl Limiter {
 
         // The level may include tokens that no slice holds, for example because they are in transit. So the wait is
         // corrected by what the last failed search has found.
-        let together = entry.search().correct(together, all, now.at, |tokens| refill_time(entry, tokens, now));
+        let outcome = entry.search().outcome();
+        let corrected = || outcome.correct(together, all, now.at, |tokens| refill_time(entry, tokens, now));
+        let together = if entry.search().is_over(now.at) { corrected() } else { together };
 
         let trip = summary.trip();
         // If this slice already holds enough, its refill is not what the request waits for. Only the estimate for the
         // whole limit applies then.
         let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(allowed_by_level_in(entry, need, now, summary)) };
-        own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
+        own.min(together.plus(trip).max(outcome.next.since(now.at)).max(silent))
     }
 }
 
 /// Whether no refill can help a request for `cost` tokens while a member is dead. The other members would hold too few
 /// tokens even if they got back all that the key has used.
 fn is_left_to_dead_member(entry: &Entry, cost: u64, now: Now, summary: ClusterSummary) -> bool {
-    let within_reach = entry.capacity() + entry.search().held_by_peers() + entry.missing(now);
+    let within_reach = entry.capacity() + entry.search().outcome().held_by_peers + entry.missing(now);
     let lacks_share = entry.search().is_over(now.at) && within_reach < Amount::tokens(cost);
 
     summary.has_dead && (lacks_share || entry.rule().on_partition(summary.on_partition) == OnPartition::Deny)
