@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::{CONTROLS, utf8_percent_encode};
+use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::pattern::Pattern;
 
@@ -165,23 +165,7 @@ fn decode(text: &str) -> String {
     if text.is_ascii() && !text.contains('%') {
         return text.to_ascii_lowercase();
     }
-    let text = text.as_bytes();
-    let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(byte) = text.get(at) {
-        match (byte, digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                decoded.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            _ => {
-                decoded.push(*byte);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&decoded).chars().flat_map(char::to_lowercase).collect()
+    percent_decode_str(text).decode_utf8_lossy().chars().flat_map(char::to_lowercase).collect()
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl GatewayRule {
         if among_joined || !keys.iter().any(|key| key.contains('|')) || keys.iter().any(|key| is_known(key)) {
             return Ok(keys);
         }
-        // version 0.2.0 quoted every value with a bar, so a customer's plan or ban may be stored under that key
+        // a customer's plan or ban may be stored under a key in which every value with a bar is quoted
         let quoted = counted.key.of(client, counted.key_form, true)?;
         Ok(if quoted.iter().any(|key| is_known(key)) { quoted } else { keys })
     }

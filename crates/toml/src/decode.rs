@@ -2,30 +2,36 @@
 
 use std::borrow::Cow;
 
-/// Decodes UTF-8 with or without a byte-order mark, and UTF-16 with one. If all lines end in CR alone, converts their
-/// ends to LF.
+use encoding_rs::{Encoding, UTF_8};
+
+/// Decodes a file that is in `encoding`, unless a byte order mark names another.
 ///
 /// # Errors
-/// The number, from 1, of the first line that is neither.
+/// The number, from 1, of the first line that is invalid, and the encoding in which it was read.
+pub fn decode_as<'b>(bytes: &'b [u8], encoding: &'static Encoding) -> Result<Cow<'b, str>, (usize, &'static Encoding)> {
+    let (text, used, has_errors) = encoding.decode(bytes);
+    if !has_errors {
+        return Ok(text);
+    }
+
+    let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+    Err((1 + line_ends(valid.as_bytes()), used))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. If all lines end in CR alone, converts their ends to LF.
+///
+/// # Errors
+/// The number, from 1, of the first line that is invalid.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
-    let line_after = |good: &[u8]| 1 + good.iter().filter(|b| **b == b'\n').count();
-    let text = match bytes {
-        [0xff, 0xfe, text @ ..] => decode_utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] | text => {
-            std::str::from_utf8(text).map(Cow::Borrowed).map_err(|error| line_after(&text[..error.valid_up_to()]))
-        }
-    }?;
+    let text = decode_as(bytes, UTF_8).map_err(|(line, _)| line)?;
     Ok(if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n").into() } else { text })
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, usize> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::new();
-    for char in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        text.push(char.map_err(|_| 1 + text.matches('\n').count())?);
-    }
-    if rest.is_empty() { Ok(text.into()) } else { Err(1 + text.matches('\n').count()) }
+/// Counts the line ends in `bytes`: LF, CRLF or CR.
+#[must_use]
+pub fn line_ends(bytes: &[u8]) -> usize {
+    let ends = |at: &usize| bytes[*at] == b'\n' || bytes[*at] == b'\r' && bytes.get(at + 1) != Some(&b'\n');
+    (0..bytes.len()).filter(ends).count()
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use std::ops::Range;
 use toml::de::DeTable;
 
 use crate::decode::decode;
-use crate::foreign::recognise;
 use crate::problem::{Place, Problem};
 use crate::wording::shorten;
 
@@ -45,9 +44,6 @@ impl<'a> Document<'a> {
         let Some(error) = first else { return Ok(table.into_inner()) };
         let span = error.span().unwrap_or_default();
         let line = self.line(span.start);
-        if let Some(foreign) = self.text.lines().nth(line - 1).and_then(recognise) {
-            return Err(Problem::new(Place::Line(line), format!("not TOML: {foreign}")));
-        }
         let found = self.excerpt(span);
         let near = if found.is_empty() { String::new() } else { format!(" at {found}") };
         let text = format!("not TOML: {}{near}", error.message().trim());

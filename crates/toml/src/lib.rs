@@ -5,7 +5,6 @@
 
 mod decode;
 mod document;
-mod foreign;
 mod problem;
 mod table;
 pub mod values;
@@ -14,7 +13,7 @@ mod wording;
 #[cfg(test)]
 mod tests;
 
-pub use decode::decode;
+pub use decode::{decode, decode_as, line_ends};
 pub use document::Document;
 pub use problem::{Place, Problem, Problems};
 pub use table::Table;

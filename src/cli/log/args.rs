@@ -11,30 +11,30 @@ use crate::cli::terminal_text::printable;
 #[command(next_help_heading = "Reading logs")]
 pub struct LogArgs {
     /// The field with a request's time. A field is a column's name or number, or a JSON field like request.start.
-    #[arg(long, value_name = "FIELD", aliases = ["time-field", "time-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub time: Option<String>,
     /// The field with the client's address. Of a list like x_forwarded_for, the last entry counts.
-    #[arg(long, value_name = "FIELD", aliases = ["address-field", "address-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub address: Option<String>,
     /// The field with a request's path or URL.
-    #[arg(long, value_name = "FIELD", aliases = ["path-field", "path-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub path: Option<String>,
     /// The field with the status of the response [default: status].
-    #[arg(long, value_name = "FIELD", aliases = ["status-field", "status-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub status: Option<String>,
     /// The field that identifies the client, in place of its address [default: key].
-    #[arg(long, value_name = "FIELD", aliases = ["key-field", "key-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub key: Option<String>,
     /// The field with a request's cost in tokens [default: cost].
-    #[arg(long, value_name = "FIELD", aliases = ["cost-field", "cost-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub cost: Option<String>,
     /// The field with the node that got a request [default: node].
-    #[arg(long, value_name = "FIELD", aliases = ["node-field", "node-column"])]
+    #[arg(long, value_name = "FIELD")]
     pub node: Option<String>,
     /// The order in dates like 1/2/2026 [default: the one that the first rows show].
     #[arg(long, value_name = "ORDER", value_enum, ignore_case = true)]
     pub date_order: Option<DateOrder>,
-    /// The encoding of the logs, like windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
+    /// The encoding of the logs, like windows-1252 or shift_jis. A byte order mark overrides it [default: UTF-8].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub encoding: Option<&'static Encoding>,
 }

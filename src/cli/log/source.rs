@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 
-use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 
-use crate::cli::sheet::{other_format, unmarked_utf16};
+use crate::cli::sheet::other_format;
 
 /// How many bytes are read at a time. A line that is more than twice as long may lose its middle.
 pub(super) const BLOCK_BYTES: usize = 1 << 20;
@@ -37,10 +37,9 @@ impl Source {
         if let Some(kind) = other_format(&start) {
             return Err(io::Error::other(format!("it is {kind}; unpack it, or save it as text in UTF-8")));
         }
-        let marked = Encoding::for_bom(&start).map(|(encoding, _)| encoding);
-        if let Some(encoding) = marked.or(named).or(unmarked_utf16(&start)).filter(|encoding| *encoding != UTF_8) {
-            bytes = Box::new(DecodeReaderBytesBuilder::new().encoding(Some(encoding)).build(bytes));
-        }
+
+        let text = DecodeReaderBytesBuilder::new().encoding(named.or(Some(UTF_8))).bom_override(true).build(bytes);
+        let bytes = Box::new(text);
         let mut source = Self { bytes, partial: Vec::new(), block: String::new(), line: 1, is_at_end: false };
         source.advance(0)?;
         Ok(source)
@@ -100,16 +99,10 @@ fn peek(mut bytes: impl Read + 'static) -> io::Result<(Vec<u8>, Box<dyn Read>)> 
     Ok((start.clone(), Box::new(Cursor::new(start).chain(bytes))))
 }
 
-/// Appends lines as text. Clients send any bytes, so those that are not UTF-8 are read as windows-1252.
+/// Appends lines as text.
 fn append(block: &mut String, lines: &[u8]) {
-    if let Ok(text) = str::from_utf8(lines) {
-        block.push_str(text);
-    } else {
-        for chunk in lines.utf8_chunks() {
-            block.push_str(chunk.valid());
-            block.push_str(&WINDOWS_1252.decode_without_bom_handling(chunk.invalid()).0);
-        }
-    }
+    // a line that has lost its middle may have half a character
+    block.push_str(&UTF_8.decode_without_bom_handling(lines).0);
     if block.contains('\r') {
         *block = block.replace("\r\n", "\n").replace('\r', "\n");
     }

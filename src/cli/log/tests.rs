@@ -203,18 +203,21 @@ fn the_encoding_of_a_log_does_not_change_its_requests_across_blocks() {
     let expected = read(&text).unwrap();
     assert_eq!((expected.len(), expected[3299].as_str()), (3301, "3299000 ä3299"));
     assert!(expected[3300].starts_with("Skipped 1 line that could not be read. The first is log:6602: the time"));
-    let forms: [Vec<u8>; 7] = [
+    let forms: [Vec<u8>; 5] = [
         format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
         text.replace('\n', "\r").into(),
         format!("\0\0\0\0\0{text}").into(),
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        encoding_rs::WINDOWS_1252.encode(&text).0.into_owned(),
         [gzip(&text[..100]), gzip(&text[100..])].concat(),
     ];
     for (index, form) in forms.iter().enumerate() {
         assert!(read(form).as_ref() == Ok(&expected), "form {index}");
     }
+}
+
+#[test]
+fn invalid_bytes_in_a_log_are_replaced() {
+    assert_eq!(read(b"1,m\xfcller\n2,m\xc3\xbcller\n").unwrap(), ["1000 m\u{fffd}ller", "2000 müller"]);
 }
 
 #[test]

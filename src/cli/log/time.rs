@@ -72,7 +72,7 @@ impl Times {
     }
 
     fn date(&self, text: &str) -> Result<Nanos, &'static str> {
-        let time = self.orders.read(&in_usual_order(text)).map_err(|why| if why == NO_DATE { NO_TIME } else { why })?;
+        let time = self.orders.read(&bare(text)).map_err(|why| if why == NO_DATE { NO_TIME } else { why })?;
         Ok(Nanos::from_millis(1).times(time.instant(&Zone::default())))
     }
 }
@@ -126,26 +126,11 @@ fn number(text: &str) -> Option<Nanos> {
     Some(time)
 }
 
-/// Rewrites the times of servers and programs as a date, a time of day and an offset.
-fn in_usual_order(text: &str) -> String {
+/// Removes the brackets around a time, and a remark like `(Central European Time)`. Replaces `UTC` before the year, as
+/// `date` writes it, by an offset.
+fn bare(text: &str) -> String {
     let text = text.strip_prefix('[').map_or(text, |inner| inner.trim_end_matches(']'));
-    let mut text = text.split('(').next().unwrap_or(text).to_owned();
-    // 31/Jan/2026:09:30:00
-    let ends_with_year = |date: &str| date.rsplit(['/', '-']).next().is_some_and(|y| y.len() == 4 && is_digits(y));
-    if text.split_once(':').is_some_and(|(date, _)| ends_with_year(date)) {
-        text = text.replacen(':', " ", 1);
-    }
-    let mut words: Vec<&str> = text.split_whitespace().collect();
-    let Some(clock) = words.iter().position(|word| word.contains(':')) else { return words.join(" ") };
-    // Sat Jan 31 09:30:00 UTC 2026
-    if words.last().is_some_and(|year| year.len() == 4 && is_digits(year)) {
-        words[clock..].rotate_right(1);
-    }
-    // 2026-01-31 09:30:00 +0100 CET
-    if let Some(offset) = words.iter().skip(clock).position(|word| word.starts_with(['+', '-'])) {
-        words.truncate(clock + offset + 1);
-    }
-    words.join(" ")
+    text.split('(').next().unwrap_or(text).replace(" UTC 2", " +0000 2").replace(" GMT 2", " +0000 2")
 }
 
 #[cfg(test)]

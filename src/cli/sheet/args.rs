@@ -28,12 +28,12 @@ pub struct SheetArgs {
     /// The order in dates like 1/2/2026 [default: the one that other rows of the column show].
     #[arg(long, value_name = "ORDER", value_enum, ignore_case = true)]
     pub date_order: Option<DateOrder>,
-    /// The file's encoding, like windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
+    /// The file's encoding, like windows-1252 or shift_jis. A byte order mark overrides it [default: UTF-8].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub encoding: Option<&'static Encoding>,
 }
 
 pub(in crate::cli) fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
     Encoding::for_label_no_replacement(name.as_bytes())
-        .ok_or("it must be like utf-8, windows-1250, windows-1251, macintosh, shift_jis or gbk")
+        .ok_or("it must be like utf-8, utf-16le, windows-1250, windows-1252, macintosh, shift_jis or gbk")
 }

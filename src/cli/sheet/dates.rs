@@ -1,23 +1,42 @@
 //! Reads dates and times as spreadsheets, databases and billing systems write them.
 
 use clap::ValueEnum;
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::Offset;
 use spillgate_core::limit::{LocalTime, Zone, parse_instant};
 
-const MONTHS: [&str; 12] = [
-    "january",
-    "february",
-    "march",
-    "april",
-    "may",
-    "june",
-    "july",
-    "august",
-    "september",
-    "october",
-    "november",
-    "december",
+// The forms are for texts as `normalized` returns them. A space stands for any number of spaces, also for none.
+const WEEKDAYS: &[&str] = &["%A ", "%a. ", "%a "];
+/// The dates that have one reading. The last ones are those of `ctime` and `date`, which include the time.
+const DATES: &[&str] = &[
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%Y. %m. %d",
+    "%Y-%b-%d",
+    "%Y %b %d",
+    "%d/%b/%Y",
+    "%d-%b-%Y",
+    "%d-%B-%Y",
+    "%d %b %Y",
+    "%d %B %Y",
+    "%d. %b %Y",
+    "%d. %B %Y",
+    "%d %b. %Y",
+    "%d. %b. %Y",
+    "%b-%d-%Y",
+    "%b/%d/%Y",
+    "%b %d %Y",
+    "%B %d %Y",
+    "%b. %d %Y",
+    "%b %d %T %Y",
+    "%b %d %T %z %Y",
+    "%b %d %I:%M:%S %p %z %Y",
 ];
-const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+const DAY_FIRST: &[&str] = &["%d/%m/%Y", "%d-%m-%Y", "%d. %m. %Y"];
+const MONTH_FIRST: &[&str] = &["%m/%d/%Y", "%m-%d-%Y", "%m. %d. %Y"];
+const CLOCKS: &[&str] = &["%I:%M:%S%.f %p", "%I:%M %p", "%T%.f", "%H:%M"];
+const OFFSETS: &[&str] = &["%z", "%:::z"];
+
 pub(in crate::cli) const NEEDS_DATE_ORDER: &str =
     "can be read with the day or with the month first: add --date-order dmy or mdy";
 pub(in crate::cli) const NO_DATE: &str = "is not a date like 2026-01-31, 17 Mar 2026 or 2026-01-31T09:30:00Z";
@@ -26,10 +45,8 @@ pub(in crate::cli) const NO_DATE: &str = "is not a date like 2026-01-31, 17 Mar 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum DateOrder {
     /// The day comes first.
-    #[value(alias = "day-first")]
     Dmy,
     /// The month comes first.
-    #[value(alias = "month-first")]
     Mdy,
 }
 
@@ -83,11 +100,17 @@ impl DateOrders {
     pub fn learn(&mut self, text: &str) {
         let begins_with_year =
             text.as_bytes().first_chunk::<4>().is_some_and(|year| year.iter().all(u8::is_ascii_digit));
-        if !begins_with_year
-            && let Ok(Date::YearLast(date)) = Date::read(split(text).0)
-            && let Some(shown) = date.order().map(|order| (order, date.has_dots))
-            && !self.shown.contains(&shown)
-        {
+        if begins_with_year {
+            return;
+        }
+
+        let text = normalized(text);
+        let shown = match (date(DAY_FIRST, &text), date(MONTH_FIRST, &text)) {
+            (Some(_), None) => (DateOrder::Dmy, has_dots(&text)),
+            (None, Some(_)) => (DateOrder::Mdy, has_dots(&text)),
+            _ => return,
+        };
+        if !self.shown.contains(&shown) {
             self.shown.push(shown);
         }
     }
@@ -100,119 +123,113 @@ impl DateOrders {
         if let Some(time) = of_iso(text) {
             return Ok(time);
         }
-        let (date, clock) = split(text);
-        let (year, month, day) = match Date::read(date)? {
-            Date::Clear(year, month, day) => (year, month, day),
-            Date::YearLast(date) => match self.order_of(&date)? {
-                DateOrder::Dmy => (date.year, date.second, date.first),
-                DateOrder::Mdy => (date.year, date.first, date.second),
-            },
+
+        let text = normalized(text);
+        let (date, rest) = match date(DATES, &text) {
+            Some(found) => found,
+            None => self.year_last(&text)?,
         };
-        let clock = if clock.is_empty() { String::new() } else { format!("T{}", of_24_hours(clock)) };
-        of_iso(&format!("{year:04}-{month:02}-{day:02}{clock}")).ok_or(NO_DATE)
+        time_on(&date, rest).ok_or(NO_DATE)
     }
 
-    fn order_of(&self, date: &YearLast) -> Result<DateOrder, &'static str> {
-        let is_shown = |order| self.shown.contains(&(order, date.has_dots));
-        match (date.order(), self.named) {
-            (Some(own), Some(named)) if own != named => Err("does not have the order that --date-order names"),
-            (Some(order), _) | (_, Some(order)) => Ok(order),
-            _ => match (is_shown(DateOrder::Dmy), is_shown(DateOrder::Mdy)) {
-                _ if date.first == date.second => Ok(DateOrder::Dmy),
-                (true, false) => Ok(DateOrder::Dmy),
-                (false, true) => Ok(DateOrder::Mdy),
-                (false, false) if date.has_dots => Ok(DateOrder::Dmy),
-                (false, false) => Err(NEEDS_DATE_ORDER),
-                (true, true) => {
-                    Err("can be read with the day or with the month first, and the column has both orders: \
-                                     write its dates like 2026-01-31")
-                }
+    /// Reads a date like `1/2/2026` at the start of `text`.
+    fn year_last<'t>(&self, text: &'t str) -> Result<Prefix<'t>, &'static str> {
+        match (date(DAY_FIRST, text), date(MONTH_FIRST, text), self.named) {
+            (None, None, _) if has_short_year(text) => Err("has no year of four digits: write it like 2026-01-31"),
+            (None, None, _) => Err(NO_DATE),
+            (Some(date), _, Some(DateOrder::Dmy)) | (_, Some(date), Some(DateOrder::Mdy)) => Ok(date),
+            (_, _, Some(_)) => Err("does not have the order that --date-order names"),
+            (Some(date), None, None) | (None, Some(date), None) => Ok(date),
+            (Some(dmy), Some(mdy), None) if dmy.0.day() == mdy.0.day() => Ok(dmy),
+            (Some(dmy), Some(mdy), None) => match self.shown_order(has_dots(text))? {
+                DateOrder::Dmy => Ok(dmy),
+                DateOrder::Mdy => Ok(mdy),
             },
         }
     }
+
+    /// The order that the column's dates with dots, or those without, have shown.
+    fn shown_order(&self, has_dots: bool) -> Result<DateOrder, &'static str> {
+        let is_shown = |order| self.shown.contains(&(order, has_dots));
+        match (is_shown(DateOrder::Dmy), is_shown(DateOrder::Mdy)) {
+            (true, false) => Ok(DateOrder::Dmy),
+            (false, true) => Ok(DateOrder::Mdy),
+            (false, false) if has_dots => Ok(DateOrder::Dmy),
+            (false, false) => Err(NEEDS_DATE_ORDER),
+            (true, true) => Err("can be read with the day or with the month first, and the column has both orders: \
+                                 write its dates like 2026-01-31"),
+        }
+    }
 }
 
-/// Reads ISO 8601. A local time loses its fraction of a second.
+/// Reads ISO 8601.
 fn of_iso(text: &str) -> Option<Time> {
-    let fraction =
-        text.split_once('.').filter(|(whole, rest)| whole.contains(':') && rest.bytes().all(|b| b.is_ascii_digit()));
-    let local = || fraction.map_or(text, |(whole, _)| whole).parse().ok().map(Time::Local);
-    parse_instant(text).ok().map(Time::Instant).or_else(local)
+    parse_instant(text).map(Time::Instant).or_else(|_| text.parse().map(Time::Local)).ok()
 }
 
-/// Splits a text before the hour.
-fn split(text: &str) -> (&str, &str) {
-    let before = text.split_once(':').map_or(text, |(before, _)| before.trim_end_matches(|c: char| c.is_ascii_digit()));
-    text.split_at(before.len())
+/// Converts a text to lower case, and removes its weekday, its commas, and what else no form has.
+fn normalized(text: &str) -> String {
+    let text = text.to_ascii_lowercase().replace("september", "sep").replace("sept", "sep").replace("gmt", "utc");
+    let words = text.split(|c: char| c.is_whitespace() || c == ',');
+    let words = words.filter(|word| !["", "at", "@", "-"].contains(word)).map(without_ordinal);
+    let text = Vec::from_iter(words).join(" ");
+
+    prefixes(WEEKDAYS, &text).next().map_or(text.as_str(), |(_, rest)| rest).to_owned()
 }
 
-enum Date {
-    /// Year, month and day.
-    Clear(u16, u16, u16),
-    YearLast(YearLast),
+/// Turns a word like `17th` into its number.
+fn without_ordinal(word: &str) -> &str {
+    let number = ["st", "nd", "rd", "th"].iter().find_map(|end| word.strip_suffix(end));
+    number.filter(|number| number.parse::<u8>().is_ok()).unwrap_or(word)
 }
 
-/// A date of three numbers that ends with the year.
-struct YearLast {
-    first: u16,
-    second: u16,
-    year: u16,
-    has_dots: bool,
+/// What a form has read at the start of a text, and the rest of that text.
+type Prefix<'t> = (BrokenDownTime, &'t str);
+
+/// The readings of the start of `text` by those of the `forms` that fit it.
+fn prefixes<'t>(forms: &'static [&str], text: &'t str) -> impl Iterator<Item = Prefix<'t>> {
+    let read = forms.iter().filter_map(move |form| BrokenDownTime::parse_prefix(form, text).ok());
+    read.map(|(time, length)| (time, &text[length..]))
 }
 
-impl YearLast {
-    /// The order, if only one is possible.
-    const fn order(&self) -> Option<DateOrder> {
-        match (self.first, self.second) {
-            (13.., ..=12) => Some(DateOrder::Dmy),
-            (..=12, 13..) => Some(DateOrder::Mdy),
-            _ => None,
+/// The date at the start of `text`, if its year has four digits.
+fn date<'t>(forms: &'static [&str], text: &'t str) -> Option<Prefix<'t>> {
+    prefixes(forms, text).find(|(date, _)| date.year() >= Some(1000))
+}
+
+fn has_short_year(text: &str) -> bool {
+    let mut dates = [DATES, DAY_FIRST, MONTH_FIRST].into_iter().flat_map(|forms| prefixes(forms, text));
+    dates.any(|(_, rest)| rest.is_empty() || rest.starts_with(' '))
+}
+
+/// Whether a date that begins with a number is written like `1.2.2026`.
+fn has_dots(date: &str) -> bool {
+    date.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('.')
+}
+
+/// Joins a `date` with the time and the offset in the `rest` of its text. A local time loses its fraction of a second.
+fn time_on(date: &BrokenDownTime, rest: &str) -> Option<Time> {
+    let day = date.to_date().ok()?;
+    let (clock, offset) = match rest.trim_start_matches([' ', 't', ':', '_', '.']) {
+        "" => (date.to_time().ok()?, date.offset()),
+        rest => {
+            let (clock, zone) = prefixes(CLOCKS, rest).next()?;
+            let offset = if zone.is_empty() { None } else { Some(offset_in(zone)?) };
+            (clock.to_time().ok()?, offset)
         }
-    }
-}
-
-impl Date {
-    fn read(text: &str) -> Result<Self, &'static str> {
-        let text = text.to_ascii_lowercase();
-        let place =
-            |names: &[&str], word: &str| names.iter().position(|name| word.len() >= 3 && name.starts_with(word));
-
-        // each number has its count of digits
-        let mut numbers = Vec::new();
-        let mut month = None;
-        for word in text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()) {
-            let digits = ["st", "nd", "rd", "th", "t"].iter().find_map(|end| word.strip_suffix(end)).unwrap_or(word);
-            match (digits.parse::<u16>(), place(&MONTHS, word)) {
-                (Ok(number), _) => numbers.push((number, digits.len())),
-                (_, Some(index)) if month.is_none() => month = u16::try_from(index + 1).ok(),
-                _ if word == "at" || place(&WEEKDAYS, word).is_some() => {}
-                _ => return Err(NO_DATE),
-            }
-        }
-
-        match (month, numbers.as_slice()) {
-            (Some(month), &[(day, ..=2), (year, 4)] | &[(year, 4), (day, ..=2)]) => Ok(Self::Clear(year, month, day)),
-            (None, &[(year, 4), (month, _), (day, _)]) => Ok(Self::Clear(year, month, day)),
-            (None, &[(first, _), (second, _), (year, 4)]) => {
-                Ok(Self::YearLast(YearLast { first, second, year, has_dots: text.contains('.') }))
-            }
-            (Some(_), [_, _]) | (None, [_, _, _]) => Err("has no year of four digits: write it like 2026-01-31"),
-            _ => Err(NO_DATE),
-        }
-    }
-}
-
-/// Rewrites times like `9:30`, `9:30:00 PM` and `09:30 UTC+01:00`.
-fn of_24_hours(clock: &str) -> String {
-    let clock = clock.to_ascii_uppercase().replace(char::is_whitespace, "").replace("GMT", "UTC");
-    let clock = clock.replace("UTC", if clock.contains(['+', '-']) { "" } else { "Z" });
-    let Some((Ok(hour), rest)) = clock.split_once(':').map(|(hour, rest)| (hour.parse::<u8>(), rest)) else {
-        return clock;
     };
-    match (rest.split_once("AM"), rest.split_once("PM")) {
-        (Some((time, zone)), _) if hour <= 12 => format!("{:02}:{time}{zone}", hour % 12),
-        (_, Some((time, zone))) if hour <= 12 => format!("{:02}:{time}{zone}", hour % 12 + 12),
-        _ => format!("{hour:02}:{rest}"),
+
+    of_iso(&match offset {
+        Some(offset) => format!("{day}T{clock}{offset}"),
+        None => format!("{day}T{clock:.0}"),
+    })
+}
+
+/// Reads `z`, `utc`, or an offset like `+01:00`, `utc+0100` or `+0100 cet`.
+fn offset_in(zone: &str) -> Option<Offset> {
+    match zone.trim_start().trim_start_matches("utc").trim_start() {
+        "" | "z" => Some(Offset::UTC),
+        offset => prefixes(OFFSETS, offset).find(|(_, name)| name.is_empty() || name.starts_with(' '))?.0.offset(),
     }
 }
 
@@ -231,8 +248,20 @@ mod tests {
 
     #[test]
     fn dates_and_times_are_read_in_many_forms() {
-        for text in ["17 Mar 2026", "17-MAR-2026", "Mar 17, 2026", "March 17th 2026", "Tue, 17. Mar. 2026", "2026/3/17"]
-        {
+        for text in [
+            "17 Mar 2026",
+            "17-MAR-2026",
+            "Mar 17, 2026",
+            "March 17th 2026",
+            "Tue, 17. Mar. 2026",
+            "2026/3/17",
+            "Tuesday, March 17, 2026",
+            "17. 3. 2026",
+            "2026. 03. 17.",
+            "17-03-2026",
+            "2026 Mar 17",
+            "Mar-17-2026",
+        ] {
             assert_eq!(last_of(&[text], None).as_deref(), Ok("2026-03-17T00:00"), "{text}");
         }
         for text in [
@@ -246,12 +275,25 @@ mod tests {
             "Sat, 01 Aug 2026 12:20:00 GMT",
             "August 1st, 2026 at 1:20 PM GMT+01:00",
             "01.08.2026 14:20",
+            "2026/08/01 - 14:20:00",
+            "Aug 1, 2026, 2:20\u{202f}PM",
+            "1 Aug 2026 17:50:00 +0530",
         ] {
             assert_eq!(last_of(&[text], None).as_deref(), Ok("2026-08-01T14:20"), "{text}");
         }
-        for text in
-            ["30 Feb 2026", "17 Mai 2026", "Mar 2026", "17 Mar 26", "13/13/2026", "2026-08-01 12:20 EST", "1746800400"]
-        {
+        for text in [
+            "30 Feb 2026",
+            "17 Mai 2026",
+            "Mar 2026",
+            "17 Mar 26",
+            "13/13/2026",
+            "2026-08-01 12:20 EST",
+            "1746800400",
+            "17/3/26",
+            "26-03-17",
+            "17/3/20261",
+            "2026-08-01 +02:00",
+        ] {
             assert!(last_of(&[text], None).is_err(), "{text}");
         }
     }

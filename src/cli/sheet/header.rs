@@ -1,5 +1,7 @@
 //! Finds the separator and the header of a CSV file, and what each column holds.
 
+use spillgate_toml::nearest;
+
 use super::args::SheetArgs;
 use super::decode::LineError;
 use super::rows::Rows;
@@ -11,8 +13,6 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 const ROWS_BEFORE_HEADER_MAX: usize = 100;
 /// The most columns that a message names.
 const NAMED_MAX: usize = 100;
-/// Two words are taken for forms of one word if so many of their first letters are equal, as in "expires" and "expiry".
-const STEM_LETTERS: usize = 5;
 
 /// The columns that an import reads beside the key.
 pub(in crate::cli) struct Layout {
@@ -91,7 +91,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         return Err(header.error(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
     }
     for name in unknown.iter().take(NAMED_MAX) {
-        if let Some(known) = meant(name, absent()) {
+        if let Some(known) = nearest(name, absent()) {
             note(&format!("the column {:?} is left out; did you mean \"{known}\"?", printable(name)));
         }
     }
@@ -114,42 +114,13 @@ pub(in crate::cli) fn plain(name: &str) -> String {
     if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
-/// Puts a space between the words of a name such as "planId".
-fn spaced(name: &str) -> String {
-    let before = std::iter::once(' ').chain(name.chars());
-    let space = |(before, letter): (char, char)| {
-        [(before.is_lowercase() && letter.is_uppercase()).then_some(' '), Some(letter)]
-    };
-    before.zip(name.chars()).flat_map(space).flatten().collect()
-}
-
-/// The one of the `known` columns that the column `name` may stand for. That is a column whose name has one typing
-/// error, as "Strats", or has a word that begins like the known name, as "Start Date".
-fn meant(name: &str, mut known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let whole = plain(name);
-    let name = format!("{name} {}", spaced(name)).to_lowercase();
-    known.find(|known| {
-        let first_word = known.split('_').next().unwrap_or(known);
-        // a short name must be the whole word, or "Planned Churn" would mean "plan"
-        let is_meant = |word: &str| match first_word.get(..STEM_LETTERS) {
-            Some(stem) => word.starts_with(stem),
-            None => word == first_word || word.strip_suffix('s') == Some(first_word),
-        };
-        let known = plain(known);
-        // one letter turns a short name into another word, as "rate" into "date"
-        let may_be_mistyped = known.len() >= STEM_LETTERS && whole.len().abs_diff(known.len()) <= 1;
-        name.split(|c: char| !c.is_alphanumeric()).any(is_meant)
-            || may_be_mistyped && strsim::damerau_levenshtein(&whole, &known) <= 1
-    })
-}
-
 fn unknown_columns(names: &[&str], layout: &Layout, absent: &[&'static str]) -> String {
     let named = names.iter().take(NAMED_MAX);
     let list = named.clone().map(|name| format!("{:?}", printable(name))).collect::<Vec<_>>().join(", ");
     let more = if names.len() > NAMED_MAX { format!(" and {} more", names.len() - NAMED_MAX) } else { String::new() };
     let subject = if names.len() == 1 { format!("column {list} is") } else { format!("columns {list}{more} are") };
     let hint = |name: &&str| {
-        meant(name, absent.iter().copied())
+        nearest(name, absent.iter().copied())
             .map(|known| format!("\nfor {:?}, did you mean \"{known}\"?", printable(name)))
     };
     let near: String = named.filter_map(hint).collect();
@@ -158,22 +129,4 @@ fn unknown_columns(names: &[&str], layout: &Layout, absent: &[&'static str]) -> 
          to leave a column out, name it with --skip-column; --only-known-columns leaves out all of these",
         layout.columns.join(", ")
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_column_is_suggested_for_its_words_or_one_typing_mistake() {
-        let meant = |name| meant(name, ["plan", "rate", "starts", "expires_at", "ends_at"].into_iter());
-        for name in ["Strats", "Start Date (UTC)", "startDate", "subscription_started"] {
-            assert_eq!(meant(name), Some("starts"), "{name}");
-        }
-        assert_eq!(["Expiry", "Ends On"].map(meant), ["expires_at", "ends_at"].map(Some));
-        assert_eq!(["Plan Name", "planId", "Plans"].map(meant), [Some("plan"); 3]);
-        for name in ["Status", "State", "Date", "Created", "Current Period End", "Planned Churn", "Größe"] {
-            assert_eq!(meant(name), None, "{name}");
-        }
-    }
 }

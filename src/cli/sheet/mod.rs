@@ -24,15 +24,15 @@ pub(super) use self::batches::{Batch, Batches};
 pub(super) use self::cells::write as write_cell;
 pub use self::dates::DateOrder;
 pub(super) use self::dates::{DateOrders, NEEDS_DATE_ORDER, NO_DATE, Time};
+pub(super) use self::decode::other_format;
 use self::decode::{LineError, decode};
-pub(super) use self::decode::{other_format, unmarked_utf16};
 pub(super) use self::header::{Layout, plain};
 pub(super) use self::progress::Progress;
 pub(super) use self::rows::Rows;
 pub(super) use self::table::Row;
 use crate::cli::client::ClientError;
-use crate::cli::output::{Output, note};
-use crate::cli::terminal_text::{escaped, printable};
+use crate::cli::output::Output;
+use crate::cli::terminal_text::escaped;
 use crate::responses::Limit;
 
 /// The largest file. It is enough for all keys that a node can hold.
@@ -47,13 +47,8 @@ impl SheetArgs {
     pub(super) fn read(&self, layout: &Layout, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
         let explain = |LineError { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
         let bytes = bytes_of(&self.file).with_context(|| format!("cannot read {}", self.name()))?;
-        let decoded = decode(&bytes, self.encoding).map_err(explain)?;
-        if let Some((line, sample)) = &decoded.guessed {
-            let place = self.place(*line);
-            let sample = printable(sample);
-            note(&format!("{place}: not UTF-8, read as windows-1252: {sample}; if that is wrong, use --encoding"));
-        }
-        table::read(&decoded.text, layout, self, each).map_err(explain)
+        let text = decode(&bytes, self.encoding).map_err(explain)?;
+        table::read(&text, layout, self, each).map_err(explain)
     }
 
     fn name(&self) -> String {

@@ -1,8 +1,9 @@
 //! Splits the text of a CSV file into rows, and knows the line on which each begins.
 
 use csv::{Reader, ReaderBuilder, StringRecord};
+use spillgate_toml::line_ends;
 
-use super::decode::{LineError, line_ends};
+use super::decode::LineError;
 
 /// The rows of a text, with the lines on which they begin.
 pub(in crate::cli) struct Rows<'t> {

@@ -1,9 +1,9 @@
 //! The result of one query of the node.
 
-use std::fmt::Write as _;
 use std::time::Instant;
 
 use crate::cli::client::{Client, ClientError};
+use crate::cli::paging::escape;
 use crate::responses::{self, BusyClient, Cluster, History, Lease, Leases, Limit, Limits, OffLimit, Top, TopKey};
 use crate::telemetry::history::INTERVAL;
 
@@ -19,7 +19,7 @@ pub(super) struct Key {
     pub(super) key: String,
 }
 
-/// The node's responses. A list is empty if the node is too old to have it.
+/// The node's responses. A list is empty if the node rejects its request, as it does while it joins.
 #[derive(Clone, Debug)]
 pub(super) struct NodeState {
     pub(super) at: Instant,
@@ -49,7 +49,7 @@ impl NodeState {
             )
         };
         let known = match &opened {
-            Some(Key { limit, key }) => client.find(&format!("/v1/keys/{}/{}", encoded(limit), encoded(key))).await?,
+            Some(Key { limit, key }) => client.find(&format!("/v1/keys/{}/{}", escape(limit), escape(key))).await?,
             None => None,
         };
         let cluster = client.read("/v1/cluster").await?;
@@ -69,26 +69,5 @@ impl NodeState {
             opened: opened.map(|key| (key, known)),
             at: Instant::now(),
         })
-    }
-}
-
-/// Percent-encodes text for the path of a URL.
-fn encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut path, byte| {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'~' => path.push(byte.into()),
-            _ => write!(path, "%{byte:02X}").expect("writing to a String cannot fail"),
-        }
-        path
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_escaped_for_url_paths() {
-        assert_eq!(encoded("a-Z/ü %.\u{1b}"), "a-Z%2F%C3%BC%20%25%2E%1B");
     }
 }

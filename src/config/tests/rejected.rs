@@ -54,19 +54,19 @@ fn invalid_toml_is_rejected() {
 }
 
 #[test]
-fn other_formats_in_place_of_toml_are_rejected_with_a_hint() {
-    for (text, line, part) in [
-        ("```toml\n[node]\nid = 'a'\n```\n", 1, "this is a Markdown fence: delete the line"),
-        ("[node]\nid = 'a'\n```\n", 3, "this is a Markdown fence"),
-        ("# a comment\nnode:\n  id: a\n", 2, "this is YAML: write [node], or [[node]]"),
-        ("---\nnode:\n", 1, "this is YAML"),
-        ("- name: api\n  rate: 100/s\n", 1, "this is YAML: write `name = ...`"),
-        ("[node]\nid: a\n", 2, "this is YAML: write `id = ...`, and text in quotes"),
-        ("{\n  \"node\": { \"id\": \"a\" }\n}\n", 1, "this is JSON"),
-        ("[node]\nid = “a”\n", 2, "the quotes of this line are curly"),
-        ("[node]\nid\u{a0}= 'a'\n", 2, "a space (U+00A0) that is none in TOML"),
+fn other_formats_in_place_of_toml_are_rejected_with_their_line() {
+    for (text, line) in [
+        ("```toml\n[node]\nid = 'a'\n```\n", 1),
+        ("[node]\nid = 'a'\n```\n", 3),
+        ("# a comment\nnode:\n  id: a\n", 2),
+        ("---\nnode:\n", 1),
+        ("- name: api\n  rate: 100/s\n", 1),
+        ("[node]\nid: a\n", 2),
+        ("{\n  \"node\": { \"id\": \"a\" }\n}\n", 1),
+        ("[node]\nid = “a”\n", 2),
+        ("[node]\nid\u{a0}= 'a'\n", 2),
     ] {
-        rejected(text, line, &["not TOML: ", part]);
+        rejected(text, line, &["not TOML: "]);
     }
     rejected("[node]\nid = 'a:b\n", 2, &["not TOML: invalid literal string"]);
 }

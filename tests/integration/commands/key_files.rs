@@ -26,15 +26,14 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 async fn an_import_accepts_common_encodings_delimiters_and_number_formats() {
     let plain = "key,plan,rate,burst\nmüller,gold,,\nz,,2/h,1500\n";
     let tabs = plain.replace(',', "\t").replace('\n', "\r\n");
-    let files: [Vec<u8>; 13] = [
+    let files: [Vec<u8>; 12] = [
         plain.into(),
         format!("\u{feff}{}", plain.replace(',', ";").replace('\n', "\r\n").replace("1500", "1.500,00")).into(),
         plain.replace('\n', "\r").replace("1500", "\"1,500\"").into(),
         plain.replace(',', " | ").replace("1500", "1\u{a0}500").into(),
         utf16(&format!("\u{feff}{tabs}"), u16::to_le_bytes),
-        utf16(&tabs, u16::to_le_bytes),
-        utf16(&tabs, u16::to_be_bytes),
-        b"key,plan,rate,burst\nm\xfcller,gold\nz,,2/h,1500.0".into(),
+        utf16(&format!("\u{feff}{tabs}"), u16::to_be_bytes),
+        "key,plan,rate,burst\nmüller,gold\nz,,2/h,1500.0".into(),
         format!("sep=;\n{}", plain.replace(',', ";")).into(),
         format!("Customers; key accounts, 2026,,\n,,,\n\n{plain},,,\n\n").into(),
         ",Burst , RATE,Key,Plan,\n,,,\"müller\",gold,\n\n,1500, \"2/h\", z ,,\n".into(),
@@ -47,10 +46,6 @@ async fn an_import_accepts_common_encodings_delimiters_and_number_formats() {
     for file in files {
         let outcome = subject.import("bucket", &file, &[]).await;
         assert_eq!(outcome.out, "set 2 keys, 2 of them new\n", "{}: {outcome:?}", file.escape_ascii());
-        assert_eq!(
-            outcome.err.contains("k.csv:2: not UTF-8, read as windows-1252: müller,gold;"),
-            file.ends_with(b".0")
-        );
         assert_eq!(subject.keys("bucket").await, expected, "{}", file.escape_ascii());
         for key in ["m%C3%BCller", "z"] {
             subject.0.client().delete(&format!("/v1/limits/bucket/keys/{key}")).await.unwrap();
@@ -60,6 +55,30 @@ async fn an_import_accepts_common_encodings_delimiters_and_number_formats() {
     let file = b"Name,key,plan\n\"two\nlines\",\xc8\xe2\xe0\xed,gold\n";
     subject.import("bucket", file, &["--encoding", "cp1251", "--skip-column", "name"]).await.good();
     assert_eq!(subject.keys("bucket").await, json!([{"key": "Иван", "plan": "gold"}]));
+}
+
+#[tokio::test]
+async fn a_file_that_is_not_utf8_needs_its_encoding_or_a_byte_order_mark() {
+    let subject = Subject::start().await;
+    let ascii = "key,plan\nLodz,gold\n";
+    let files: [(Vec<u8>, &str, usize, &str); 5] = [
+        (b"key,plan\n\xa3\xf3d\x9f,gold\n".into(), "windows-1250", 2, "Łódź"),
+        (b"key,plan\nm\xfcller,gold\n".into(), "windows-1252", 2, "müller"),
+        (utf16(ascii, u16::to_le_bytes), "utf-16le", 1, "Lodz"),
+        (utf16(ascii, u16::to_be_bytes), "utf-16be", 1, "Lodz"),
+        ("\u{feff}key,plan\nŁódź,gold\n".into(), "windows-1250", 0, "Łódź"),
+    ];
+
+    for (file, encoding, invalid_line, key) in files {
+        if invalid_line > 0 {
+            let error = format!("k.csv:{invalid_line}: this line is not UTF-8");
+            subject.import("bucket", &file, &[]).await.assert_fails(2, &[&error, "--encoding"]);
+        }
+
+        subject.import("bucket", &file, &["--encoding", encoding]).await.good();
+        assert_eq!(subject.keys("bucket").await, json!([{"key": key, "plan": "gold"}]), "{encoding}");
+        subject.run(&["key", "delete", "bucket", key]).await.good();
+    }
 }
 
 #[tokio::test]
