@@ -168,7 +168,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
         None => prepare(&api, limit, key, time, Author::Program)?,
     };
     let ban = Ban { warnings: Vec::from_iter(warning), ..apply(&api, vec![record]).await? };
-    Ok(audit::Subject::note(limit, key, render::json(&ban)))
+    Ok(audit::Note::subject(limit, key, render::json(&ban)))
 }
 
 /// Lifts the ban of a key or a network on all nodes.

@@ -8,7 +8,7 @@ use spillgate_core::decision::{self, Decision, LimitRef};
 use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::CAPACITY_MAX;
 
-use super::audit::{Routine, Subject};
+use super::audit::Note;
 use super::idempotency::{Headers, idempotency_key, replayed_if};
 use super::{HandlerResult, Shared, bans};
 use crate::api::Api;
@@ -75,7 +75,7 @@ pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, re
     let limit = target.limit.as_ref();
     let response = give_back(&api, rights, id.as_deref(), &target).await;
     let is_metered = api.configured(limit, |limit| limit.rule().is_metered());
-    if is_metered { Ok(Subject::note(limit, &target.key, response.into_response())) } else { response }
+    if is_metered { Ok(Note::subject(limit, &target.key, response.into_response())) } else { response }
 }
 
 async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> HandlerResult {
@@ -113,7 +113,7 @@ pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, req
     let limit = match &limit {
         Limit::Named(name) => match api.resolve(name, &key, Freshness::Cached).await {
             Ok(found) => found,
-            Err(problem) => return Ok(Subject::note(limit.as_ref(), &key, problem.into_response())),
+            Err(problem) => return Ok(Note::subject(limit.as_ref(), &key, problem.into_response())),
         },
         _ => limit,
     };
@@ -123,12 +123,10 @@ pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, req
     let response = fill(&api, rights, limit, &key, is_by_name).await.map(|refunded| {
         warnings.extend(api.banned_network_warning(limit.name(), &key));
         let mut response = respond(limit, &key, refunded, warnings);
-        if !is_by_name {
-            response.extensions_mut().insert(Routine);
-        }
+        Note::of(&mut response).is_routine = !is_by_name;
         response
     });
-    Ok(Subject::note(limit, &key, response.into_response()))
+    Ok(Note::subject(limit, &key, response.into_response()))
 }
 
 /// Resets a key. A store that defines its limit resets the key's companions by itself, but a caller by name does not.
@@ -164,9 +162,9 @@ async fn fill(
     Ok(refunded)
 }
 
-/// The response to a refund or a reset. The journal of changes reads `refunded` from its extensions.
+/// The response to a refund or a reset.
 fn respond(limit: LimitRef<'_>, key: &str, refunded: decision::Refunded, warnings: Vec<Warning>) -> Response {
     let mut response = render::refunded(limit.name(), key, refunded, warnings);
-    response.extensions_mut().insert(refunded);
+    Note::of(&mut response).refunded = Some(refunded);
     response
 }

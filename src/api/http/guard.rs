@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use super::audit::{Change, LOGGED};
+use super::audit::{ApplicationRoute, Audit};
 use super::idempotency::{IDEMPOTENCY_KEY, IGNORED_BY};
 use crate::api::Api;
 use crate::api::gate::Operation;
@@ -33,8 +33,8 @@ pub async fn guard(State(api): State<Arc<Api>>, request: Request, next: Next) ->
     };
 
     // not for unknown callers, who could fill the log
-    let is_logged = rights.is_known() && (need == Need::Admin || LOGGED.contains(&parts.uri.path()));
-    let mut change = if is_logged { Some(Change::of(&api, &mut parts, remote, rights).await) } else { None };
+    let is_logged = rights.is_known() && (need == Need::Admin || ApplicationRoute::of(parts.uri.path()).is_some());
+    let audit = if is_logged { Some(Audit::begin(&api, &mut parts, remote, rights).await) } else { None };
 
     let permitted = rights.require(need, parts.headers.contains_key(AUTHORIZATION));
     if permitted.is_err() && is_check(&parts) {
@@ -51,8 +51,8 @@ pub async fn guard(State(api): State<Arc<Api>>, request: Request, next: Next) ->
             problem.into_response()
         }
     };
-    if let Some(change) = &mut change {
-        change.end(&mut response);
+    if let Some(audit) = audit {
+        audit.end(&mut response);
     }
     response
 }

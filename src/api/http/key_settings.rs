@@ -17,7 +17,7 @@ use spillgate_core::rate::Rate;
 use utoipa::ToSchema;
 use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
-use super::audit::Imported;
+use super::audit::Note;
 use super::parameters::{self, KEYS_MAX, PageQuery, PathResult};
 use super::{HandlerResult, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
@@ -244,7 +244,7 @@ pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Re
 
     let is_dry_run = result.persistent.is_none();
     let keys = if is_dry_run { 0 } else { result.set + result.removed.unwrap_or(0) };
-    Ok(Imported(keys).note(render::json(&result)))
+    Ok(Note::imported(keys, render::json(&result)))
 }
 
 fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {

@@ -8,7 +8,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::key::masked;
 use utoipa::IntoParams;
 
-use super::audit::Subject;
+use super::audit::Note;
 use super::bans::{self, BanBody};
 use super::lifted_bans::{self, ExplainQuery};
 use super::parameters::{self, PathResult};
@@ -44,7 +44,7 @@ pub async fn set(State(api): Shared, limit: PathResult<String>, request: Request
     let mut ban = bans::ban(&api, limit, &key, None, time).await?;
     ban.key = masked(&key);
     ban.warnings.retain(|warning| !warning.names_key());
-    Ok(Subject::note(limit, &key, render::json(&ban)))
+    Ok(Note::subject(limit, &key, render::json(&ban)))
 }
 
 /// Lifts the ban of a secret key on all nodes.
@@ -59,5 +59,5 @@ pub async fn delete(State(api): Shared, limit: PathResult<String>, uri: Uri) -> 
     let limit = LimitRef::Named(&limit);
     bans::lift(&api, limit, &key)?;
     bans::save(&api).await?;
-    Ok(Subject::note(limit, &key, lifted_bans::respond(&api, limit.name(), &key, query).await?))
+    Ok(Note::subject(limit, &key, lifted_bans::respond(&api, limit.name(), &key, query).await?))
 }

@@ -13,7 +13,7 @@ use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
-use super::audit::Imported;
+use super::audit::Note;
 use super::key_settings::apply;
 use super::parameters::{self, KEYS_MAX, PathResult, strip_top_up};
 use super::{HandlerResult, Shared, run_blocking};
@@ -235,7 +235,7 @@ pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: 
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
     let result = run_blocking(move || raise_all(&api, &limit, &body)).await??;
-    Ok(Imported(result.raised).note(render::json(&result)))
+    Ok(Note::imported(result.raised, render::json(&result)))
 }
 
 fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {

@@ -48,6 +48,34 @@ pub fn need(method: &Method, path: &str) -> Need {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights(u8);
 
+/// What a caller has shown to get its rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Credential {
+    /// An administrator's token.
+    Admin,
+    /// An application's token.
+    Application,
+    /// A client certificate.
+    Certificate,
+    /// A token that may only read.
+    Read,
+    /// Nothing that the node knows.
+    None,
+}
+
+impl Credential {
+    /// The name in the log.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Admin => "admin",
+            Self::Application => "application",
+            Self::Certificate => "certificate",
+            Self::Read => "read",
+            Self::None => "none",
+        }
+    }
+}
+
 impl Rights {
     /// The application's token.
     pub const APPLICATION: Self = Self(1);
@@ -83,16 +111,16 @@ impl Rights {
         }
     }
 
-    /// The kind of token, as the log names it.
+    /// The strongest credential among these rights.
     #[must_use]
-    pub fn kind(self) -> &'static str {
+    pub fn credential(self) -> Credential {
         let kinds = [
-            (Self::ADMIN, "admin"),
-            (Self::APPLICATION, "application"),
-            (Self::CERTIFICATE, "certificate"),
-            (Self::READ, "read"),
+            (Self::ADMIN, Credential::Admin),
+            (Self::APPLICATION, Credential::Application),
+            (Self::CERTIFICATE, Credential::Certificate),
+            (Self::READ, Credential::Read),
         ];
-        kinds.into_iter().find(|(right, _)| self.has(*right)).map_or("none", |(_, name)| name)
+        kinds.into_iter().find(|(right, _)| self.has(*right)).map_or(Credential::None, |(_, kind)| kind)
     }
 
     /// Checks that these rights are enough. `has_token` tells whether the caller has sent any token.
@@ -109,9 +137,9 @@ impl Rights {
                 format!("the access token {fault}; send `Authorization: Bearer TOKEN` with a line of the token file");
             return Err(Problem::new(Kind::Unauthorized, detail));
         }
-        let given = match self.kind() {
-            "certificate" => "a client certificate".to_owned(),
-            kind => format!("the {kind} access token"),
+        let given = match self.credential() {
+            Credential::Certificate => "a client certificate".to_owned(),
+            token => format!("the {} access token", token.as_str()),
         };
         let files = match need {
             Need::Read => "read_token_file or admin_token_file",

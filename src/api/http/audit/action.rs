@@ -8,6 +8,30 @@ use spillgate_core::limit::format_instant;
 use crate::api::Api;
 use crate::responses::KeySettings;
 
+/// A route that is logged although an application may use it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ApplicationRoute {
+    Reset,
+    Ban,
+    Refund,
+}
+
+impl ApplicationRoute {
+    pub fn of(path: &str) -> Option<Self> {
+        match path {
+            "/v1/reset" => Some(Self::Reset),
+            "/v1/ban" => Some(Self::Ban),
+            "/v1/refund" => Some(Self::Refund),
+            _ => None,
+        }
+    }
+
+    /// Whether each caller counts as an application, whatever rights it has.
+    pub fn is_routine(self) -> bool {
+        self != Self::Reset
+    }
+}
+
 /// A kind of change.
 #[derive(Clone, Copy)]
 pub struct Action {
@@ -55,6 +79,11 @@ impl Action {
     /// A limit has no [`Self::value`], because its description depends on what has changed.
     pub fn is_about_limit(self) -> bool {
         self.target == Target::Limit
+    }
+
+    /// Whether the action sets or deletes a limit, or switches it off or on.
+    pub fn affects_all_keys(self) -> bool {
+        matches!(self.target, Target::Limit | Target::Switch)
     }
 
     pub fn is_about_ban(self) -> bool {

@@ -1,6 +1,10 @@
 //! Logs the requests for changes, and adds those that succeed to the journal.
+//!
+//! [`Audit::begin`] describes a request before its handler runs. The handler may add a [`Note`] to its response.
+//! [`Audit::end`] then writes the row of the journal and the line of the log.
 
 mod action;
+mod note;
 
 use std::sync::Arc;
 
@@ -9,70 +13,63 @@ use axum::extract::{MatchedPath, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use spillgate_core::decision::{LimitRef, Refunded};
+use spillgate_core::decision::Refunded;
 use spillgate_core::limit::{Limits, Origin};
 
 use self::action::Action;
+pub use self::action::ApplicationRoute;
+pub use self::note::Note;
+use self::note::Subject;
 use super::parameters::{self, strip_top_up};
 use crate::api::Api;
 use crate::api::incidents::network_bans;
 use crate::api::server::listen::Remote;
-use crate::api::server::rights::{Need, Rights};
+use crate::api::server::rights::{Credential, Need, Rights};
 use crate::config::limit_difference;
 use crate::responses::ChangeRow;
 
-/// The routes that are logged although an application may use them.
-pub const LOGGED: [&str; 3] = ["/v1/reset", "/v1/ban", REFUND];
-/// This route is only logged if its handler notes a [`Subject`].
-const REFUND: &str = "/v1/refund";
 /// The router does not know this route, see [`strip_top_up`].
 const TOP_UP: &str = "/v1/usage/{name}/{key}/extra";
 
-/// The limit and the key that a request has changed. A handler that reads them from the body adds this to the
-/// extensions of its response, for the log.
-#[derive(Clone, Debug)]
-pub struct Subject {
-    origin: Origin,
-    limit: Option<String>,
-    key: Option<String>,
-}
+/// The audit of one request. It is empty once the change is recorded.
+pub struct Audit<'a>(Option<Change<'a>>);
 
-impl Subject {
-    /// Adds `limit` and `key` to `response`.
-    pub fn note<B>(limit: LimitRef<'_>, key: &str, mut response: Response<B>) -> Response<B> {
-        response.extensions_mut().insert(Self {
-            origin: limit.origin(),
-            limit: Some(limit.name().to_owned()),
-            key: Some(key.to_owned()),
-        });
-        response
+impl<'a> Audit<'a> {
+    /// Call this before the handler, which changes the values that the journal shows.
+    pub async fn begin(api: &'a Api, parts: &mut Parts, remote: Remote, rights: Rights) -> Self {
+        Self(Some(Change::of(api, parts, remote, rights).await))
+    }
+
+    /// Records the change, with the status and the note of its `response`.
+    pub fn end(mut self, response: &mut Response) {
+        if let Some(mut change) = self.0.take() {
+            change.status = Some(response.status());
+            change.add(response.extensions_mut().remove().unwrap_or_default());
+            change.record();
+        }
     }
 }
 
-/// In the extensions of a response: how many keys an import has changed.
-#[derive(Clone, Copy)]
-pub struct Imported(pub usize);
-
-impl Imported {
-    pub fn note(self, mut response: Response) -> Response {
-        response.extensions_mut().insert(self);
-        response
+/// If the caller leaves, the server drops the request before its end. The change may have been made.
+impl Drop for Audit<'_> {
+    fn drop(&mut self) {
+        if let Some(change) = self.0.take() {
+            change.record();
+        }
     }
 }
 
-/// In the extensions of a response: the caller is an application, whatever rights it has.
-#[derive(Clone, Copy)]
-pub struct Routine;
-
-/// A request for a change. It is logged when it is dropped, so also if the caller leaves before the response.
-pub struct Change<'a> {
+/// A request for a change.
+struct Change<'a> {
     api: &'a Api,
     method: Method,
     /// With placeholders, because the path itself may have a secret key in it.
     route: Option<String>,
+    application_route: Option<ApplicationRoute>,
     subject: Subject,
     remote: Remote,
     rights: Rights,
+    /// `None` if the caller has left before the response.
     status: Option<StatusCode>,
     /// `None` if the journal gets no row from here.
     action: Option<Action>,
@@ -83,7 +80,7 @@ pub struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub async fn of(api: &'a Api, parts: &mut Parts, remote: Remote, rights: Rights) -> Self {
+    async fn of(api: &'a Api, parts: &mut Parts, remote: Remote, rights: Rights) -> Self {
         let parameters = parts.extract::<RawPathParams>().await.ok();
         let find = |names: &[&str]| {
             let found = parameters.iter().flatten().find(|(name, _)| names.contains(name));
@@ -96,17 +93,19 @@ impl<'a> Change<'a> {
         };
 
         let action = route.as_deref().and_then(|route| Action::of(&parts.method, route));
+        let application_route = ApplicationRoute::of(parts.uri.path());
         let user = parameters::user(&parts.uri);
         let row = ChangeRow {
             before: action.and_then(|action| action.value(api, subject.limit.as_deref(), subject.key.as_deref())),
             by: caller(user.as_deref(), remote, rights),
-            routine: !rights.allow(Need::Admin) || ["/v1/ban", REFUND].contains(&parts.uri.path()),
+            routine: !rights.allow(Need::Admin) || application_route.is_some_and(ApplicationRoute::is_routine),
             ..ChangeRow::default()
         };
         Self {
             api,
             method: parts.method.clone(),
             route,
+            application_route,
             subject,
             remote,
             rights,
@@ -118,18 +117,16 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Takes in what the handler has noted in its `response`.
-    pub fn end(&mut self, response: &mut Response) {
-        self.status = Some(response.status());
-        let notes = response.extensions_mut();
-        if let Some(subject) = notes.remove() {
+    /// Takes in what the handler has noted.
+    fn add(&mut self, note: Note) {
+        if let Some(subject) = note.subject {
             self.subject = subject;
         }
 
-        self.row.keys = notes.get().map(|Imported(keys)| *keys);
-        self.row.routine |= notes.get::<Routine>().is_some();
-        if let Some(Refunded { refunded, remaining, .. }) = notes.get() {
-            self.row.before = Some(format!("{} left", remaining.saturating_sub(*refunded)));
+        self.row.keys = note.imported;
+        self.row.routine |= note.is_routine;
+        if let Some(Refunded { refunded, remaining, .. }) = note.refunded {
+            self.row.before = Some(format!("{} left", remaining.saturating_sub(refunded)));
             self.row.after = Some(format!("{remaining} left"));
         }
     }
@@ -184,6 +181,53 @@ impl<'a> Change<'a> {
             ..self.row.clone()
         })
     }
+
+    /// Writes the row of the journal, if something has changed, and the line of the log.
+    fn record(self) {
+        // the handler of a refund notes a subject only under a metered limit
+        if self.application_route == Some(ApplicationRoute::Refund) && self.subject.limit.is_none() {
+            return;
+        }
+
+        let row = self.finished_row();
+        if let Some(row) = &row {
+            self.add_to_journal(row.clone());
+        }
+        self.log(row.as_ref());
+    }
+
+    fn add_to_journal(&self, row: ChangeRow) {
+        // a ban must be listed before the change that lifts it
+        self.api.record_automatic_bans();
+        self.api.journal.changes.add(row, self.api.driver.now());
+
+        if self.action.is_some_and(Action::affects_all_keys) {
+            self.api.journal.clients.forget_outcomes();
+        }
+    }
+
+    fn log(&self, row: Option<&ChangeRow>) {
+        let route = self.route.as_deref().unwrap_or_default();
+        let callers = if self.row.routine { " by applications" } else { "" };
+        if !self.api.journal.changes.may_log(&format!("{route}{callers}")) {
+            return;
+        }
+
+        let key = self.shown_key();
+        tracing::info!(
+            method = self.method.as_str(),
+            route = self.route.as_deref(),
+            limit = self.subject.limit.as_deref(),
+            key = key.as_deref(),
+            status = self.status.map(|status| status.as_u16()),
+            address = %self.remote,
+            token = self.rights.credential().as_str(),
+            by = self.user.as_deref(),
+            before = row.and_then(|row| row.before.as_deref()),
+            after = row.and_then(|row| row.after.as_deref()),
+            "a change was requested"
+        );
+    }
 }
 
 /// Describes the caller, like `alice, admin token, 10.0.0.5`.
@@ -191,48 +235,9 @@ fn caller(user: Option<&str>, remote: Remote, rights: Rights) -> String {
     let name = user.map(|name| format!("{name}, ")).unwrap_or_default();
     let address = remote.address.map_or("unix".to_owned(), |address| address.ip().to_canonical().to_string());
 
-    match rights.kind() {
-        "none" => format!("{name}no token, {address}"),
-        "certificate" => format!("{name}certificate, {address}"),
-        kind => format!("{name}{kind} token, {address}"),
-    }
-}
-
-impl Drop for Change<'_> {
-    fn drop(&mut self) {
-        let limit = self.subject.limit.as_deref();
-        if limit.is_none() && self.route.as_deref() == Some(REFUND) {
-            return;
-        }
-
-        let row = self.finished_row();
-        let journal = &self.api.journal;
-        if let Some(row) = &row {
-            // a ban must be listed before the change that lifts it
-            self.api.record_automatic_bans();
-            journal.changes.add(row.clone(), self.api.driver.now());
-        }
-        if row.as_ref().is_some_and(|row| row.action.starts_with("limit")) {
-            journal.clients.forget_outcomes();
-        }
-
-        let route = self.route.as_deref().unwrap_or_default();
-        if !journal.changes.may_log(&format!("{route}{}", if self.row.routine { " by applications" } else { "" })) {
-            return;
-        }
-        let key = self.shown_key();
-        tracing::info!(
-            method = self.method.as_str(),
-            route = self.route.as_deref(),
-            limit,
-            key = key.as_deref(),
-            status = self.status.map(|status| status.as_u16()),
-            address = %self.remote,
-            token = self.rights.kind(),
-            by = self.user.as_deref(),
-            before = row.as_ref().and_then(|row| row.before.as_deref()),
-            after = row.as_ref().and_then(|row| row.after.as_deref()),
-            "a change was requested"
-        );
+    match rights.credential() {
+        Credential::None => format!("{name}no token, {address}"),
+        Credential::Certificate => format!("{name}certificate, {address}"),
+        token => format!("{name}{} token, {address}", token.as_str()),
     }
 }
