@@ -1,8 +1,7 @@
-//! Reads the limit in a [`LimitChange`], and the JSON form in which versions up to 0.2.0 have stored changes.
+//! Reads the limit in a [`LimitChange`].
 
-use serde::Deserialize;
 use serde_json::{Map, Value};
-use spillgate_core::internals::records::{LIMIT_BYTES_MAX, LimitChange, Record};
+use spillgate_core::internals::records::{LIMIT_BYTES_MAX, LimitChange};
 use spillgate_core::limit::Limit;
 use spillgate_core::time::Nanos;
 
@@ -25,28 +24,4 @@ pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
 
     let limit = limit_of_json(name, &fields)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
     Ok(Some(limit.with_changed_at(Nanos::from_millis(*at).0)))
-}
-
-/// A [`LimitChange`] as versions up to 0.2.0 have stored it in `spillgate.limits`.
-#[derive(Clone, Debug, Deserialize)]
-pub struct LegacyChange {
-    name: String,
-    version: u64,
-    node: String,
-    at: u64,
-    by: String,
-    limit: Option<String>,
-}
-
-impl LegacyChange {
-    /// The record of this change.
-    ///
-    /// # Errors
-    /// All errors in its limit.
-    pub fn into_record(self) -> Result<Record, String> {
-        let Self { name, version, node, at, by, limit } = self;
-        let change = LimitChange { name, version, node, limit, at, by, ..LimitChange::default() };
-        limit_of_change(&change)?;
-        Ok(change.record())
-    }
 }

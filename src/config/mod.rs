@@ -50,7 +50,7 @@ pub use cluster::{
 };
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
-pub use limit_change::{LegacyChange, limit_of_change};
+pub use limit_change::limit_of_change;
 pub(crate) use limit_difference::limit_difference;
 pub use limit_flag::{LimitFlag, LimitFlagError, limit_flag_help, parse_limits, parse_unnamed_limits};
 pub(crate) use limit_json::duration_warnings_of_json;

@@ -3,7 +3,7 @@
 mod aside;
 pub mod directory;
 mod frames;
-mod legacy_limits;
+pub mod migrations;
 pub mod records;
 pub mod snapshot;
 pub mod usage;

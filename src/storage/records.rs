@@ -14,7 +14,7 @@ use spillgate_core::time::Now;
 
 use super::aside::{UNUSABLE, copy_aside};
 use super::frames::{append_frames, read_frame, read_up_to, write_frame};
-use super::legacy_limits::LegacyFile;
+use super::migrations::LegacyFile;
 use super::snapshot::replace_file;
 use super::{check_owner, open_file};
 
@@ -32,7 +32,7 @@ pub struct RecordLog {
     cluster: Option<String>,
     /// The number of records in the file. `None` if it is missing or incomplete, so that nothing can be appended.
     written: Option<usize>,
-    /// The file of an earlier version, while its limits are not yet in this one.
+    /// The file to migrate, while its limits are not yet in this one.
     legacy: Option<LegacyFile>,
     /// Why the file must not be replaced yet. It is then the only place of some records.
     unkept: Option<Unkept>,

@@ -1,15 +1,17 @@
-//! Moves the limits that versions up to 0.2.0 kept in a file of their own into the records.
+//! Reads stored data in forms that only earlier releases write.
+//!
+//! Versions up to 0.2.0 keep the limits that callers have set in a file of their own. They move into the records.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use spillgate_core::internals::records::Record;
+use spillgate_core::internals::records::{LimitChange, Record};
 
 use super::aside::{UNUSABLE, path_aside};
 use super::check_owner;
-use crate::config::LegacyChange;
+use crate::config::limit_of_change;
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.limits";
@@ -18,6 +20,30 @@ const NAME: &str = "spillgate.limits";
 struct Content {
     cluster: Option<String>,
     changes: Vec<LegacyChange>,
+}
+
+/// A [`LimitChange`] as versions up to 0.2.0 have stored it in `spillgate.limits`.
+#[derive(Deserialize)]
+pub struct LegacyChange {
+    name: String,
+    version: u64,
+    node: String,
+    at: u64,
+    by: String,
+    limit: Option<String>,
+}
+
+impl LegacyChange {
+    /// The record of this change.
+    ///
+    /// # Errors
+    /// All errors in its limit.
+    pub fn into_record(self) -> Result<Record, String> {
+        let Self { name, version, node, at, by, limit } = self;
+        let change = LimitChange { name, version, node, limit, at, by, ..LimitChange::default() };
+        limit_of_change(&change)?;
+        Ok(change.record())
+    }
 }
 
 /// A file that has been read. It must stay until its records are on disk.
