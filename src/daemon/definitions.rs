@@ -7,7 +7,7 @@ use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Rule};
 
 /// The cluster's default is compared like a limit. No limit can have this name.
 const DEFAULT_NAME: &str = "[cluster] on_partition";
-/// Tells a cluster that names `share` from one that names nothing. Nodes of 0.9.0 lack this name, so they don't compare it.
+/// Tells a cluster that names `share` from one that names nothing. A peer that lacks this name doesn't compare it.
 const UNSET_NAME: &str = "[cluster] on_partition (unset or share)";
 
 /// This node's limits and the cluster's `default`, as it describes them to its peers.
@@ -15,7 +15,7 @@ pub(super) fn definitions(limits: &Limits, default: Option<OnPartition>) -> Defi
     Definitions::new(texts(limits, default))
 }
 
-/// An unset `default` is written as `share`, because nodes of 0.9.0 write that for the same configuration.
+/// An unset `default` is written as `share`, because nodes of the last release write that for the same configuration.
 fn texts(limits: &Limits, default: Option<OnPartition>) -> Vec<(String, String)> {
     let written = default.unwrap_or(OnPartition::Share);
     let mut texts =
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_configuration_has_the_texts_of_0_9_0() {
+    fn the_same_configuration_has_the_texts_of_the_last_release() {
         let share = "token-bucket 10/1000000000 10 bounded 0.05 share true 0 ";
         let continued = "token-bucket 10/1000000000 10 bounded 0.05 continue true 0 ";
         let denied = "token-bucket 10/1000000000 10 bounded 0.05 deny true 0 ";

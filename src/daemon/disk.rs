@@ -94,7 +94,7 @@ impl Disk {
         let job = move |is_new| write_records(&mut log, &driver, &limits, is_new);
         let records = Writer::start(&directory, Part::Records, regular, job)?;
         if is_read {
-            // takes over the file of an earlier version
+            // completes a migration
             records.write(HANGS_AFTER);
         }
 

@@ -46,7 +46,7 @@ impl Join {
         self.control.began_alone.store(self.join(&mut is_held).await, Relaxed);
         self.control.become_ready();
 
-        // a table that stems from a snapshot of version 0.2.0 lacks the texts of keys, but the settings have
+        // a restored table may lack the texts of keys, but the settings have them
         let driver = self.driver.clone();
         let name_keys =
             move || driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));

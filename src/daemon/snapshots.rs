@@ -1,7 +1,7 @@
 //! Writes the table to disk, and restores it at the start.
 //!
 //! Metered keys are in the log of usage, and all others in the snapshot. The snapshot has the metered keys too if that log
-//! is incomplete, and when the node stops. The snapshots of version 0.2.0 always have them.
+//! is incomplete, and when the node stops.
 
 use std::io;
 use std::sync::Arc;

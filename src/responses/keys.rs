@@ -233,8 +233,8 @@ pub struct Ban {
     pub until: String,
     /// How long until the ban ends.
     pub ends_in_ms: u64,
-    /// Whether a limit's `ban` or an application has made the ban, and no administrator. It is absent for a ban by a version
-    /// up to 0.5.0.
+    /// Whether a limit's `ban` or an application has made the ban, and no administrator. It is absent if the stored ban does
+    /// not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub automatic: Option<bool>,
     /// If the limit's bans grow, which of its times an automatic ban has taken. The first is 1.

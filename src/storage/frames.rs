@@ -77,7 +77,6 @@ pub(super) fn has_whole_frame(rest: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// `spillgate.keys` of version 0.2.0 has these frames.
     #[test]
     fn a_frame_has_the_released_format() {
         let mut bytes = Vec::new();
