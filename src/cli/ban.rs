@@ -2,7 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
@@ -96,8 +96,7 @@ fn path(which: &BannedKey) -> String {
 }
 
 async fn set(client: &Client, which: &BannedKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let ban =
-        client.put(&path(which), &json!({ "for": length.to_string() })).await.map_err(ClientError::of_new_route)?;
+    let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
     output.print(&ban, |ban: &Ban| {
         let kind = if ban.network { "the network " } else { "" };
         format!("{kind}{} is banned until {}", printable(&ban.key), printable(&ban.until))
@@ -114,7 +113,7 @@ async fn set(client: &Client, which: &BannedKey, length: Nanos, output: &mut Out
 async fn delete(client: &Client, which: &BannedKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let path = path(which);
     let separator = if path.contains('?') { '&' } else { '?' };
-    let response = client.delete(&format!("{path}{separator}explain=true")).await.map_err(ClientError::of_new_route)?;
+    let response = client.delete(&format!("{path}{separator}explain=true")).await?;
     let lifted = parse::<Option<LiftedBan>>(&response)?.unwrap_or_default();
     output.print_text(&response, &lifted_text(which, &lifted))?;
 
@@ -168,13 +167,8 @@ fn warn_of_other_bans(client: &ClientArgs, lifted: &LiftedBan) {
     }
 }
 
-/// Warns if a wider network is banned, or if the node knows no bans of networks.
+/// Warns if a wider network is banned.
 async fn warn_if_still_banned(client: &Client, limit: &str, network: &str) {
-    if matches!(client.find::<Value>("/v1/rules").await, Ok(None)) {
-        let detail = "this node is too old to lift the ban of a network: repeat this at a newer node, if there is one";
-        warn(&[Warning::unreached(detail.to_owned())]);
-    }
-
     let path = format!("/v1/keys/{}/{}", escape(limit), escape(network));
     if let Ok(Key { mut warnings, .. }) = client.read(&path).await {
         warnings.retain(|warning| warning.r#type == "unreached");

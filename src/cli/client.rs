@@ -173,18 +173,6 @@ pub struct Client {
     inner: spillgate_client::Client,
 }
 
-impl ClientError {
-    /// Explains the error of a route that versions up to 0.5.0 lack.
-    pub(super) fn of_new_route(mut self) -> Self {
-        if let Self::Rejected { kind, detail, .. } = &mut self
-            && kind.ends_with("not-found")
-        {
-            "this node is too old for this command: upgrade it, or ask a newer node".clone_into(detail);
-        }
-        self
-    }
-}
-
 impl Client {
     /// Creates a client of the daemon at `address`. It sends the token in `token_file`, if there is one.
     ///
@@ -245,7 +233,7 @@ impl Client {
     }
 
     /// Like [`Client::read`], but returns `None` if the daemon rejects the request, for example because it knows no
-    /// such item or route.
+    /// such item.
     pub(super) async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ClientError> {
         match self.read(path).await {
             Err(ClientError::Rejected { .. }) => Ok(None),

@@ -8,7 +8,6 @@ use spillgate_gateways::network_in;
 
 use super::ban::handle_note;
 use super::check::args::ClientArgs;
-use super::client::ClientError;
 use super::exit::Exit;
 use super::key_argument;
 use super::paging::escape;
@@ -69,14 +68,14 @@ pub(super) fn denials(args: &DenialsArgs) -> anyhow::Result<Exit> {
     let path = format!("/v1/denials?key={key}&limit={limit}&since={since}&n={}", args.n);
 
     args.client.ask(async |client, output| {
-        let response = client.get(&path).await.map_err(ClientError::of_new_route)?;
+        let response = client.get(&path).await?;
         output.print(&response, |denials| denials_text(denials, args)).map(|()| Exit::Ok)
     })
 }
 
 pub(super) fn changes(args: &ChangesArgs) -> anyhow::Result<Exit> {
     args.client.ask(async |client, output| {
-        let response = client.get(&format!("/v1/changes?n={}", args.n)).await.map_err(ClientError::of_new_route)?;
+        let response = client.get(&format!("/v1/changes?n={}", args.n)).await?;
         output.print(&response, changes_text).map(|()| Exit::Ok)
     })
 }

@@ -10,7 +10,7 @@ const INTERVALS: usize = 30;
 const DENIALS_MIN: f64 = 10.0;
 
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
-    let Some(health) = &facts.cluster.health else { return Vec::new() };
+    let health = &facts.cluster.health;
     let lifted = health.enforcement.lifted_limits.iter().map(|limit| lifted(limit));
     let lockouts = facts.history.limits.iter().filter_map(|limit| lockout(limit, facts, &health.enforcement));
 

@@ -6,15 +6,14 @@ use super::{Check, Finding};
 use crate::responses::{Health, RuleEntry, RuleTypo, SharedAddress};
 use crate::text::{escaped, printable};
 
-/// `None` if the node is too old to report these facts.
-pub(super) fn check(health: &Health) -> Option<Check> {
-    let mut findings: Vec<_> = health.rules_without_address.as_ref()?.iter().map(|rule| no_address(rule)).collect();
+pub(super) fn check(health: &Health) -> Check {
+    let mut findings: Vec<_> = health.rules_without_address.iter().map(|rule| no_address(rule)).collect();
     findings.extend(health.shared_addresses.iter().map(shared_address));
     findings.extend(health.rule_typos.iter().map(typo));
     findings.extend(health.entries_without_reports.iter().map(no_reports));
     findings.extend(health.rules_with_own_token.iter().map(|rule| own_token(rule)));
     findings.extend(health.rules_denying_with_5xx.iter().map(|rule| status_of_outage(rule)));
-    Some(Check::new("gateways", "no request lacked a client's address", findings))
+    Check::new("gateways", "no request lacked a client's address", findings)
 }
 
 fn no_address(rule: &str) -> Finding {

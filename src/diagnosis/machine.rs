@@ -22,18 +22,17 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![readiness(cluster)];
     checks.extend(cluster.redis.as_ref().map(redis));
     checks.extend(memcached(cluster, &facts.limits));
-    // a node of an earlier version doesn't report the rest
-    if let Some(health) = &cluster.health {
-        checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
-        checks.extend(bills(health));
-        checks.extend(names(health, &Vec::from_iter(facts.limits.limits.iter().map(|limit| limit.name.as_str()))));
-        checks.extend(super::gateways::check(health));
-        checks.extend(health.unsupported_commands.as_deref().map(redis_clients));
-        checks.extend(health.orphans.as_deref().map(customers));
-        checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
-        checks.extend(certificate("API certificate", health.api_certificate, "[http.tls]", "clients"));
-        checks.extend(health.packets_dropped.map(|dropped| packets(dropped, health)));
-    }
+
+    let health = &cluster.health;
+    checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
+    checks.extend(bills(health));
+    checks.push(names(health, &Vec::from_iter(facts.limits.limits.iter().map(|limit| limit.name.as_str()))));
+    checks.push(super::gateways::check(health));
+    checks.push(redis_clients(&health.unsupported_commands));
+    checks.push(customers(&health.orphans));
+    checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
+    checks.extend(certificate("API certificate", health.api_certificate, "[http.tls]", "clients"));
+    checks.extend(health.packets_dropped.map(|dropped| packets(dropped, health)));
     checks
 }
 
@@ -132,13 +131,13 @@ pub(super) fn configuration(health: &Health) -> Check {
     Check::new("configuration", "the latest version is in force", error.into_iter().chain(restart))
 }
 
-/// The check for limits and rules that requests name in vain. `None` if the node is too old to report them.
-pub(super) fn names(health: &Health, limits: &[&str]) -> Option<Check> {
+/// The check for limits and rules that requests name in vain.
+pub(super) fn names(health: &Health, limits: &[&str]) -> Check {
     let in_rules = missing("limit", &Vec::from_iter(&health.missing_rule_limits));
     let mut findings = Vec::from_iter(in_rules.map(named_by_rule));
 
     let mut unrelated = Vec::new();
-    for name in health.unknown_limits.as_ref()? {
+    for name in &health.unknown_limits {
         match nearest(name, limits.iter().copied()) {
             Some(similar) => findings.extend(
                 missing("limit", &[name]).map(|subject| named_by_request(format!("{subject}; it has {similar:?}"))),
@@ -148,8 +147,8 @@ pub(super) fn names(health: &Health, limits: &[&str]) -> Option<Check> {
     }
     findings.extend(missing("limit", &unrelated).map(named_by_request));
 
-    findings.extend(missing("rule", &health.unknown_rules.iter().flatten().collect::<Vec<_>>()).map(named_by_gateway));
-    Some(Check::new("names", "all limits and rules that requests have named exist", findings))
+    findings.extend(missing("rule", &Vec::from_iter(&health.unknown_rules)).map(named_by_gateway));
+    Check::new("names", "all limits and rules that requests have named exist", findings)
 }
 
 fn named_by_request(subject: String) -> Finding {
@@ -334,7 +333,6 @@ fn snapshots(health: &Health) -> Check {
         )
     });
 
-    // a node of an earlier version reports only this
     let snapshot = health.snapshots_fail.then(|| {
         Finding::new(
             "the last snapshot could not be written: if all nodes stop, the counts since the one before are lost",

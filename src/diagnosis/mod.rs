@@ -79,10 +79,10 @@ pub fn findings_for_peers(health: &Health, limits: &[&str]) -> Vec<Finding> {
     let checks = [
         machine::names(health, limits),
         gateways::check(health),
-        health.unsupported_commands.as_deref().map(machine::redis_clients),
-        Some(machine::configuration(health)),
+        machine::redis_clients(&health.unsupported_commands),
+        machine::configuration(health),
     ];
-    checks.into_iter().flatten().chain(enforcement::of_node(health)).flat_map(|check| check.findings).collect()
+    checks.into_iter().chain(enforcement::of_node(health)).flat_map(|check| check.findings).collect()
 }
 
 /// Joins the findings of peers, without those that this node's `own` checks have too. `None` if there are none.

@@ -29,14 +29,13 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     if facts.cluster.cluster.is_none() {
         return Vec::new();
     }
-    let unreported = Health::default();
-    let health = facts.cluster.health.as_ref().unwrap_or(&unreported);
+    let health = &facts.cluster.health;
     vec![reach(facts, health), seeds(facts, health), addresses(facts, health), clocks(facts), agreement(facts)]
 }
 
 /// The time since this node started, or since a member last came or went, in milliseconds.
 pub(super) fn steady_ms(facts: &Facts) -> f64 {
-    let changed_ms = facts.cluster.health.as_ref().and_then(|health| health.members_changed_ms);
+    let changed_ms = facts.cluster.health.members_changed_ms;
     facts.cluster.uptime_ms.min(changed_ms.unwrap_or(u64::MAX)) as f64
 }
 
@@ -147,10 +146,7 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
             "this node began alone, because no seed responded: it grants the whole limit, without the counts of others",
             "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
         ));
-    } else if is_alone
-        && facts.cluster.health.is_some()
-        && seeds.iter().all(|seed| seed.state == SeedState::Myself && seed.reason.is_none())
-    {
+    } else if is_alone && seeds.iter().all(|seed| seed.state == SeedState::Myself && seed.reason.is_none()) {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",

@@ -63,10 +63,6 @@ fn a_healthy_node_has_no_findings() {
     single.cluster["cluster"] = Value::Null;
     single.cluster["members"] = json!([{"node": "a", "self": true, "address": null}]);
     assert_eq!(found(&single), []);
-    // a node of an earlier version reports less
-    let mut earlier = well();
-    (earlier.cluster["health"], earlier.history) = (Value::Null, Value::Null);
-    assert_eq!(found(&earlier), []);
 }
 
 #[test]

@@ -34,9 +34,7 @@ pub struct Cluster {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub memcached: Vec<MemcachedServer>,
     /// What `spillgate doctor` looks at.
-    // `None` if the node is too old to report its health
-    #[schema(value_type = Health)]
-    pub health: Option<Health>,
+    pub health: Health,
     /// The nodes. This node comes first.
     pub members: Vec<Member>,
 }

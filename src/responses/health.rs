@@ -63,9 +63,7 @@ pub struct Health {
     /// Whether the configuration has changes that need a restart.
     pub restart_needed: bool,
     /// Rules that needed a client's address in the last five minutes, and did not get it.
-    // `None` if the node is too old to report them
-    #[schema(nullable = false)]
-    pub rules_without_address: Option<Vec<String>>,
+    pub rules_without_address: Vec<String>,
     /// Addresses that rules have taken for a client's in the last five minutes, but that look like proxies. It is absent
     /// if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -94,24 +92,16 @@ pub struct Health {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules_denying_with_5xx: Vec<String>,
     /// Commands for a general Redis, such as `GET`, that clients have sent to the Redis port in the last five minutes.
-    // `None` if the node is too old to report them
-    #[schema(nullable = false)]
-    pub unsupported_commands: Option<Vec<String>>,
+    pub unsupported_commands: Vec<String>,
     /// Limits that requests have named in the last five minutes, and that this node does not have.
-    // `None` if the node is too old to report them
-    #[schema(nullable = false)]
-    pub unknown_limits: Option<Vec<String>>,
+    pub unknown_limits: Vec<String>,
     /// Rules that gateways have named in the last five minutes, and that this node does not have.
-    // `None` if the node is too old to report them
-    #[schema(nullable = false)]
-    pub unknown_rules: Option<Vec<String>>,
+    pub unknown_rules: Vec<String>,
     /// Limits that this node's rules name, and that it does not have. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_rule_limits: Vec<String>,
     /// Limits and plans that keys have, but that don't exist.
-    // `None` if the node is too old to report them
-    #[schema(nullable = false)]
-    pub orphans: Option<Vec<Orphans>>,
+    pub orphans: Vec<Orphans>,
     /// What may let all requests pass, or deny all. It is absent if there is nothing.
     #[serde(skip_serializing_if = "Enforcement::is_fine")]
     pub enforcement: Enforcement,

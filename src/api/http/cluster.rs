@@ -30,7 +30,7 @@ pub fn cluster(
         mode: decider.mode.to_owned(),
         redis: decider.store,
         memcached: decider.memcached,
-        health: Some(health),
+        health,
         members: std::iter::once(this).chain(others).collect(),
     }
 }

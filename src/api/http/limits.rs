@@ -135,14 +135,7 @@ fn shorter_history(old: Option<&Limit>, new: Option<&Limit>) -> Option<Warning> 
 
 /// Warns of the keys that have lost the limit `name`, or one of its plans.
 fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
-    api.control
-        .health()
-        .orphans
-        .into_iter()
-        .flatten()
-        .filter(|orphans| orphans.limit == name)
-        .map(Warning::from)
-        .collect()
+    api.control.health().orphans.into_iter().filter(|orphans| orphans.limit == name).map(Warning::from).collect()
 }
 
 /// Deletes a limit that was set through the API, on all nodes.

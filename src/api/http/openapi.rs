@@ -164,7 +164,7 @@ fn complete_response(status: &str, response: &mut Value, is_for_gateways: bool) 
     }
 }
 
-/// Removes the defaults from the schema of a response, because its type has them only for reading older nodes. If the
+/// Removes the defaults from the schema of a response, because its type has them only for commands that read it. If the
 /// response `has_all` its fields, they become required.
 fn remove_defaults(schema: &mut Value, has_all: bool) {
     schema.as_object_mut().map(|schema| schema.shift_remove("default"));

@@ -28,7 +28,7 @@ pub struct Whose<'a> {
 }
 
 impl Whose<'_> {
-    /// The body of a check. It has `plan` only if there is one, because older nodes reject that field.
+    /// The body of a check.
     fn check(self, cost: u64) -> Value {
         let mut body = json!({"limit": self.limit, "key": self.key, "cost": cost});
         if let Some(plan) = self.plan {

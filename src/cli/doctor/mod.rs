@@ -48,8 +48,7 @@ async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
     loop {
         let cluster: Cluster = client.read("/v1/cluster").await?;
         let is_tried = |peer: &Member| !peer.is(PeerState::Alive) || peer.reachable.is_some();
-        // a node that is too old to report its health doesn't try either
-        if cluster.health.is_none() || cluster.peers().all(is_tried) || Instant::now() >= until {
+        if cluster.peers().all(is_tried) || Instant::now() >= until {
             return Ok(cluster);
         }
         sleep(Duration::from_millis(50)).await;

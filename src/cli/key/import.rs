@@ -20,9 +20,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     let path = format!("/v1/limits/{}/keys", escape(&args.limit));
     let sheet = &args.sheet;
     let (batches, empty) = read(args, &client.limit(&args.limit).await?)?;
-    // older nodes reject that field
-    let remove_empty = if empty > 0 { r#""remove_empty":true,"# } else { "" };
-    let fields = |dry_run: bool| format!(r#""dry_run":{dry_run},{remove_empty}"keys":"#);
+    let fields = |dry_run: bool| format!(r#""dry_run":{dry_run},"remove_empty":true,"keys":"#);
     let total = batches.len();
 
     let mut progress = Progress::new("keys checked", Some(total));

@@ -50,13 +50,8 @@ async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, 
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let response = match client
-        .ask(Method::PATCH, &with_user(&path(&args.which)), json!(patch(args)).to_string().into(), Duration::ZERO)
-        .await
-    {
-        Err(ClientError::Rejected { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
-        response => response?,
-    };
+    let path = with_user(&path(&args.which));
+    let response = client.ask(Method::PATCH, &path, json!(patch(args)).to_string().into(), Duration::ZERO).await?;
     let settings: KeySettings = parse::<Option<_>>(&response)?.unwrap_or_default();
     if settings::values(&settings, printable).iter().all(Option::is_none) {
         warn(&settings.warnings);
@@ -91,15 +86,6 @@ fn from_now(length: Nanos) -> String {
     format_instant(end.as_millis() as u64)
 }
 
-/// Changes the settings at a node of version 0.3.0, which has no `PATCH`.
-async fn replace(client: &Client, args: &SetArgs) -> Result<Value, ClientError> {
-    let known: Option<KeySettings> = find(client, &args.which).await?.ok().as_ref().map(parse).transpose()?;
-    match known.unwrap_or_default().patched(patch(args)) {
-        fields if fields.is_empty() => client.delete(&path(&args.which)).await,
-        fields => client.put(&path(&args.which), &Value::Object(fields)).await,
-    }
-}
-
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     warn_if_other_key(client, &which.limit, &which.key).await;
     match find(client, which).await? {
@@ -128,7 +114,7 @@ async fn removal_warnings(client: &Client, which: &OneKey) -> Vec<Warning> {
     let path = format!("/v1/limits/{}/keys", escape(&which.limit));
     let body = json!({"dry_run": true, "remove_empty": true, "keys": [{"key": which.key}]});
 
-    // older nodes reject that request
+    // if this fails, the deletion reports the cause
     let checked: KeysSet =
         client.ask(Method::POST, &path, body.to_string().into(), Duration::ZERO).await.unwrap_or_default();
     checked.warnings.into_iter().filter(Warning::is_shorter_history).collect()

@@ -122,11 +122,13 @@ pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
         LimitCommand::Off { which: NameArgs { name, common }, length } => {
             common.client.change(async |client, output| {
                 let body = json!({ "for": length.map(|length| length.to_string()) });
-                super::print_switch(client.put(&super::path(name, "/off", common.by.as_deref()), &body).await, output)
+                let response = client.put(&super::path(name, "/off", common.by.as_deref()), &body).await?;
+                super::print_switch(&response, output)
             })
         }
         LimitCommand::On(NameArgs { name, common }) => common.client.change(async |client, output| {
-            super::print_switch(client.delete(&super::path(name, "/off", common.by.as_deref())).await, output)
+            let response = client.delete(&super::path(name, "/off", common.by.as_deref())).await?;
+            super::print_switch(&response, output)
         }),
         LimitCommand::List(client) => client.ask(async |client, output| super::list_limits(client, output).await),
     }

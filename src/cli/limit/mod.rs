@@ -67,13 +67,12 @@ pub async fn delete_limit(
 }
 
 /// Prints the response to `limit off` or `limit on`.
-fn print_switch(response: Result<Value, ClientError>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let response = response.map_err(ClientError::of_new_route)?;
-    let Switched { limit, off, until, persistent, warnings } = parse(&response)?;
+fn print_switch(response: &Value, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let Switched { limit, off, until, persistent, warnings } = parse(response)?;
 
     let until = until.unwrap_or_else(|| format!("`spillgate limit on {limit}`"));
     let text = if off { format!("{limit} is off until {until}") } else { format!("{limit} is on") };
-    output.print_text(&response, &escaped(&text))?;
+    output.print_text(response, &escaped(&text))?;
 
     warn(&warnings);
     if off {
@@ -131,8 +130,8 @@ fn path(name: &str, rest: &str, by: Option<&str>) -> String {
 
 /// Applies `change` to the limit that the daemon has, if any.
 ///
-/// This edits the daemon's own JSON. A [`Limit`] would drop the fields of a newer daemon, and would add some that an
-/// older one rejects.
+/// This edits the daemon's own JSON. A [`Limit`] would drop the fields of a newer daemon, and would add some that
+/// the last release rejects.
 fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
     let mut limit = match known {
         Some(Value::Object(fields)) => fields,

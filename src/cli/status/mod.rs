@@ -122,7 +122,7 @@ fn members_text(cluster: &Cluster) -> String {
     let header = ["NODE", "STATE", "ADDRESS", "ROUND TRIP", "LAST HEARD", "CLOCK OFFSET", "LOST"];
     let differing = members.iter().filter_map(differing_text).chain(members.iter().filter_map(older_text));
 
-    let away = cluster.health.iter().flat_map(|health| &health.members_away);
+    let away = cluster.health.members_away.iter();
     let vanished = away.filter(|node| members.iter().all(|member| member.node != **node));
     let rows = members.iter().map(member_row).chain(vanished.map(|node| vanished_row(node)));
     std::iter::once(table(&header, rows.collect())).chain(differing).collect::<Vec<_>>().join("\n")

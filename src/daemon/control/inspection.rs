@@ -202,7 +202,7 @@ impl Inspection for DaemonControl {
             disk_error: self.disk().and_then(|disk| disk.directory.trouble()),
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
-            rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
+            rules_without_address: self.unknown_addresses.names(Instant::now()),
             shared_addresses: self.proxies.findings(),
             rule_typos: self.typos.findings(&gateways, &self.journal.rules),
             entries_without_reports: self.entries_without_reports(&gateways),
@@ -211,10 +211,10 @@ impl Inspection for DaemonControl {
             continues_by_default: matches!(self.driver.on_partition(), None | Some(OnPartition::Continue)),
             hidden_usage: self.hidden_usage(),
             rules_denying_with_5xx: gateways.rules_denying_with_5xx(),
-            unsupported_commands: Some(self.resp.data_commands()),
-            unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),
-            unknown_rules: Some(shown_names(unknown_rules, &limits, &gateways)),
-            orphans: Some(self.records.limits.orphans.all()),
+            unsupported_commands: self.resp.data_commands(),
+            unknown_limits: shown_names(unknown_limits, &limits, &gateways),
+            unknown_rules: shown_names(unknown_rules, &limits, &gateways),
+            orphans: self.records.limits.orphans.all(),
             enforcement: self.enforcement(),
             ..health::of(self.cluster.as_ref())
         }
