@@ -87,8 +87,7 @@ end
 local function check(r, reports)
     local description = describe(r, reports)
     local status, response, body = ask("/v1/allow/" .. RULE, description)
-    -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
-    local is_decision = response and (status == 200 or status == 429 or response["spillgate-denied"] or response["content-length"] == "0")
+    local is_decision = response and (status == 200 or response["spillgate-denied"])
     if not is_decision then
         r:warn("spillgate did not decide: " .. status)
         return apache2.DECLINED -- the request passes; to deny it, return deny(r, 503)

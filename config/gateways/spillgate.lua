@@ -80,7 +80,7 @@ local function keep_check(txn, rule, statuses, headers)
 
     local earlier = txn:get_var("txn.spillgate_checks") or ""
     txn:set_var("txn.spillgate_checks", earlier .. table.concat(lines, "\n") .. "\n\n")
-    -- for the line in a backend: the script of version 0.8.0 would report twice, and does not set this
+    -- tells the configuration that a report is due
     txn:set_var("txn.spillgate_pending", true)
 end
 
@@ -116,9 +116,7 @@ core.register_action("spillgate", { "http-req" }, function(txn, rule)
                 txn:Warning("a response has skipped lua.spillgate_report: put it above the http-response lines of each backend")
             end
         end
-    -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
-    elseif header(response, "spillgate-denied") or response.status == 429
-        or header(response, "content-length") == "0" then
+    elseif header(response, "spillgate-denied") then
         txn:set_var("txn.denied", true)
         deny(txn, response)
     else

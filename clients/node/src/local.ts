@@ -39,8 +39,7 @@ export class Local {
     const name = nameOf(check.limit);
     this.#isDeciding = false;
 
-    // a daemon of version 0.6.0 shows a dry run only by what it would have denied
-    const isDryRun = decision.dry_run ?? (allowed && reason !== null);
+    const isDryRun = decision.dry_run ?? false;
     this.#limits.set(name, { policy: widened(this.#limits.get(name)?.policy, decision, head), isDryRun });
 
     const isEmptyPeek = allowed && !isDryRun && wait !== 0;

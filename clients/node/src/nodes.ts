@@ -6,12 +6,10 @@ import type { Response } from './wire.js';
 
 /** The time between two probes of a node, in milliseconds. */
 const PROBE_PAUSE = 1000;
-/** A daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining. */
-const UNTAKEN = /"taken":false|"urn:spillgate:problem:draining"/;
 
 /** Whether a response says that its request has changed nothing. */
 export function isUntaken({ status, body }: Response): boolean {
-  return status === 503 && UNTAKEN.test(body);
+  return status === 503 && body.includes('"taken":false');
 }
 
 /** Hears what happens to the nodes of a client with several addresses. */

@@ -256,9 +256,7 @@ impl Call {
 /// Whether a response says that its request has changed nothing.
 fn is_untaken(response: &Response<Bytes>) -> bool {
     let problem: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    // a daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining
-    let is_marked = problem["taken"] == false || problem["type"] == "urn:spillgate:problem:draining";
-    response.status() == StatusCode::SERVICE_UNAVAILABLE && is_marked
+    response.status() == StatusCode::SERVICE_UNAVAILABLE && problem["taken"] == false
 }
 
 /// Whether `interval` has passed since the `last` time that this has returned true.

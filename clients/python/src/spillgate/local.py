@@ -138,8 +138,7 @@ class Local:
 
     def _learn(self, check: Asked, decision: Any, head: bytes) -> None:
         allowed, reason, capacity = decision["allowed"], decision["reason"], decision["capacity"]
-        # A daemon of version 0.6.0 shows a dry run only by what it would have denied.
-        is_dry_run = decision.get("dry_run", allowed and reason is not None)
+        is_dry_run = decision.get("dry_run", False)
         known, _ = self._limits.get(_name(check), (None, False))
         self._limits.set(_name(check), (widened(known, decision, head), is_dry_run))
         if capacity == 0 and reason != "banned" and defined(check["limit"]):

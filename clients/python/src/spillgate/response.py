@@ -11,8 +11,6 @@ LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d{1,10})[ \t]*\r\n")
 CHUNKED = re.compile(rb"\r\ntransfer-encoding:[^\r]*chunked")
 CLOSE = re.compile(rb"\r\nconnection:[^\r]*close")
 CHUNK = re.compile(rb"([0-9a-fA-F]{1,8})[ \t]*(;[^\r]*)?")
-UNTAKEN = re.compile(rb'"taken":false|"urn:spillgate:problem:draining"')
-"""A daemon of version 0.6.0 sets no mark, but it never takes a request that it rejects as draining."""
 
 
 class BadResponseError(OSError):
@@ -34,7 +32,7 @@ class Response(NamedTuple):
     @property
     def is_untaken(self) -> bool:
         """Whether the response says that its request has changed nothing."""
-        return self.status == 503 and UNTAKEN.search(self.content) is not None
+        return self.status == 503 and b'"taken":false' in self.content
 
     def error(self) -> SpillgateError:
         """Return the error of a response whose status is not 200."""

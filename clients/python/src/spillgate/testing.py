@@ -4,7 +4,6 @@ import os
 import re
 import secrets
 import subprocess
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -87,8 +86,6 @@ def _read_url(process: subprocess.Popen[str]) -> str:
     log = ""
     for line in process.stderr:
         if listening := re.search(r'listening.*http="([^"]+)"', line):
-            # a node of version 0.5.0 stalls if nobody reads its log
-            threading.Thread(target=process.stderr.read, name="spillgate log", daemon=True).start()
             return f"http://{listening[1]}"
         log += line
     raise RuntimeError(f"spillgate did not start: {log}")

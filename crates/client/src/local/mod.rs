@@ -177,9 +177,7 @@ impl Local<'_> {
     }
 
     fn learn(&mut self, check: &Check, seen: &Seen, policies: &str) {
-        let Seen { allowed, capacity, retry_after_ms, .. } = *seen;
-        // a daemon of version 0.6.0 shows a dry run only by what it would have denied
-        let is_dry_run = seen.dry_run || allowed && seen.reason.is_some();
+        let Seen { allowed, capacity, retry_after_ms, dry_run: is_dry_run, .. } = *seen;
         let largest = self.known(check).largest.into_iter().chain(seen.policy(check, policies)).reduce(Policy::widened);
         let limit = self.limit_id(check);
         self.state.limits.insert(limit, KnownLimit { largest, is_dry_run });
