@@ -1,6 +1,7 @@
-"""The gateways that report statuses: among a site's own settings, in a flood, and with older files and nodes."""
+"""The gateways that report statuses: among a site's own settings, in a flood, and with the last release."""
 
 import http.server
+import re
 import socket
 import struct
 import subprocess
@@ -11,7 +12,7 @@ from dataclasses import replace
 from itertools import count
 
 import gateways
-from application import ROOT, Application, Integration, on_page, read
+from application import ROOT, Application, Integration, on_page
 from gateways import before
 from servers import BEFORE_ERROR_PAGE, ERROR_PAGE, daemon, request, serving, until
 from situations import ask_node, is_denied, reconfigure
@@ -30,17 +31,14 @@ from status_situations import (
 from website import before_website
 
 OLD_NODE = subprocess.check_output([ROOT / "tests/setup/last-release"], text=True).strip()
-# version 0.7.0, whose files don't report
-OLD_COMMIT = "425c97b5c55b87bef117ec00eb11009c69b08581"
-# version 0.8.0, whose files do
-REPORTING_COMMIT = "46f4aae9ea3101c95835d34bf561cfa078200901"
+OLD_COMMIT = re.findall(r"(?m)^commit=(\w+)", (ROOT / "tests/setup/last-release").read_text())[0]
 NOT_COUNTED = "not counted, and `doctor` says so"
 # what a visitor could send to pass for a gateway, or to hide a request
 FORGED = {"spillgate-reports": "1", "spillgate-report": "200", "x-forwarded-uri": "/", "x-forwarded-method": "GET"}
 
 
-def old_file(name, commit=OLD_COMMIT):
-    return subprocess.check_output(["git", "show", f"{commit}:config/gateways/{name}"], cwd=ROOT, text=True)
+def old_file(name):
+    return subprocess.check_output(["git", "show", f"{OLD_COMMIT}:config/gateways/{name}"], cwd=ROOT, text=True)
 
 
 class Gateway:
@@ -53,16 +51,17 @@ class Gateway:
     # edits with which each of `indirect_paths` takes a detour to a response with status 401 or 404
     detours: dict
     indirect_paths: tuple
+    # matches the lines of its configuration that report, unless it has its own `without_reports`
+    reporting_lines: str
     # what it logs about a rejected report
     rejection = "spillgate did not take"
 
     def start(self, edits=None, files=None):
         integration = replace(self.integration, files=self.integration.files | (files or {}))
-        variations = () if files else ("long timeout", "reports")
-        return Application(integration, self.enterContext(ExitStack()), *variations, edits=edits)
+        return Application(integration, self.enterContext(ExitStack()), "long timeout", "reports", edits=edits)
 
-    def old_configuration(self, commit=OLD_COMMIT):
-        return {self.configuration: old_file(self.configuration, commit)}
+    def old_configuration(self):
+        return {self.configuration: old_file(self.configuration)}
 
     def assert_counted_once(self, edits, paths):
         """Each of these paths ends in status 404, also when a cache has it."""
@@ -124,21 +123,13 @@ class Gateway:
         with node(app, program=OLD_NODE):
             self.assertEqual(guess([app], "eve"), "denied after the fifth")
 
-    def test_the_old_files_work_with_a_new_node(self):
-        app = self.start(files=self.old_configuration() | {name: old_file(name) for name in self.scripts})
-        with node(app):
-            self.assertTrue(is_error_page(log_in(app, "eve")))
-            self.assertEqual(guess([app], "eve"), NOT_COUNTED)
-        with node(app, rules("path = '/session'")):
-            self.assertEqual([log_in(app, "eve").status for _ in range(BURST + 1)], [401] * BURST + [429])
-
-    def test_the_first_files_that_report_work_with_a_new_node_and_with_the_new_script(self):
-        configuration = self.old_configuration(REPORTING_COMMIT)
-        for scripts in ({name: old_file(name, REPORTING_COMMIT) for name in self.scripts}, {}):
-            integration = replace(self.integration, files=self.integration.files | configuration | scripts)
-            app = Application(integration, self.enterContext(ExitStack()), "long timeout", "reports")
+    def test_the_old_configuration_works_with_a_new_node_and_with_both_scripts(self):
+        for scripts in ({name: old_file(name) for name in self.scripts}, {}):
+            app = self.start(files=self.old_configuration() | scripts)
             with node(app):
                 self.assertEqual(guess([app], "eve"), "denied after the fifth")
+            with node(app, rules("path = '/session'")):
+                self.assertEqual([log_in(app, "eve").status for _ in range(BURST + 1)], [401] * BURST + [429])
 
     def test_reports_go_on_after_a_rejected_one(self):
         app = self.start()
@@ -153,13 +144,17 @@ class Gateway:
                 await_failures([app], "eve", n)
 
     def without_reports(self):
-        return self.start(files=self.old_configuration())
+        text = re.sub(f"(?m)^.*({self.reporting_lines}).*$", "", self.integration.files[self.configuration])
+        return self.start(files={self.configuration: text})
 
     def test_a_configuration_without_reports_claims_none(self):
         app = self.without_reports()
         with node(app):
             self.assertTrue(is_error_page(log_in(app, "eve", headers=FORGED)))
             self.assertTrue(lacks_reports(app))
+            self.assertEqual(guess([app], "eve"), NOT_COUNTED)
+        with node(app, rules("path = '/session'")):
+            self.assertEqual([log_in(app, "eve").status for _ in range(BURST + 1)], [401] * BURST + [429])
 
 
 NGINX_APP = "proxy_pass http://127.0.0.1:3000;"
@@ -220,12 +215,14 @@ def node_that_hangs_on_reports(port, reports, released):
 
 class Nginx(Gateway, unittest.TestCase):
     integration = gateways.NGINX
+    configuration = "nginx.conf"
     scripts = ("spillgate-nginx.lua",)
+    reporting_lines = "spillgate_check|header_filter_by_lua_file|log_by_lua_file"
     detours = before("location / {", NGINX_DETOURS)
     indirect_paths = ("/rewritten", "/named", "/page", "/logged")
 
-    def old_configuration(self, commit=OLD_COMMIT):
-        return {"nginx.conf": gateways.without_system_folders(old_file("nginx-lua.conf", commit))}
+    def old_configuration(self):
+        return {"nginx.conf": gateways.without_system_folders(old_file("nginx-lua.conf"))}
 
     def test_a_response_counts_once_beside_a_servers_own_lua(self):
         paths = [f"/{name}/missing" for name in ("log", "filter", "both", "again", "intercepted")]
@@ -278,6 +275,7 @@ class Haproxy(Gateway, unittest.TestCase):
     integration = gateways.HAPROXY
     configuration = "haproxy.cfg"
     scripts = ("spillgate.lua",)
+    reporting_lines = "spillgate_(reports|checks|pending|from_server)"
     detours = before("default_backend", "http-request set-path /session\nhttp-request set-header x-api-key other\n")
     indirect_paths = ("/rewritten",)
 
@@ -307,11 +305,6 @@ class Haproxy(Gateway, unittest.TestCase):
                 app.get("eve", "/missing")
             self.assertTrue(lacks_reports(app))
             self.assertEqual(failures(app, "eve"), 1)
-
-    def test_the_new_lines_report_once_with_the_first_script_that_reports(self):
-        app = self.start(files={"spillgate.lua": old_file("spillgate.lua", REPORTING_COMMIT)})
-        with node(app):
-            self.assertEqual(guess([app], "eve"), "denied after the fifth")
 
     def test_haproxys_own_responses_are_no_finding(self):
         backends = "backend down\nserver down 127.0.0.1:8469\nretries 0\n"
@@ -359,6 +352,10 @@ class Apache(Gateway, unittest.TestCase):
                 await_failures([app], "127.0.0.1", 1)
                 self.assertEqual(failures(app, "eve"), 1)
 
+    def without_reports(self):
+        edits = {"    LuaScope request": "LuaScope thread", "allow_and_report early": "allow early"}
+        return self.start(edits | {"    LuaHookLog ": "# LuaHookLog "})
+
     def test_another_scope_shows_in_doctor(self):
         app = self.start({"    LuaScope request": "LuaScope thread"})
         users = map(str, count())
@@ -372,6 +369,7 @@ CADDY_FILES = before("reverse_proxy 127.0.0.1:3000", "handle /files/* {\nfile_se
 class Caddy(Gateway, unittest.TestCase):
     integration = gateways.CADDY
     configuration = "Caddyfile"
+    scripts = ("reports.caddy",)
     detours = before("handle {\n\t\treverse_proxy", "rewrite /rewritten /session\n")
     detours |= before("reverse_proxy 127.0.0.1:3000", "method /inner GET\nrewrite /inner /login\n")
     indirect_paths = ("/rewritten", "/inner")
@@ -392,7 +390,7 @@ class Caddy(Gateway, unittest.TestCase):
         self.assertEqual((response.status, len(response.headers.get_all("www-authenticate"))), (401, 1))
 
     def without_reports(self):
-        return self.start(files=read("config/gateways/Caddyfile"))
+        return Application(self.integration, self.enterContext(ExitStack()), "long timeout")
 
 
 ENVOY_COSTS = gateways.envoy("Envoy", "envoy-costs.yaml", {})

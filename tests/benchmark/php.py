@@ -1,6 +1,5 @@
-"""The CPU time of a worker of PHP-FPM for a check, compared with the class that the manual of 0.7.0 had."""
+"""The CPU time of a worker of PHP-FPM for a check."""
 
-import re
 import socket
 import struct
 import tempfile
@@ -8,14 +7,12 @@ from pathlib import Path
 from statistics import median
 
 from fleet import Fleet, limit
-from host import LOAD_CORE, SERVER_CORE, MeasurementError, Server, Setup, free_port, run
+from host import LOAD_CORE, SERVER_CORE, MeasurementError, Server, Setup, free_port
 from page import ROOT, number, table
 
-VERSION_0_7_0 = "425c97b5c55b87bef117ec00eb11009c69b08581"
 REQUESTS = 40
 HEADERS = {
     "nothing": "'\"api\"'",
-    "class": "Spillgate::check('api', 'ann')[1]['RateLimit']",
     "package": "(new Spillgate\\Client())->check('api', 'ann')->headers['RateLimit']",
 }
 MEMORIES = {"APCu": ["-dextension=apcu"], "files": []}
@@ -25,13 +22,11 @@ BEGIN, PARAMETERS, INPUT = 1, 4, 5
 
 def write_scripts(folder: Path) -> None:
     """Each script loads its classes from a map, as Composer does."""
-    manual = run(["git", "-C", ROOT, "show", f"{VERSION_0_7_0}:docs/integrations/php.md"])
-    (folder / "Spillgate.php").write_text(re.findall(r"```php\n(<\?php // Spillgate.php\n.*?)```", manual, re.S)[0])
-
     source = ROOT / "clients/php/src"
-    files = {"Spillgate": folder / "Spillgate.php"}
-    for file in source.rglob("*.php"):
-        files["\\".join(["Spillgate", *file.relative_to(source).with_suffix("").parts])] = file
+    files = {
+        "\\".join(["Spillgate", *file.relative_to(source).with_suffix("").parts]): file
+        for file in source.rglob("*.php")
+    }
 
     entries = ", ".join(f"'{name}' => '{file}'" for name, file in files.items())
     loader = f"spl_autoload_register(fn ($class) => require [{entries}][$class]);"
@@ -51,20 +46,20 @@ def request(port: int, script: Path) -> None:
         raise MeasurementError(f"{script.name} got no decision: {response!r}")
 
 
-def micros(setup: Setup, folder: Path, settings: list[str]) -> dict[str, float]:
-    """The worker's time for each script, without that of a request that checks nothing."""
+def micros(setup: Setup, folder: Path, settings: list[str]) -> float:
+    """The worker's time for a check, without that of a request that checks nothing."""
     port = free_port()
     pool = f"listen = 127.0.0.1:{port}\npm = static\npm.max_children = 1\nclear_env = no"
     (folder / "fpm.conf").write_text(f"[global]\nerror_log = {folder}/log\ndaemonize = no\n[www]\n{pool}\n")
 
     program = max(Path("/usr/sbin").glob("php-fpm*"))
-    extensions = ["-dzend_extension=opcache", *(f"-dextension={name}" for name in ("posix", "igbinary", "redis"))]
+    extensions = ["-dzend_extension=opcache", "-dextension=posix"]
     options = [*extensions, "-dopcache.file_update_protection=0", f"-dsys_temp_dir={folder}", *settings]
 
     with Fleet(setup, limit("api", "1000000/s")) as fleet:
         node = fleet.single(SERVER_CORE)
-        variables = [f"SPILLGATE_URLS=http://127.0.0.1:{node.http}", f"SPILLGATE_RESP=127.0.0.1:{node.resp}"]
-        with Server(["env", *variables, program, "-n", *options, "-R", "-y", folder / "fpm.conf"], LOAD_CORE) as fpm:
+        variable = f"SPILLGATE_URLS=http://127.0.0.1:{node.http}"
+        with Server(["env", variable, program, "-n", *options, "-R", "-y", folder / "fpm.conf"], LOAD_CORE) as fpm:
             fpm.wait_for_port(port)
             request(port, folder / "nothing.php")
             worker = Path(f"/proc/{fpm.process.pid}/task/{fpm.process.pid}/children").read_text().split()[0]
@@ -77,14 +72,11 @@ def micros(setup: Setup, folder: Path, settings: list[str]) -> dict[str, float]:
                 return (int(schedule.read_text().split()[0]) - before) / REQUESTS / 1000
 
             rounds = [{name: one_round(name) for name in HEADERS} for _ in range(5 * setup.rounds)]
-    return {name: median(each[name] - each["nothing"] for each in rounds) for name in HEADERS}
+    return median(each["package"] - each["nothing"] for each in rounds)
 
 
 def measure(setup: Setup) -> str:
-    rows = []
     with tempfile.TemporaryDirectory() as folder:
         write_scripts(Path(folder))
-        for memory, settings in MEMORIES.items():
-            us = micros(setup, Path(folder), settings)
-            rows.append([memory, number(us["package"]), number(us["class"]), f"{us['package'] / us['class']:.2f}"])
-    return table(["the workers share", "the package, µs", "the class, µs", "relative to the class"], rows)
+        rows = [[memory, number(micros(setup, Path(folder), settings))] for memory, settings in MEMORIES.items()]
+    return table(["the workers share", "CPU time for a check, µs"], rows)
