@@ -13,6 +13,7 @@ use tokio::process::{Child, Command};
 
 use crate::daemon::until;
 use crate::ports::free_port;
+use crate::world::World;
 
 /// The name of a server's configuration file, if it has one.
 const CONFIG: &str = "redis.conf";
@@ -21,6 +22,7 @@ const CONFIG: &str = "redis.conf";
 pub struct Redis {
     pub port: u16,
     arguments: Vec<String>,
+    variables: Vec<(String, String)>,
     password: Option<String>,
     ca: Option<Vec<u8>>,
     directory: TempDir,
@@ -31,6 +33,13 @@ impl Redis {
     /// Starts a server without persistence and password.
     pub async fn start() -> Self {
         Self::start_with(&[], None, None).await
+    }
+
+    /// Starts a server that has the wall clock of `world`.
+    pub async fn start_in(world: &World) -> Self {
+        let redis = Self::listen(None, &[], world.variables(), None, None).await;
+        redis.wait_until_ready().await;
+        redis
     }
 
     /// Starts a server with more arguments. `password` and `ca` are what clients need.
@@ -45,26 +54,32 @@ impl Redis {
 
     /// Starts a server with TLS whose certificate the test itself need not accept.
     pub async fn start_unasked(arguments: &[&str]) -> Self {
-        Self::listen(None, arguments, None, Some(Vec::new())).await
+        Self::listen(None, arguments, Vec::new(), None, Some(Vec::new())).await
     }
 
     async fn start_from(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
-        let redis = Self::listen(config, arguments, password, ca).await;
+        let redis = Self::listen(config, arguments, Vec::new(), password, ca).await;
         redis.wait_until_ready().await;
         redis
     }
 
-    async fn listen(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
+    async fn listen(
+        config: Option<&str>,
+        arguments: &[&str],
+        variables: Vec<(String, String)>,
+        password: Option<&str>,
+        ca: Option<Vec<u8>>,
+    ) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|&a| a.to_owned()).collect();
         // another process may take the port in the meantime
         for _ in 0..10 {
             let port = free_port();
             let directory = TempDir::new().unwrap();
             config.into_iter().for_each(|text| std::fs::write(directory.path().join(CONFIG), text).unwrap());
-            let mut child = spawn(port, ca.is_some(), &arguments, directory.path());
+            let mut child = spawn(port, ca.is_some(), &arguments, &variables, directory.path());
             if listens(port, &mut child).await {
                 let password = password.map(str::to_owned);
-                return Self { port, arguments, password, ca, directory, child };
+                return Self { port, arguments, variables, password, ca, directory, child };
             }
         }
         panic!("redis-server does not start; is it installed?");
@@ -81,7 +96,7 @@ impl Redis {
 
     /// Starts the server again on the same port, with the data of its last `SAVE` or none.
     pub async fn start_again(&mut self) {
-        self.child = spawn(self.port, self.ca.is_some(), &self.arguments, self.directory.path());
+        self.child = spawn(self.port, self.ca.is_some(), &self.arguments, &self.variables, self.directory.path());
         self.wait_until_ready().await;
     }
 
@@ -139,7 +154,7 @@ impl Redis {
     }
 }
 
-fn spawn(port: u16, tls: bool, arguments: &[String], directory: &Path) -> Child {
+fn spawn(port: u16, tls: bool, arguments: &[String], variables: &[(String, String)], directory: &Path) -> Child {
     let mut command = Command::new("redis-server");
     command.args(Some(directory.join(CONFIG)).filter(|file| file.exists()));
     command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir"]).arg(directory);
@@ -148,7 +163,7 @@ fn spawn(port: u16, tls: bool, arguments: &[String], directory: &Path) -> Child 
     } else {
         command.args(["--port", &port.to_string()]);
     }
-    command.args(arguments);
+    command.args(arguments).envs(variables.iter().cloned());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     command.spawn().expect("redis-server, of Debian's package redis-server")
 }

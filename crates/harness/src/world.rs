@@ -29,11 +29,15 @@ impl World {
 
     /// A daemon in this environment.
     pub fn of(&self, setup: Setup) -> Setup {
-        let variables = vec![
+        Setup { variables: self.variables(), ..setup }
+    }
+
+    /// The environment variables that put a process into this environment.
+    pub fn variables(&self) -> Vec<(String, String)> {
+        vec![
             ("LD_PRELOAD".to_owned(), library().to_str().unwrap().to_owned()),
             ("WORLD".to_owned(), self.0.path().to_str().unwrap().to_owned()),
-        ];
-        Setup { variables, ..setup }
+        ]
     }
 
     /// Shifts the wall clock by this many seconds from now on.

@@ -14,8 +14,9 @@ use spillgate_harness::daemon::{Daemon, Setup, until};
 use spillgate_harness::pipeline::{bodies, post};
 use spillgate_harness::ports::free_port;
 use spillgate_harness::redis_node::all_decide;
+use spillgate_harness::world::World;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
@@ -23,7 +24,7 @@ use tokio::process::{Child, Command};
 const API: &str = "[[limit]]\nname = 'api'\nrate = '1/d'\nburst = 100\n";
 
 /// A server. It is killed when dropped.
-struct Memcached {
+pub struct Memcached {
     port: u16,
     child: Child,
 }
@@ -34,7 +35,17 @@ impl Memcached {
     }
 
     async fn start_on(port: u16, arguments: &[&str]) -> Self {
+        Self::spawn(port, arguments, Vec::new()).await
+    }
+
+    /// Starts a server that has the wall clock of `world`.
+    pub async fn start_in(world: &World, arguments: &[&str]) -> Self {
+        Self::spawn(free_port(), arguments, world.variables()).await
+    }
+
+    async fn spawn(port: u16, arguments: &[&str], variables: Vec<(String, String)>) -> Self {
         let mut command = Command::new("memcached");
+        command.envs(variables);
         // only root has to name a user, and others ignore it
         command.args(["-l", "127.0.0.1", "-u", "root", "-t", "1", "-p", &port.to_string()]).args(arguments);
         let child =
@@ -43,16 +54,32 @@ impl Memcached {
         Self { port, child }
     }
 
-    fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
     async fn ask(&self, commands: &str) -> String {
+        String::from_utf8_lossy(&self.ask_in_bytes(commands.as_bytes()).await).into_owned()
+    }
+
+    pub async fn ask_in_bytes(&self, commands: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(self.address()).await.unwrap();
-        stream.write_all(format!("{commands}\r\nquit\r\n").as_bytes()).await.unwrap();
+        stream.write_all(&[commands, b"\r\nquit\r\n"].concat()).await.unwrap();
         let mut response = Vec::new();
         stream.read_to_end(&mut response).await.unwrap();
-        String::from_utf8_lossy(&response).into_owned()
+        response
+    }
+
+    /// All keys. The crawler rejects a command that others follow, so the connection stays open until the list ends.
+    pub async fn keys(&self) -> Vec<String> {
+        let mut stream = TcpStream::connect(self.address()).await.unwrap();
+        stream.write_all(b"lru_crawler metadump all\r\n").await.unwrap();
+        let mut lines = BufReader::new(stream).lines();
+        let mut keys = Vec::new();
+        while let Some(rest) = lines.next_line().await.unwrap().unwrap().strip_prefix("key=") {
+            keys.push(rest.split(' ').next().unwrap().replace("%3A", ":"));
+        }
+        keys
     }
 
     async fn stat(&self, name: &str) -> u64 {
@@ -61,7 +88,7 @@ impl Memcached {
     }
 }
 
-fn section(addresses: impl IntoIterator<Item = String>, timeout: &str) -> String {
+pub fn section(addresses: impl IntoIterator<Item = String>, timeout: &str) -> String {
     format!("[memcached]\nservers = {:?}\ntimeout = '{timeout}'\n", addresses.into_iter().collect::<Vec<_>>())
 }
 

@@ -1,4 +1,4 @@
-//! The binary under test runs beside the last release.
+//! The binary under test runs beside the last release, and reads what each release has written to a store.
 
 mod bans;
 mod dead_node;
@@ -6,4 +6,5 @@ mod ledger;
 mod load;
 mod lower_rate;
 mod redis;
+mod stores;
 mod upgrade;
