@@ -15,7 +15,7 @@ end
 
 function parts.read(text, a)
   local s = parts.none(a)
-  -- a fixed window, or the format of earlier versions: all tokens in it count as used just now
+  -- a value in the format of a fixed window: all tokens in it count as used just now
   local used, before = string.match(text, '^window %S+ %S+ (%S+) (%S+)$')
   if used then
     parts.add(s, (tonumber(used) or 0) + (tonumber(before) or 0))

@@ -1,8 +1,8 @@
 -- Token bucket: allows bursts up to the capacity, and refills at the rate. Its state is the number of missing tokens,
 -- and when they were counted. Stored as "bucket MISSING MICROSECONDS.TAG".
 --
--- The tag is "0" and the nanoseconds for each token. During a lapse, it is "00" and the time of the lapse. Versions up to
--- 0.7.0 write no tag, and read one as a tiny fraction.
+-- The tag is "0" and the nanoseconds for each token. During a lapse, it is "00" and the time of the lapse. A stored
+-- value may lack the dot and the tag.
 local bucket = {}
 
 local function rate_tag(a)

@@ -186,12 +186,12 @@ async fn the_counts_of_a_node_that_dies_while_it_is_cut_off_stay() {
 }
 
 #[tokio::test]
-async fn a_count_that_an_older_version_has_just_lowered_is_not_raised() {
+async fn a_count_whose_short_notes_show_a_recent_refund_is_not_raised() {
     let redis = Redis::start().await;
     let daemons = cluster_with(&redis).await;
     check(&daemons[0], QUOTA, "k", 50).await;
     await_agreement(&redis, &daemons).await;
-    // what version 0.3.0 writes for a refund that its peers have yet to hear of; the time lies ahead, so that it stays recent
+    // notes of seven numbers, for a refund that the peers have yet to hear of; the time lies ahead, so that it stays recent
     let ahead = (redis.ask::<(u64, u64)>(&["TIME"]).await.0 + 600) * 1_000_000;
     let notes = format!("spillgate:spillgate:notes{{k}}:{QUOTA}");
     assert_eq!(redis.ask::<u64>(&["HSET", &notes, "notes", &format!("{ahead} 0 0 0 0 0 {ahead}")]).await, 0);

@@ -14,11 +14,10 @@
 --   fresh    the tokens that have been added since
 --   begun    when the count was made, or 0 if it is older than the hash
 --   earlier  the tokens that were added between `begun` and `resumed`
--- Version 0.3.0 drops the last six, so a count that it has written is not lowered. Version 0.4.0 drops the last two,
--- and the versions up to 0.6.0 the last.
--- A further "1" says that the field "windows" is in use, see windows.lua. The versions up to 0.7.0 drop it.
+-- A stored field may end after `kept` or any later number. The missing ones are 0, so a count without `agreed` is not lowered.
+-- A further "1" says that the field "windows" is in use, see windows.lua.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
--- or expires as a count does. Version 0.3.0 drops it too.
+-- or expires as a count does.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 

@@ -1,7 +1,7 @@
 -- The further counts of a key that has had plans with different periods.
 
--- Version 0.2.0 has stored one count for all plans of a key, under the key `main`. A plan that has a count of its own
--- begins with that count if it is of the plan's period.
+-- The key `main` may hold one count for all plans of a key. A plan that has a count of its own begins with that count
+-- if it is of the plan's period.
 local function inherited(a)
   local text = a.main and not a.merged and redis.pcall('GET', a.main)
   if type(text) ~= 'string' then return false end

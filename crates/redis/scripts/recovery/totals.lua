@@ -72,7 +72,7 @@ end
 -- Takes the cluster's count in place of this one. See `Agreement` in the core.
 local function agree(s, a, is_found)
   local n, algorithm = s.notes, s.algorithm
-  -- version 0.3.0 notes only when it has lowered a count
+  -- notes that end before `changed` say only when the count was lowered
   local changed = math.max(n.changed, n.lowered)
   if not is_found or s.moved and n.kept == 0 then
     -- This is written only if the request makes a count, or takes one over from a fast limit, which has no notes.

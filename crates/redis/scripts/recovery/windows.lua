@@ -37,7 +37,7 @@ local function state_of(text)
   return algorithms[rule.algorithm].read(text, rule), rule
 end
 
--- The key's counts, the one with that `text` first. A node of 0.7.0 changes only that one.
+-- The key's counts, the one with that `text` first. The key is never older than its copy in the field "windows".
 local function all_counts(text, n)
   local counts = {}
   if text then
