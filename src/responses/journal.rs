@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 pub struct Coverage {
     /// The nodes that have responded, including this one.
     pub nodes: Vec<CoveredNode>,
-    /// The ids of the nodes that did not respond, or are too old to.
+    /// The ids of the nodes that did not respond.
     pub missing: Vec<String>,
     /// Whether other nodes may share a store with this one. Without `[cluster]`, it can't ask them.
     pub this_node_only: bool,

@@ -26,7 +26,7 @@ impl Api {
         found.into_iter().flatten().find(|key| self.handle(limit, key) == handle).ok_or_else(|| {
             let missing = match coverage.missing.join(", ") {
                 nodes if nodes.is_empty() => nodes,
-                nodes => format!("; these nodes did not respond or are too old: {nodes}"),
+                nodes => format!("; these nodes did not respond: {nodes}"),
             };
             invalid(format!(
                 "no node has a key of limit {:?} with this handle; a key is forgotten when it has all its tokens again{missing}",
