@@ -189,10 +189,7 @@ fn coverage_lines(coverage: &Coverage, is_truncated: bool) -> Vec<String> {
     }
 
     if !coverage.missing.is_empty() {
-        lines.push(format!(
-            "Missing, because they did not respond or are too old: {}.",
-            escaped(&coverage.missing.join(", "))
-        ));
+        lines.push(format!("Missing, because they did not respond: {}.", escaped(&coverage.missing.join(", "))));
     }
     if coverage.this_node_only {
         lines.push("This is this node only: without [cluster], ask each node that shares the store.".to_owned());

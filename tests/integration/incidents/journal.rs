@@ -25,7 +25,7 @@ async fn any_node_lists_the_denials_of_all_and_names_the_missing() {
 
     daemons[1].kill().await;
     assert_eq!(rows(&daemons[2], "key=acme", &["node", "count", "reason"]).await, json!([["a", 2, "over_limit"]]));
-    assert!(daemons[2].command("denials acme").await.good().contains("did not respond or are too old: b."));
+    assert!(daemons[2].command("denials acme").await.good().contains("did not respond: b."));
     daemons[2].command("denials --since yesterday").await.assert_fails(2, &["like 20m"]);
 }
 
