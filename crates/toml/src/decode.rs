@@ -14,7 +14,8 @@ pub fn decode_as<'b>(bytes: &'b [u8], encoding: &'static Encoding) -> Result<Cow
         return Ok(text);
     }
 
-    let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+    let mut valid = String::with_capacity(text.len() + 4);
+    _ = encoding.new_decoder().decode_to_string_without_replacement(bytes, &mut valid, true);
     Err((1 + line_ends(valid.as_bytes()), used))
 }
 
@@ -60,6 +61,7 @@ mod tests {
     fn an_error_names_the_first_line_that_is_not_text() {
         assert_eq!(decode(b"a\n\xff"), Err(2));
         assert_eq!(decode(b"\xef\xbb\xbfa\nb\n\xff"), Err(3));
+        assert_eq!(decode(b"\xef\xbf\xbd\nb\n\xff"), Err(3));
         // half a character, and half a pair
         let mut odd = utf16("\u{feff}a\nb", u16::to_le_bytes);
         odd.push(0);

@@ -37,6 +37,11 @@ impl Source {
         if let Some(kind) = other_format(&start) {
             return Err(io::Error::other(format!("it is {kind}; unpack it, or save it as text in UTF-8")));
         }
+        // UTF-16 would pass for UTF-8, with a zero beside each letter
+        let mut first_line = start.iter().skip_while(|byte| **byte == 0).take_while(|byte| !b"\r\n".contains(byte));
+        if named.is_none() && Encoding::for_bom(&start).is_none() && first_line.any(|byte| *byte == 0) {
+            return Err(io::Error::other("its first line is not UTF-8; name its encoding with --encoding"));
+        }
 
         let text = DecodeReaderBytesBuilder::new().encoding(named.or(Some(UTF_8))).bom_override(true).build(bytes);
         let bytes = Box::new(text);

@@ -233,7 +233,9 @@ fn a_bad_line_is_skipped_and_the_others_are_read() {
 #[test]
 fn a_file_without_a_readable_line_is_explained() {
     let packed = gzip("1,a\n2,b\n");
-    let cases: [(&[u8], &str); 9] = [
+    let cases: [(&[u8], &str); 11] = [
+        (b"1\0,\0a\0\n\0", "--encoding"),
+        (b"\x001\0,\0a\0\n", "--encoding"),
         (
             b"hello \x1b[31m",
             "no known format; if the file is CSV, name the field of the time with --time: hello \\u{1b}",

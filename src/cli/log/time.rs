@@ -126,11 +126,22 @@ fn number(text: &str) -> Option<Nanos> {
     Some(time)
 }
 
-/// Removes the brackets around a time, and a remark like `(Central European Time)`. Replaces `UTC` before the year, as
-/// `date` writes it, by an offset.
+/// Removes what surrounds a time in a log, and moves a year that comes last to the date.
 fn bare(text: &str) -> String {
     let text = text.strip_prefix('[').map_or(text, |inner| inner.trim_end_matches(']'));
-    text.split('(').next().unwrap_or(text).replace(" UTC 2", " +0000 2").replace(" GMT 2", " +0000 2")
+    // Sat Jan 31 2026 10:30:00 GMT+0100 (Central European Time)
+    let mut words: Vec<&str> = text.split('(').next().unwrap_or(text).split_whitespace().collect();
+    let Some(clock) = words.iter().position(|word| word.contains(':')) else { return words.join(" ") };
+
+    // Sat Jan 31 09:30:00 UTC 2026
+    if words.last().is_some_and(|year| year.len() == 4 && is_digits(year)) {
+        words[clock..].rotate_right(1);
+    }
+    // 2026-01-31 10:30:00 +0100 CET
+    if let Some(offset) = words.iter().skip(clock).position(|word| word.starts_with(['+', '-'])) {
+        words.truncate(clock + offset + 1);
+    }
+    words.join(" ")
 }
 
 #[cfg(test)]
@@ -144,7 +155,9 @@ mod tests {
         let whole = "1769851807|1769851807000|1.769851807e9|20260131093007|20260131T093007Z|2026-01-31T09:30:07Z|\
             2026-01-31 09:30:07|2026/01/31 09:30:07|31/Jan/2026:10:30:07 +0100|[31/Jan/2026:02:30:07 -0700]|\
             Sat, 31 Jan 2026 09:30:07 GMT|Sat Jan 31 09:30:07 2026|Sat Jan 31 09:30:07 UTC 2026|1/31/2026 9:30:07 AM|\
-            Sat Jan 31 2026 10:30:07 GMT+0100 (Central European Time)|2026-01-31 10:30:07 +0100 CET|31.01.2026 09:30:07";
+            Sat Jan 31 2026 10:30:07 GMT+0100 (Central European Time)|2026-01-31 10:30:07 +0100 CET|31.01.2026 09:30:07|\
+            Sat Jan 31 19:30:07 +1000 2026|Sat Jan 31 06:30:07 -03 2026|Sat Jan 31 05:30:07 PM +08 2026|\
+            Sat 31 Jan 09:30:07 GMT 2026|Sat Jan 31 10:30:07 GMT+01:00 2026|2026/Jan/31 09:30:07";
         let with_fraction = "1769851807.25|1769851807,25|1769851807250|1769851807250000|1769851807250000000|\
             2026-01-31T15:00:07.25+05:30|2026-01-31 09:30:07,250|31/Jan/2026:09:30:07.250|Jan 31, 2026 @ 09:30:07.250";
         for (texts, millis) in [(whole, 1_769_851_807_000), (with_fraction, 1_769_851_807_250)] {

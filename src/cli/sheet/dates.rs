@@ -7,14 +7,17 @@ use spillgate_core::limit::{LocalTime, Zone, parse_instant};
 
 // The forms are for texts as `normalized` returns them. A space stands for any number of spaces, also for none.
 const WEEKDAYS: &[&str] = &["%A ", "%a. ", "%a "];
-/// The dates that have one reading. The last ones are those of `ctime` and `date`, which include the time.
+/// The dates that have one reading.
 const DATES: &[&str] = &[
     "%Y-%m-%d",
     "%Y/%m/%d",
     "%Y. %m. %d",
     "%Y-%b-%d",
+    "%Y/%b/%d",
     "%Y %b %d",
+    "%Y %B %d",
     "%d/%b/%Y",
+    "%d/%B/%Y",
     "%d-%b-%Y",
     "%d-%B-%Y",
     "%d %b %Y",
@@ -28,9 +31,6 @@ const DATES: &[&str] = &[
     "%b %d %Y",
     "%B %d %Y",
     "%b. %d %Y",
-    "%b %d %T %Y",
-    "%b %d %T %z %Y",
-    "%b %d %I:%M:%S %p %z %Y",
 ];
 const DAY_FIRST: &[&str] = &["%d/%m/%Y", "%d-%m-%Y", "%d. %m. %Y"];
 const MONTH_FIRST: &[&str] = &["%m/%d/%Y", "%m-%d-%Y", "%m. %d. %Y"];
@@ -199,7 +199,8 @@ fn date<'t>(forms: &'static [&str], text: &'t str) -> Option<Prefix<'t>> {
 
 fn has_short_year(text: &str) -> bool {
     let mut dates = [DATES, DAY_FIRST, MONTH_FIRST].into_iter().flat_map(|forms| prefixes(forms, text));
-    dates.any(|(_, rest)| rest.is_empty() || rest.starts_with(' '))
+    let has_long_number = text.split(|c: char| !c.is_ascii_digit()).any(|number| number.len() >= 4);
+    !has_long_number && dates.any(|(_, rest)| rest.is_empty() || rest.starts_with(' '))
 }
 
 /// Whether a date that begins with a number is written like `1.2.2026`.
@@ -211,7 +212,7 @@ fn has_dots(date: &str) -> bool {
 fn time_on(date: &BrokenDownTime, rest: &str) -> Option<Time> {
     let day = date.to_date().ok()?;
     let (clock, offset) = match rest.trim_start_matches([' ', 't', ':', '_', '.']) {
-        "" => (date.to_time().ok()?, date.offset()),
+        "" => (jiff::civil::Time::midnight(), None),
         rest => {
             let (clock, zone) = prefixes(CLOCKS, rest).next()?;
             let offset = if zone.is_empty() { None } else { Some(offset_in(zone)?) };
@@ -225,11 +226,11 @@ fn time_on(date: &BrokenDownTime, rest: &str) -> Option<Time> {
     })
 }
 
-/// Reads `z`, `utc`, or an offset like `+01:00`, `utc+0100` or `+0100 cet`.
+/// Reads `z`, `utc`, or an offset like `+01:00`, `utc+0100` or `+0000 utc`.
 fn offset_in(zone: &str) -> Option<Offset> {
     match zone.trim_start().trim_start_matches("utc").trim_start() {
         "" | "z" => Some(Offset::UTC),
-        offset => prefixes(OFFSETS, offset).find(|(_, name)| name.is_empty() || name.starts_with(' '))?.0.offset(),
+        offset => prefixes(OFFSETS, offset).find(|(_, rest)| ["", " utc"].contains(rest))?.0.offset(),
     }
 }
 
@@ -260,6 +261,8 @@ mod tests {
             "2026. 03. 17.",
             "17-03-2026",
             "2026 Mar 17",
+            "2026 March 17",
+            "17/March/2026",
             "Mar-17-2026",
         ] {
             assert_eq!(last_of(&[text], None).as_deref(), Ok("2026-03-17T00:00"), "{text}");
@@ -293,6 +296,8 @@ mod tests {
             "26-03-17",
             "17/3/20261",
             "2026-08-01 +02:00",
+            "2026-08-01 09:30 +01:00 soon",
+            "8/21/2026 9:30 +01:00 PM",
         ] {
             assert!(last_of(&[text], None).is_err(), "{text}");
         }

@@ -91,7 +91,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         return Err(header.error(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
     }
     for name in unknown.iter().take(NAMED_MAX) {
-        if let Some(known) = nearest(name, absent()) {
+        if let Some(known) = hint_for(name, absent()) {
             note(&format!("the column {:?} is left out; did you mean \"{known}\"?", printable(name)));
         }
     }
@@ -114,13 +114,19 @@ pub(in crate::cli) fn plain(name: &str) -> String {
     if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
+/// The `known` column that is close to `name`, or to its first word, as `starts` is to `Start Date`.
+fn hint_for(name: &str, known: impl Iterator<Item = &'static str> + Clone) -> Option<&'static str> {
+    let first_word = name.split([' ', '_', '-']).next().unwrap_or(name);
+    nearest(name, known.clone()).or_else(|| nearest(first_word, known))
+}
+
 fn unknown_columns(names: &[&str], layout: &Layout, absent: &[&'static str]) -> String {
     let named = names.iter().take(NAMED_MAX);
     let list = named.clone().map(|name| format!("{:?}", printable(name))).collect::<Vec<_>>().join(", ");
     let more = if names.len() > NAMED_MAX { format!(" and {} more", names.len() - NAMED_MAX) } else { String::new() };
     let subject = if names.len() == 1 { format!("column {list} is") } else { format!("columns {list}{more} are") };
     let hint = |name: &&str| {
-        nearest(name, absent.iter().copied())
+        hint_for(name, absent.iter().copied())
             .map(|known| format!("\nfor {:?}, did you mean \"{known}\"?", printable(name)))
     };
     let near: String = named.filter_map(hint).collect();
@@ -129,4 +135,16 @@ fn unknown_columns(names: &[&str], layout: &Layout, absent: &[&'static str]) -> 
          to leave a column out, name it with --skip-column; --only-known-columns leaves out all of these",
         layout.columns.join(", ")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_column_gets_a_hint_for_its_name_or_its_first_word() {
+        let hint = |name| hint_for(name, ["plan", "rate", "starts"].into_iter());
+        assert_eq!(["Strats", "Start Date", "plan_name"].map(hint), ["starts", "starts", "plan"].map(Some));
+        assert_eq!(["Email", "Created Date"].map(hint), [None, None]);
+    }
 }
