@@ -6,7 +6,7 @@ use crate::model::time::{Nanos, WallNanos};
 
 /// Says which of a key's stays in one period is meant. A later stay has a higher number.
 ///
-/// The number also places the stay among the key's moves, whose times are in nanoseconds. See [`Self::since`].
+/// The number also places the stay among the key's moves, whose times are in nanoseconds. See `since`.
 ///
 /// | the stay begins | its number | the moves that apply |
 /// | --- | --- | --- |
