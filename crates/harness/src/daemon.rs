@@ -195,6 +195,12 @@ impl Daemon {
         }
         let mut setup = self.setup.clone();
         setup.cluster_port = self.cluster.map_or(0, |c| c.port());
+
+        // another test may have got the port while the daemon was down
+        let deadline = Instant::now() + DEADLINE;
+        while self.cluster.is_some_and(|own| std::net::UdpSocket::bind(own).is_err()) && Instant::now() < deadline {
+            sleep(LOOK_EVERY).await;
+        }
         Self::start(&self.directory, setup).await
     }
 
