@@ -57,6 +57,18 @@ impl Node {
         self.advance_and_send(cluster, now, outbox);
     }
 
+    /// Sets whether this starting node may only join a running cluster. Its peers then begin one without it. That ends
+    /// when the node has a table.
+    pub fn set_only_joining(&self, only_joins: bool) {
+        self.lock().peers.membership_mut().set_only_joining(only_joins);
+    }
+
+    /// See [`Self::set_only_joining`].
+    #[must_use]
+    pub fn only_joins(&self) -> bool {
+        !self.lock().peers.membership().may_begin()
+    }
+
     /// Whether a starting node may stop waiting for nodes that don't respond.
     ///
     /// It may if the nodes that it hears are a majority of the members in its snapshot. It also may if one of those

@@ -43,6 +43,30 @@ fn begin_alone(cluster: &mut Cluster, i: usize, saved: &Snapshot) {
 }
 
 #[test]
+fn a_node_that_may_only_join_begins_no_cluster_and_its_peers_begin_without_it() {
+    for (peer, has_disks) in [(1, true), (1, false), (3, false)] {
+        let cluster = &mut three_of_four(limits(monthly(10)));
+        charge(cluster, 1, 500);
+        let mut saved = vec![Snapshot::default(); 4];
+        for i in [2, 1, 0] {
+            let disk = stop(cluster, i);
+            saved[i] = if has_disks { disk } else { Snapshot::default() };
+        }
+
+        // this node has the newest disk, and the name that wins a tie
+        cluster.boot(0, &saved[0]);
+        cluster.node(0).set_only_joining(true);
+        cluster.run(FORGET);
+        assert!(cluster.node(0).origin().is_none());
+
+        cluster.start_from(peer, &saved[peer]);
+        cluster.settle();
+        assert!(!cluster.node(0).only_joins());
+        assert_eq!(billed(cluster, "k"), if has_disks { 500 } else { 0 });
+    }
+}
+
+#[test]
 fn a_cold_start_from_an_empty_disk_undoes_no_refund() {
     for (order, pause) in [[0, 1, 2], [2, 1, 0], [1, 0, 2]].into_iter().flat_map(|order| [(order, 0), (order, SECOND)])
     {

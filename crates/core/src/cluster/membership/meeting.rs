@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{List, Membership, Peer, Phase, Run, RunState, Status, TableId, run_after};
+use super::{List, Membership, Peer, Phase, Run, RunState, Status, TableId, Trailing, run_after};
 use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
@@ -160,6 +160,25 @@ impl Membership {
         }
     }
 
+    /// Sets whether this node may only join a cluster. That ends when it has a table.
+    pub fn set_only_joining(&mut self, only_joins: bool) {
+        if self.own.table.is_none() && self.may_begin() == only_joins {
+            self.own.only_joins = Trailing(Some(only_joins));
+            self.version += 1;
+        }
+    }
+
+    /// Whether this node may begin a cluster.
+    pub fn may_begin(&self) -> bool {
+        self.own.may_begin()
+    }
+
+    /// The time of the saved counts that this node announces. Peers wait for the node with the latest one to begin a
+    /// cluster, so a node that may not do that announces none.
+    pub(super) fn announced_saved(&self) -> WallNanos {
+        if self.may_begin() { self.own.saved } else { 0 }
+    }
+
     /// Sets the wall-clock time at which the counts that this node brings along were current.
     pub const fn set_saved(&mut self, saved: WallNanos) {
         self.own.saved = saved;
@@ -174,13 +193,14 @@ impl Membership {
         let awaits_cluster = |peer: &Peer| peer.agrees && peer.status.table.is_none() && !peer.status.is_discovering;
         has_searched
             && has_waited
+            && self.may_begin()
             && self.peers.iter().all(|(node, peer)| awaits_cluster(peer) && self.is_newer(node, peer))
     }
 
     /// Whether this node's saved counts are newer than those of `peer`, which has no table either. In a tie, the node
-    /// whose name sorts first counts as newer.
+    /// whose name sorts first counts as newer. A peer that may not begin a cluster counts as older.
     pub fn is_newer(&self, node: &str, peer: &Peer) -> bool {
-        (peer.status.saved, &*self.me) < (self.own.saved, node)
+        !peer.status.may_begin() || (peer.status.saved, &*self.me) < (self.own.saved, node)
     }
 
     /// Returns how many of `nodes` are other members with no saved counts left to bring. Such a member has a table, or
@@ -200,6 +220,7 @@ impl Membership {
     pub fn set_table(&mut self, table: TableId) {
         debug_assert_eq!(self.phase, Phase::Joining);
         self.own.table = Some(table);
+        self.own.only_joins = Trailing(None);
         self.phase = Phase::Changed;
     }
 }

@@ -210,7 +210,7 @@ impl Membership {
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
         let takeover = Trailing(Some(self.takeover.status));
-        Status { stage, division: self.division(), takeover, ..self.own.clone() }
+        Status { stage, saved: self.announced_saved(), division: self.division(), takeover, ..self.own.clone() }
     }
 
     /// The part of this node's status that a peer must know to interpret this node's further messages.

@@ -76,6 +76,15 @@ pub struct Status {
     pub division: Option<u64>,
     /// The node's part in a takeover. A node that sends none takes part in none.
     pub takeover: Trailing<TakeoverStatus>,
+    /// Whether the node may not begin a cluster, so that its peers have to begin one without it.
+    pub only_joins: Trailing<bool>,
+}
+
+impl Status {
+    /// Whether the node may begin a cluster.
+    pub(crate) fn may_begin(&self) -> bool {
+        self.only_joins.0 != Some(true)
+    }
 }
 
 /// The state of a node's slices of the limits that continue.
@@ -113,7 +122,7 @@ pub struct TakeoverStatus {
     pub slices: Continuing,
 }
 
-/// The last field of an item. It is `None` if the sender's revision lacks the field.
+/// A field at the end of an item. It is `None` if the sender's revision lacks the field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Trailing<T>(pub Option<T>);
 
@@ -127,3 +136,4 @@ impl<Context, T: Decode<Context>> Decode<Context> for Trailing<T> {
 }
 
 bincode::impl_borrow_decode!(Trailing<TakeoverStatus>);
+bincode::impl_borrow_decode!(Trailing<bool>);
