@@ -122,6 +122,13 @@ impl Lineage {
         self.included(other.cluster).is_some_and(|included| saved.saturating_add(USAGE_SAVED_WITHIN.0) <= included)
     }
 
+    /// Whether this cluster comes from a later state of a table of the lineage `other`, which was saved at the wall-clock
+    /// time `saved`. That is also assumed if `other` is older than all ancestors, and some of those are forgotten.
+    pub(crate) fn has_gone_on_from(&self, other: &Self, saved: WallNanos) -> bool {
+        let oldest = self.ancestors.get(ANCESTORS_MAX - 1);
+        self.has_later_usage(other, saved) || oldest.is_some_and(|oldest| other.cluster < oldest.cluster)
+    }
+
     /// Whether this cluster lacks the state on a disk that was written before the cluster began. The disk has the
     /// lineage `other`, and was written at the wall-clock time `saved`.
     ///

@@ -36,6 +36,7 @@ mod metered_restarts;
 mod metering;
 mod mixed;
 mod network;
+mod old_disks;
 mod options;
 mod outages;
 mod owed;

@@ -12,9 +12,9 @@ const PART_BYTES_MAX: usize = 2048;
 pub const LIMIT_BYTES_MAX: usize = 64 << 10;
 /// A batch of records for a message or for the disk is closed when it has this many bytes.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
-/// For how many milliseconds the removal of a limit or of a key's settings is remembered: 30 days. A node that returns
-/// with its data directory after a longer time brings the removed records back.
-pub(super) const REMOVAL_REMEMBERED: u64 = 30 * 86_400_000;
+/// For how many milliseconds the removal of a limit or of a key's settings is remembered: 400 days, which is longer than
+/// a yearly period. A node that returns with its data directory after a longer time brings the removed records back.
+pub(super) const REMOVAL_REMEMBERED: u64 = 400 * 86_400_000;
 /// The most bytes that one call of [`decode`] may allocate.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 /// The last millisecond of the year 9999. No clock shows a later time.
@@ -137,7 +137,9 @@ impl Value {
         [Author::Administrator, Author::Program].into_iter().find(|author| self.content == [*author as u8])
     }
 
-    pub(super) fn applies_at(&self, millis: u64) -> bool {
+    /// Whether the record is in force at that time.
+    #[must_use]
+    pub fn applies_at(&self, millis: u64) -> bool {
         self.ends.is_none_or(|ends| ends > millis)
     }
 

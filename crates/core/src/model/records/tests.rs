@@ -129,7 +129,8 @@ fn settings_end_on_time_and_are_forgotten_later() {
     assert_eq!(records.get(of(Kind::Settings, "7"), at(2 * DAY)), None);
     assert_eq!(records.expire(at(2 * DAY)).len(), 500);
     assert_eq!(records.counts(), Counts { settings: 0, bans: 0, records: 500 });
-    assert_eq!((records.expire(at(32 * DAY)).len(), records.counts().records), (0, 0));
+    assert_eq!((records.expire(at(401 * DAY)).len(), records.counts().records), (0, 500));
+    assert_eq!((records.expire(at(402 * DAY)).len(), records.counts().records), (0, 0));
 }
 
 #[test]

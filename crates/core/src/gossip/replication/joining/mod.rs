@@ -19,13 +19,15 @@ use crate::metering::{Ended, Move, Numbered};
 use crate::model::amount::Amount;
 use crate::model::key::fnv;
 use crate::model::limit::RuledKey;
-use crate::model::time::{Now, WallNanos};
+use crate::model::time::{Instant, Now, WallNanos};
 use crate::table::{Entry, Table};
 
 /// The progress of a node that has no table yet.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
     stage: JoinStage,
+    /// When the node first tried to join.
+    started: Option<Instant>,
     /// The number of the last request for a copy.
     attempt: u32,
     /// The wall-clock time at which the previous table was current. 0 if there is no previous table.
@@ -134,6 +136,7 @@ impl Replication {
             return None;
         }
         let mut joining = self.joining.take()?;
+        joining.started.get_or_insert(now.at);
         if !matches!(joining.stage, JoinStage::Adding(..)) && has_time {
             self.look_for_table(&mut joining, peers, table, now);
         }
@@ -180,6 +183,7 @@ impl Replication {
         let may_begin = !peers.awaits_a_list(now.at);
         let membership = peers.membership();
         if has_usage_from_disk
+            && membership.may_begin()
             && let Some(cells) = joining.saved_cells
             && let Some(outdated) = self.outdated_table(cells, &joining.last_members, peers, now)
         {
@@ -337,7 +341,7 @@ impl Replication {
         let Some(id) = self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)) else { return false };
         let Some(mut joining) = self.joining.take() else { return false };
         let previous = joining.previous.as_ref();
-        let addition = previous.map(|previous| self.addition_of(previous, joining.saved));
+        let addition = previous.map(|previous| self.addition_of(previous, &joining, now));
         // What the node has granted alone is in its unsent counts. As a part of its totals, the cluster's would hide it.
         let is_behind = previous.is_some_and(|previous| self.lineage.is_ahead_of(&previous.lineage));
         let unmetered = if is_behind && !self.unsent.is_empty() { Some(Addition::Cells) } else { addition };

@@ -1,24 +1,39 @@
 //! Adds the counts of a joining node's previous table to its copy of the cluster's table.
 
 use super::{Joining, PreviousTable};
-use crate::crdt::Addition;
+use crate::crdt::{AWAY_MAX, Addition};
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
 use crate::gossip::replication::unsent::Previous;
-use crate::model::time::{Now, WallNanos};
+use crate::model::time::{Nanos, Now};
 use crate::table::{Entry, Table};
 
 /// How many entries of the previous table are added in one call.
 const ADDED_PER_CALL: usize = 8192;
 
 impl Replication {
-    /// What a `previous` table adds to the cluster's. It was current when the wall clock showed `saved`.
-    pub(super) fn addition_of(&self, previous: &PreviousTable, saved: WallNanos) -> Addition {
-        let addition = self.lineage.addition(&previous.lineage, saved);
+    /// What the `previous` table of a `joining` node adds to the cluster's.
+    pub(super) fn addition_of(&self, previous: &PreviousTable, joining: &Joining, now: Now) -> Addition {
+        if self.may_undo_resets(previous, joining, now) {
+            return Addition::Nothing;
+        }
+        let addition = self.lineage.addition(&previous.lineage, joining.saved);
 
         // that is so if the cluster has met the same backup before
         let may_overlap = addition == Addition::Both && previous.lineage.has_cells_for_totals_of(&self.lineage);
         if may_overlap && previous.shards.iter().flatten().any(Entry::is_billed) { Addition::Usage } else { addition }
+    }
+
+    /// Whether the totals of the `previous` table may have tokens that a reset has cancelled, although the cluster no
+    /// longer remembers that reset.
+    ///
+    /// That is so if an old disk returns to a cluster that has gone on without it. It is not so if the cluster has begun
+    /// while this process ran, because all nodes have then started from old disks.
+    fn may_undo_resets(&self, previous: &PreviousTable, joining: &Joining, now: Now) -> bool {
+        let is_old = !joining.is_rejoining && Nanos(now.wall).since(Nanos(joining.saved)) >= AWAY_MAX;
+        let joining_for = now.at.since(joining.started.unwrap_or(now.at));
+        let has_begun_earlier = Nanos(now.wall).since(Nanos(self.lineage.cluster)) > joining_for;
+        is_old && has_begun_earlier && self.lineage.has_gone_on_from(&previous.lineage, joining.saved)
     }
 
     /// Adds some entries of the previous table. Returns whether all have been added.
