@@ -78,7 +78,7 @@ def daemon(ports, limit="api=5/h", token=None, more=(), program=None):
     with tempfile.NamedTemporaryFile("w") as file:
         print(token, file=file, flush=True)
         command += ["--token-file", file.name] if token else []
-        with running(command, env={"SPILLGATE_LOG": "error"}) as process:
+        with running(command, env={"SPILLGATE_LOG": "error", "SPILLGATE_MEMORY_ONLY": "true"}) as process:
             # a single node is ready when it listens
             for port in ports.values():
                 until("the daemon listens", lambda port=port: listens(port))

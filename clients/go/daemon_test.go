@@ -72,7 +72,7 @@ func (d *daemon) start(token string) *daemon {
 		config += "token_file = '" + writeFile(d.t, token) + "'\n"
 	}
 
-	d.command = exec.Command(os.Getenv("SPILLGATE"), "serve", "--config", writeFile(d.t, config+limits))
+	d.command = exec.Command(os.Getenv("SPILLGATE"), "serve", "--memory-only", "--config", writeFile(d.t, config+limits))
 	d.command.Env = []string{"SPILLGATE_LOG=error"}
 	d.command.Stderr = os.Stderr
 	if err := d.command.Start(); err != nil {

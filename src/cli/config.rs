@@ -155,6 +155,7 @@ mod tests {
         let secret = secret.display();
         let expected = format!(
             "node     a, at most 1000000 keys\n\
+             data     the default directory 8470, written every 10s\n\
              http     127.0.0.1:8470, no access token\n\
              cluster  spillgate on [::]:8471, seeds b:1, secret {secret}; gossip every 10ms, stale after 200ms, \
              forgotten after 1m\n\

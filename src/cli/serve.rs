@@ -44,9 +44,13 @@ pub struct ServeArgs {
     /// This node's name, unique in the cluster [default: the host name].
     #[arg(long, value_name = "ID", env = "SPILLGATE_NODE_ID")]
     pub node_id: Option<String>,
-    /// Directory in which the counts, limits, settings and bans survive a restart [default: none].
+    /// Directory in which the counts, limits, settings and bans survive a restart [default: a folder named after the
+    /// HTTP port, in $STATE_DIRECTORY or else in ~/.local/state/spillgate].
     #[arg(long, value_name = "DIR", env = "SPILLGATE_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Use no data directory, so that a restart of all nodes erases everything. For tests and first steps.
+    #[arg(long, env = "SPILLGATE_MEMORY_ONLY")]
+    pub memory_only: bool,
     /// TCP address of the HTTP API; needs --token-file unless it is a loopback address [default: 127.0.0.1:8470].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_HTTP", value_parser = address)]
     pub http: Option<SocketAddr>,
@@ -69,7 +73,7 @@ pub struct ServeArgs {
     /// Address at which the other nodes reach this one [default: derived from the listening address].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_ADVERTISE", value_parser = address)]
     pub advertise: Option<SocketAddr>,
-    /// A node through which this one finds the others. May be repeated; one seed that responds is enough.
+    /// A node through which this one finds the others. May be repeated; one seed that is in a running cluster is enough.
     #[arg(long, value_name = "HOST:PORT", env = "SPILLGATE_SEED", value_delimiter = ',')]
     pub seed: Vec<String>,
     /// File with the cluster's secret; required in a cluster, unless the configuration file has [cluster.tls].
@@ -110,6 +114,7 @@ impl ServeArgs {
         Overrides {
             node_id: self.node_id.clone(),
             data_dir: self.data_dir.clone(),
+            memory_only: self.memory_only,
             http: self.http,
             resp: self.resp,
             token_file: self.token_file.clone(),

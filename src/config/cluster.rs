@@ -60,6 +60,8 @@ pub struct ClusterSection {
     pub join_timeout: Nanos,
     /// How long it waits if its seeds name nodes that don't respond. The key `join_timeout` sets both times.
     pub seeds_timeout: Nanos,
+    /// Whether a node without data may then begin a cluster although most seeds are silent. `join_timeout` allows that.
+    pub may_begin_alone: bool,
 }
 
 /// The files that prove that a node belongs to the cluster. They haven't been opened yet.
@@ -119,6 +121,7 @@ pub(super) fn read_cluster(
         on_partition: overrides.on_partition.or(on_partition),
         join_timeout: join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT),
         seeds_timeout: join_timeout.unwrap_or(SEEDS_TIMEOUT_DEFAULT),
+        may_begin_alone: join_timeout.is_some(),
     })
 }
 

@@ -26,6 +26,7 @@ pub(crate) mod retention;
 mod rules;
 mod schema;
 mod section;
+mod storage;
 pub(crate) mod store_files;
 mod summary;
 mod values;
@@ -61,6 +62,7 @@ pub use node::{HTTP_LISTEN_DEFAULT, RESP_LISTEN_DEFAULT};
 pub use overrides::Overrides;
 pub use schema::json_schema;
 pub use spillgate_toml::{Problem, Problems};
+pub use storage::Storage;
 
 use placed::Placed;
 use section::Section;
@@ -109,8 +111,8 @@ pub struct NodeConfig {
     pub max_idempotency_keys: usize,
     /// Whether the log gets the rows of the journal of denials.
     pub log_denials: bool,
-    /// The directory for data that survives a restart, or `None` if nothing does.
-    pub data_dir: Option<PathBuf>,
+    /// Where the node keeps what survives a restart.
+    pub storage: Storage,
     /// The time between snapshots.
     pub snapshot_interval: Nanos,
 }
@@ -217,8 +219,8 @@ impl Config {
         let root = Section::root(&document, &values, directory);
 
         let mut files = Vec::new();
-        let node = node::read_node(&root.table("node"), overrides);
         let (http, is_guarded) = node::read_http(&root.table("http"), overrides, &mut files);
+        let node = node::read_node(&root.table("node"), overrides, &http);
         let resp = node::read_resp(&root.table("resp"), overrides, is_guarded);
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);

@@ -11,6 +11,7 @@ use super::keys::known;
 use super::overrides::{HTTP_FLAG, NODE_ID_FLAG, Overrides, RESP_FLAG, TOKEN_FILE_FLAG};
 use super::placed::Placed;
 use super::section::Section;
+use super::storage::read_storage;
 use super::values::is_name;
 use super::{HttpConfig, HttpTls, NamedFile, NodeConfig, RespConfig};
 use spillgate_toml::{Place, Problem, decode};
@@ -31,7 +32,7 @@ pub const SNAPSHOT_INTERVAL_DEFAULT: Nanos = Nanos::from_secs(10);
 const UNIX_PATH_BYTES_MAX: usize = 103;
 
 /// Reads `[node]`.
-pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides) -> NodeConfig {
+pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides, http: &HttpConfig) -> NodeConfig {
     let given = section.name("id");
     let id = match &overrides.node_id {
         Some(id) => Placed::by_flag(id.clone(), NODE_ID_FLAG),
@@ -48,14 +49,13 @@ pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides) -> NodeCon
 
     let max_keys = section.count("max_keys").and_then(|n| usize::try_from(n.value).ok());
     let max_idempotency_keys = section.count("max_idempotency_keys").and_then(|n| usize::try_from(n.value).ok());
-    let data_dir = section.path("data_dir").map(|p| p.value);
     let every = section.duration("snapshot_interval").map(|d| d.value);
     NodeConfig {
         id: id.value,
         max_keys: max_keys.unwrap_or(MAX_KEYS_DEFAULT),
         max_idempotency_keys: max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT),
         log_denials: section.flag("log_denials").is_some_and(|flag| flag.value),
-        data_dir: overrides.data_dir.clone().or(data_dir),
+        storage: read_storage(section, overrides, http),
         snapshot_interval: every.unwrap_or(SNAPSHOT_INTERVAL_DEFAULT),
     }
 }

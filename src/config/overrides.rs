@@ -8,6 +8,7 @@ use spillgate_core::limit::{Limit, OnPartition};
 use super::limit_flag::LimitFlag;
 
 pub(super) const NODE_ID_FLAG: &str = "--node-id";
+pub(super) const MEMORY_ONLY_FLAG: &str = "--memory-only";
 pub(super) const HTTP_FLAG: &str = "--http";
 pub(super) const RESP_FLAG: &str = "--resp";
 pub(super) const TOKEN_FILE_FLAG: &str = "--token-file";
@@ -22,8 +23,10 @@ pub(super) const LIMIT_FLAG: &str = "--limit";
 pub struct Overrides {
     /// Replaces `node.id`.
     pub node_id: Option<String>,
-    /// Replaces `node.data_dir`.
+    /// Replaces `node.data_dir` and `node.memory_only`.
     pub data_dir: Option<PathBuf>,
+    /// If true, replaces `node.memory_only` and `node.data_dir`.
+    pub memory_only: bool,
     /// Replaces `http.listen`.
     pub http: Option<SocketAddr>,
     /// Replaces `resp.listen`, and turns the Redis protocol on.

@@ -7,7 +7,7 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::{GatewayRule, Listed};
 use spillgate_toml::suggestion;
 
-use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
+use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection, Storage};
 
 const DAY: Nanos = Nanos::from_secs(86_400);
 
@@ -33,8 +33,12 @@ impl fmt::Display for Config {
     /// Writes a line for the node, each listener, the cluster and each limit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "node     {}, at most {} keys", self.node.id, self.node.max_keys)?;
-        if let Some(directory) = &self.node.data_dir {
-            writeln!(f, "data     {}, written every {}", directory.display(), self.node.snapshot_interval)?;
+        let every = self.node.snapshot_interval;
+        match &self.node.storage {
+            Storage::Named(directory) => writeln!(f, "data     {}, written every {every}", directory.display())?,
+            // the node may run as another user, with another state directory
+            Storage::Default(folder) => writeln!(f, "data     the default directory {folder}, written every {every}")?,
+            Storage::MemoryOnly => writeln!(f, "data     in memory only")?,
         }
         writeln!(f, "http     {}", HttpLine(&self.http))?;
         if let Some(resp) = &self.resp {

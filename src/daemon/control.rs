@@ -30,6 +30,7 @@ use crate::api::{Access, RespCounts};
 use crate::config::{Config, CredentialFiles};
 use crate::driver::Driver;
 use crate::journal::Journal;
+use crate::responses::Hold;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::recent::RecentErrors;
@@ -40,6 +41,8 @@ pub(super) struct DaemonControl {
     pub(super) resp: Arc<RespCounts>,
     /// Whether the node began without a peer although its seeds name others, and has met none since.
     pub(super) began_alone: AtomicBool,
+    /// Why the starting node may only join a running cluster.
+    pub(super) hold: Mutex<Option<Hold>>,
     /// Whether the node was told to stop, and only gives its clients time to go elsewhere.
     pub(super) is_leaving: AtomicBool,
     pub(super) access: Arc<Access>,
@@ -100,6 +103,7 @@ impl DaemonControl {
             traffic: records.traffic.clone(),
             resp: Arc::default(),
             began_alone: AtomicBool::new(false),
+            hold: Mutex::default(),
             is_leaving: AtomicBool::new(false),
             access,
             access_error: Mutex::default(),

@@ -1,7 +1,6 @@
 //! Starts the threads that write to the data directory, and lets the rest of the daemon wait for them, but never for long.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -9,12 +8,9 @@ use std::time::Duration;
 use super::limits::LiveLimits;
 use super::snapshots::Snapshots;
 use super::usage::SAVE_EVERY;
-use crate::config::Config;
 use crate::driver::Driver;
-use crate::storage::directory::{DataDir, HANGS_AFTER, InUse, Part, Pauses, Writer};
+use crate::storage::directory::{DataDir, HANGS_AFTER, Part, Pauses, Writer};
 use crate::storage::records::RecordLog;
-use crate::storage::snapshot::{self, Identity};
-use crate::storage::usage;
 use crate::telemetry::metrics::DiskSample;
 
 /// How often a write that has failed is repeated, and how often the node checks whether its files are still there.
@@ -28,45 +24,13 @@ const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 /// After the disk has not responded for this long, a node that stops gives up a file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The data directory of a node that starts.
-pub(super) struct Opened {
-    pub(super) directory: Arc<DataDir>,
-    /// Whether the node has the directory's lock, and may read the files.
-    pub(super) is_readable: bool,
-    /// See [`last_run`].
-    pub(super) last_run: Option<Identity>,
-}
-
-impl Opened {
-    /// Opens the directory at `path`. A member of a cluster goes on if it is unusable, because its peers have all data.
-    pub(super) async fn new(path: &Path, config: &Config) -> Result<Self, InUse> {
-        let directory = Arc::new(DataDir::new(path));
-        let cluster = config.cluster.as_ref().map(|cluster| cluster.name.clone());
-        let inspect = move |directory: &DataDir| {
-            if cluster.is_none() {
-                directory.check_writable()?;
-            }
-            Ok(last_run(directory.path(), cluster.as_deref()))
-        };
-
-        match directory.open(inspect).await {
-            Ok(last_run) => Ok(Self { directory, is_readable: true, last_run }),
-            Err(error @ InUse::Unusable { .. }) if config.cluster.is_some() => {
-                tracing::error!(%error, "this node starts without its files, and relies on its peers");
-                Ok(Self { directory, is_readable: false, last_run: None })
-            }
-            Err(error) => Err(error),
-        }
-    }
-}
-
-/// The head of the log of usage or of the last snapshot, see [`snapshot::peek`]. The two have different keys of the hash
-/// only after a crash during a join. The usage is then worth more.
-fn last_run(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
-    let of_snapshot = snapshot::peek(directory, cluster);
-    let Some(mut head) = usage::peek(directory, cluster) else { return of_snapshot };
-    head.incarnation = head.incarnation.max(of_snapshot.map_or(0, |head| head.incarnation));
-    Some(head)
+/// What a node that stops has on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Saved {
+    All,
+    /// The metered usage, but not all else.
+    Usage,
+    NoUsage,
 }
 
 /// The writers of a node's data directory. Each file has its own, so that a large snapshot delays no other write.
@@ -120,12 +84,16 @@ impl Disk {
         self.records.write_soon();
     }
 
-    /// Writes everything now, because the node stops. Returns whether all of it is on disk.
-    pub(super) async fn save_all(self: Arc<Self>) -> bool {
+    /// Writes everything now, because the node stops.
+    pub(super) async fn save_all(self: Arc<Self>) -> Saved {
         self.snapshots.is_stopping.store(true, Relaxed);
         // the snapshot comes last, because it depends on what the log of usage has
         let save = move || [&self.records, &self.usage, &self.table].map(|writer| writer.write(STOP_TIMEOUT));
-        tokio::task::spawn_blocking(save).await.is_ok_and(|saved| !saved.contains(&false))
+        match tokio::task::spawn_blocking(save).await.unwrap_or_default() {
+            [true, true, true] => Saved::All,
+            [_, true, _] => Saved::Usage,
+            [_, false, _] => Saved::NoUsage,
+        }
     }
 
     /// The names of the files that were set aside. May wait for a moment.
@@ -167,6 +135,10 @@ fn list_files(directory: Arc<DataDir>) -> impl FnMut(bool) -> io::Result<()> {
 fn write_records(log: &mut RecordLog, driver: &Driver, limits: &LiveLimits, is_new_directory: bool) -> io::Result<()> {
     if is_new_directory {
         log.note_new_directory();
+    }
+    // like the files of counts, this one stays as it is until the node has joined
+    if driver.node().only_joins() {
+        return Ok(());
     }
     if log.is_unread() {
         let read = log.read(driver.node(), driver.now());

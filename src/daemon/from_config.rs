@@ -2,7 +2,6 @@
 
 use std::num::NonZero;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,25 +10,19 @@ use ring::digest;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use spillgate_core::gossip::Pace;
-use spillgate_core::lease::{ENDED_MAX, LEASES_MAX};
 use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
 use super::CouldNotStart;
-use super::disk::Opened;
 use super::limits::LiveLimits;
 use super::runtime_thread::RuntimeThread;
-use super::snapshots::{LastSnapshot, Snapshots};
-use super::usage::UsageWriter;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::config::{
     ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, HttpConfig, HttpTls,
     STALE_AFTER_DEFAULT,
 };
 use crate::driver::Driver;
-use crate::storage::records::RecordLog;
-use crate::storage::snapshot::{Identity, Keyring, SnapshotFile};
-use crate::storage::usage::UsageLog;
+use crate::storage::snapshot::{Identity, Keyring};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about
@@ -56,21 +49,14 @@ pub(super) fn incarnation() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Gives `driver` the records in the data directory, if that can be read.
-pub(super) fn open_records(config: &Config, opened: &Opened, driver: &Driver) -> RecordLog {
-    let directory = opened.directory.path();
-    let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
-    if opened.is_readable {
-        RecordLog::open(directory, cluster, driver.node(), driver.now())
-    } else {
-        RecordLog::new(directory, cluster)
-    }
-}
-
 /// Puts the limits of the configuration and of the records in force.
-pub(super) fn live_limits(config: &Config, driver: &Driver, cluster: Option<Cluster>) -> Arc<LiveLimits> {
-    let limits =
-        Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone(), config.node.data_dir.is_some()));
+pub(super) fn live_limits(
+    config: &Config,
+    driver: &Driver,
+    cluster: Option<Cluster>,
+    has_data_dir: bool,
+) -> Arc<LiveLimits> {
+    let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone(), has_data_dir));
     limits.mark_secret(&config.gateways.secret_limits);
     let set: Vec<String> = limits.changes().into_keys().collect();
     if !set.is_empty() {
@@ -80,39 +66,6 @@ pub(super) fn live_limits(config: &Config, driver: &Driver, cluster: Option<Clus
         );
     }
     limits
-}
-
-/// Gives `driver` the counts in the data directory, if that can be read.
-pub(super) fn open_snapshots(
-    config: &Config,
-    opened: &Opened,
-    hash_key: &[u8; 16],
-    keyring: Keyring,
-    driver: &Driver,
-) -> Snapshots {
-    let node = driver.node();
-    let directory = opened.directory.path();
-    let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
-    let identity = Identity::new(&config.node.id, cluster, node.replica().incarnation, hash_key);
-    let every = config.node.snapshot_interval.into();
-    let leases_max = LEASES_MAX + ENDED_MAX + config.node.max_idempotency_keys;
-
-    let snapshots = Snapshots {
-        directory: Arc::clone(&opened.directory),
-        file: SnapshotFile::new(directory, identity, config.node.max_keys + leases_max),
-        usage: UsageWriter::new(UsageLog::new(directory), driver).into(),
-        driver: driver.clone(),
-        keyring,
-        every,
-        last: LastSnapshot::due_in(every).into(),
-        is_stopping: AtomicBool::new(false),
-    };
-
-    if opened.is_readable {
-        snapshots.restore();
-        node.records().chunks().for_each(|some| node.renew_rules(&some, driver.now()));
-    }
-    snapshots
 }
 
 /// Who may use the API, from the files that `[http]` names.

@@ -10,13 +10,17 @@ use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
+use super::{holds, systemd};
 use crate::driver::Driver;
+use crate::responses::Hold;
 
 /// How long a node waits for others to find it, if it has no seeds or has met them all. A running cluster may have lost all
 /// its seeds at once. Its other nodes dial these seeds, but the seeds don't know them.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
 /// How long a majority of the last members waits for seeds that don't respond. One that runs responds within this time.
 const MAJORITY_WAIT: Duration = Duration::from_secs(3);
+/// How often the log repeats a hold, so that it stays among the last lines.
+const REPEAT_HOLD_EVERY: Duration = Duration::from_secs(60);
 /// How often to check whether the node may grant. A look costs more in a larger cluster, and is rarer there.
 const POLL_EVERY: Duration = Duration::from_millis(5);
 /// How often to check whether peers reject this node.
@@ -36,14 +40,21 @@ pub(super) struct Join {
     pub(super) seeds_timeout: Duration,
     /// Whether the node has no seeds.
     pub(super) alone: bool,
+    /// See [`holds::of_seeds`].
+    pub(super) may_begin_alone: bool,
+    /// Whether the node has restored any count or record.
+    pub(super) has_data: bool,
+    /// See [`holds::of_files`].
+    pub(super) unusable_files: Option<Hold>,
     /// The key of the hash in the restored snapshot, if that has counts.
     pub(super) restored_key: Option<[u8; 16]>,
 }
 
 impl Join {
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self) {
         let mut is_held = false;
-        self.control.began_alone.store(self.join(&mut is_held).await, Relaxed);
+        let began_alone = self.join(&mut is_held).await;
+        self.control.began_alone.store(began_alone, Relaxed);
         self.control.become_ready();
 
         // a restored table may lack the texts of keys, but the settings have them
@@ -145,11 +156,12 @@ impl Join {
     }
 
     /// Returns when the node can serve all requests. Returns whether it began alone although its seeds name others.
-    async fn join(&self, is_held: &mut bool) -> bool {
+    async fn join(&mut self, is_held: &mut bool) -> bool {
         let start = Instant::now();
         let mut waiting_since = start;
         let mut has_warned = false;
         let mut was_discovering = true;
+        let mut hold_logged_at = None;
         loop {
             self.hold_beside_outdated(is_held);
             if *is_held || self.cluster.is_refused() {
@@ -159,6 +171,11 @@ impl Join {
 
             let waited = waiting_since.elapsed();
             let others = self.cluster.others();
+            // this comes first, because the node may begin a cluster as soon as it stops discovering
+            let hold = self.update_hold();
+            let is_reported = self.unusable_files.is_some() || waited >= self.timeout;
+            self.report_hold(hold.as_ref().filter(|_| is_reported), &mut hold_logged_at);
+
             let is_discovering = *is_held || waited < self.discovery_timeout(others);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
                 let is_alone = self.driver.node().summary().members <= 1;
@@ -171,6 +188,7 @@ impl Join {
             let summary = self.driver.node().summary();
             let peers = summary.members.saturating_sub(1);
             if summary.is_ready() && summary.knowledge == Knowledge::Leases {
+                self.report_hold(None, &mut hold_logged_at);
                 match peers {
                     0 => self.warn_alone(waited),
                     _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),
@@ -178,7 +196,8 @@ impl Join {
                 return peers == 0 && others != SeedReach::None;
             }
 
-            if waited >= self.timeout && (is_discovering || peers > 0) && !std::mem::replace(&mut has_warned, true) {
+            let is_late = waited >= self.timeout && hold.is_none() && (is_discovering || peers > 0);
+            if is_late && !std::mem::replace(&mut has_warned, true) {
                 let why = if is_discovering {
                     "it waits for seeds that don't answer, because they may have the cluster's counts"
                 } else {
@@ -189,6 +208,39 @@ impl Join {
 
             // a long wait must leave the CPU to the handshakes, also when many nodes share a machine
             sleep((POLL_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(POLL_LATER))).await;
+        }
+    }
+
+    /// Tells the core whether this node may only join a running cluster, and returns the reason.
+    fn update_hold(&mut self) -> Option<Hold> {
+        if self.driver.node().origin().is_some() {
+            self.has_data = true;
+            self.unusable_files = None;
+        }
+
+        let hold = match &self.unusable_files {
+            None if !self.has_data => {
+                let has_certificate = self.cluster.certificate_validity().is_some();
+                holds::of_seeds(&self.cluster.seed_responses(), self.may_begin_alone, has_certificate)
+            }
+            of_files => of_files.clone(),
+        };
+        self.driver.node().set_only_joining(hold.is_some());
+        hold
+    }
+
+    /// Shows the `hold` in `doctor`, in `systemctl status` and in the log.
+    fn report_hold(&self, hold: Option<&Hold>, logged_at: &mut Option<Instant>) {
+        let before = std::mem::replace(&mut *self.control.hold.lock(), hold.cloned());
+        if before.as_ref() != hold {
+            systemd::tell_status(&hold.map(ToString::to_string).unwrap_or_default());
+        }
+
+        let Some(hold) = hold else { return };
+        let has_new_remedy = before.is_none_or(|before| before.remedy != hold.remedy);
+        if has_new_remedy || logged_at.is_none_or(|at| at.elapsed() >= REPEAT_HOLD_EVERY) {
+            tracing::error!("not ready until it can join a running cluster: {hold}");
+            *logged_at = Some(Instant::now());
         }
     }
 

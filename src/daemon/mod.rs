@@ -15,6 +15,7 @@ mod file_watcher;
 mod from_config;
 mod gossip;
 mod health;
+mod holds;
 mod join;
 mod journal;
 mod limits;
@@ -24,6 +25,7 @@ mod proxy_watch;
 mod records;
 mod reload;
 mod request_sampler;
+mod restore;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
@@ -51,18 +53,21 @@ use tokio::task::JoinSet;
 use crate::api::{self, Api, Http, Inspection as _, Lifecycle as _, Resp};
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
+use crate::responses::Hold;
 use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
-use disk::{Disk, Opened};
-use from_config::{bind_cluster, first_hash_key, incarnation, live_limits, node_config, open_records, open_snapshots};
+use disk::Saved;
+use from_config::{bind_cluster, first_hash_key, incarnation, live_limits, node_config};
 use records::LiveRecords;
+use restore::Opened;
 use runtime_thread::RuntimeThread;
 use store::{Store, StoreTask};
 
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, credentials};
+pub use restore::hold_of_single_node;
 
 /// How long a leaving node waits for its peers to confirm its last messages.
 const SETTLE_MAX: Duration = Duration::from_secs(3);
@@ -85,6 +90,8 @@ pub struct Daemon {
     listeners: Listeners,
     /// The key of the hash in the restored snapshot, if that has counts.
     restored_key: Option<[u8; 16]>,
+    /// Set if the node can't use a file with rows or settings.
+    unusable_files: Option<Hold>,
     hangup: Option<Signal>,
 }
 
@@ -95,15 +102,16 @@ impl Daemon {
     /// A port is taken, or a file can't be used. The error names it. Its contexts include [`CouldNotStart`] if the
     /// configuration is not the cause.
     pub async fn bind(config: Config, file: Option<std::path::PathBuf>, load: LoadConfig) -> anyhow::Result<Self> {
+        Self::try_bind(config, file, load).await.inspect_err(|error| systemd::tell_status(&format!("{error:#}")))
+    }
+
+    async fn try_bind(config: Config, file: Option<std::path::PathBuf>, load: LoadConfig) -> anyhow::Result<Self> {
         // without a handler, SIGHUP ends the process, and reading a large snapshot takes time
         let hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP").context(CouldNotStart)?;
         let access = Arc::new(access(&config.http)?);
         let listeners = Listeners::bind(&config).await?;
 
-        let opened = match &config.node.data_dir {
-            Some(path) => Some(Opened::new(path, &config).await.context(CouldNotStart)?),
-            None => None,
-        };
+        let mut opened = Opened::new(&config).await.context(CouldNotStart)?;
         let last_run = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
         // if the clock was put back, this run must not look older than the last
         let incarnation = incarnation().max(last_run.map_or(0, |run| run.incarnation.saturating_add(1)));
@@ -120,20 +128,16 @@ impl Daemon {
             driver.node().set_on_partition(choice, driver.now());
         }
 
-        // before the snapshot, whose keys need their limits
-        let log = opened.as_ref().map(|opened| open_records(&config, opened, &driver));
-        let limits = live_limits(&config, &driver, cluster.clone());
+        if let Some(opened) = &mut opened {
+            opened.restore_records(&driver);
+        }
+        let limits = live_limits(&config, &driver, cluster.clone(), opened.is_some());
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let (store, store_task) = Store::attach(&config, advertised, &driver).await?;
 
-        let snapshots = opened.map(|opened| open_snapshots(&config, &opened, &hash_key, keyring, &driver));
-        let disk = match log.zip(snapshots) {
-            Some((log, snapshots)) => {
-                let started = Disk::start(log, limits.clone(), snapshots);
-                Some(Arc::new(started.context("cannot start a thread").context(CouldNotStart)?))
-            }
-            None => None,
-        };
+        let started = opened.map(|opened| opened.start(&config, &hash_key, keyring, &driver, limits.clone()));
+        let (disk, unusable_files) = started.transpose().context(CouldNotStart)?.unzip();
+        let disk = disk.map(Arc::new);
         let records = Arc::new(LiveRecords { limits, driver: driver.clone(), disk, traffic: Arc::default() });
         records.limits.orphans.scan();
 
@@ -158,6 +162,7 @@ impl Daemon {
             store_task,
             listeners,
             restored_key: has_restored_keys.then_some(hash_key),
+            unusable_files: unusable_files.flatten(),
             hangup: Some(hangup),
         })
     }
@@ -173,6 +178,7 @@ impl Daemon {
     ///
     /// # Errors
     /// The node's part in the cluster has failed. A node that doesn't notice which nodes come and go must not continue.
+    /// It is also an error if the node could not save its metered usage at the end.
     pub async fn run(mut self, stop_delay: Duration) -> anyhow::Result<()> {
         // before anything is granted: without a handler, these signals end the process, and no snapshot has its last
         // counts
@@ -223,11 +229,22 @@ impl Daemon {
         self.save_all().await;
         while tasks.join_next().await.is_some() {}
         // again, because nothing more is charged or changed from here on
-        if !self.save_all().await {
-            tracing::error!("the node stops although some of its data is not in data_dir");
-        }
+        let saved = self.save_all().await;
         tracing::info!("stopped");
-        ended
+        ended.and(self.check_saved(saved))
+    }
+
+    /// Logs what a node that stops could not save. Returns an error if that includes billed usage.
+    fn check_saved(&self, saved: Saved) -> anyhow::Result<()> {
+        if saved == Saved::All {
+            return Ok(());
+        }
+
+        let cause = self.control.records.disk.as_ref().and_then(|disk| disk.directory.trouble()).unwrap_or_default();
+        tracing::error!(cause, "the node stops although some of its data is not in data_dir");
+        let lacks_usage = saved == Saved::NoUsage && holds::has_metered(&self.driver.limits());
+        anyhow::ensure!(!lacks_usage, "the latest metered usage is lost, unless a peer has it: {cause}");
+        Ok(())
     }
 
     fn log_listening(&self) {
@@ -235,14 +252,17 @@ impl Daemon {
         let unix = self.config.http.unix.as_ref().map(|p| p.display().to_string());
         let cluster = self.cluster.as_ref().map(|c| c.local_addr().to_string());
         let resp = self.listeners.resp.as_ref().and_then(|l| l.local_addr().ok()).map(|a| a.to_string());
-        tracing::info!(node = %self.config.node.id, http, unix, resp, cluster, limits = self.driver.limits().len(), "listening");
+        let limits = self.driver.limits().len();
+        let disk = self.control.records.disk.as_ref();
+        let data = disk.map_or_else(|| "in memory only".to_owned(), |disk| disk.directory.path().display().to_string());
+        tracing::info!(node = %self.config.node.id, data, http, unix, resp, cluster, limits, "listening");
     }
 
-    /// See [`Disk::save_all`]. Returns true if the node has no data directory.
-    async fn save_all(&self) -> bool {
+    /// See [`disk::Disk::save_all`]. A node without a data directory has nothing to save.
+    async fn save_all(&self) -> Saved {
         match self.control.records.disk.clone() {
             Some(disk) => disk.save_all().await,
-            None => true,
+            None => Saved::All,
         }
     }
 
@@ -307,6 +327,9 @@ impl Daemon {
         let run = gossip::run(self.driver.clone(), section.gossip_interval, stopped.clone());
         tasks.spawn_on(run, gossip_thread.handle());
 
+        // before the first peer can send its records
+        let has_data = self.restored_key.is_some() || self.driver.node().records().counts().records > 0;
+
         let history = self.control.history();
         let records = early_records::EarlyRecords::new(self.driver.clone(), records);
         cluster.start(Arc::new(gossip::Inbound {
@@ -324,6 +347,9 @@ impl Daemon {
             timeout: section.join_timeout.into(),
             seeds_timeout: section.seeds_timeout.into(),
             alone: section.seeds.is_empty(),
+            may_begin_alone: section.may_begin_alone,
+            has_data,
+            unusable_files: self.unusable_files.clone(),
             restored_key: self.restored_key,
         };
         let mut stopped = stopped.clone();

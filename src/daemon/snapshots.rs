@@ -15,6 +15,7 @@ use super::usage::UsageWriter;
 use crate::driver::Driver;
 use crate::storage::directory::{DataDir, Part};
 use crate::storage::snapshot::{Keyring, SnapshotFile};
+use crate::storage::unusable::UnusableFile;
 
 /// The node's snapshots and usage on disk.
 pub(super) struct Snapshots {
@@ -45,11 +46,12 @@ impl LastSnapshot {
 }
 
 impl Snapshots {
-    /// Restores the metered usage and the last snapshot. Waits for the disk.
-    pub(super) fn restore(&self) {
+    /// Restores the metered usage and the last snapshot. Adds the files that can't be used to `unusable`. Waits for the
+    /// disk.
+    pub(super) fn restore(&self, unusable: &mut Vec<UnusableFile>) {
         let mut usage = self.usage.lock();
-        let of_usage = usage.restore(&self.driver, self.file.identity());
-        let of_snapshot = self.file.restore(|part| {
+        let of_usage = usage.restore(&self.driver, self.file.identity(), unusable);
+        let of_snapshot = self.file.restore(unusable, |part| {
             let restored = self.driver.restore(part).map_err(|e| format!("a part of it: {e}"))?;
             Ok((restored.keys, restored.dropped))
         });

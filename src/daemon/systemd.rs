@@ -1,4 +1,4 @@
-//! Tells systemd when the node is ready and when it stops (`Type=notify`). Does nothing without systemd.
+//! Tells systemd when the node is ready, why it is not, and when it stops (`Type=notify`). Does nothing without systemd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +30,12 @@ pub(super) async fn tell_ready(control: Arc<DaemonControl>, mut stopped: watch::
 /// Tells systemd that the node is stopping.
 pub(super) fn tell_stopping() {
     tell(NotifyState::Stopping);
+}
+
+/// Sets the line that `systemctl status` shows. An empty `text` removes it.
+pub(super) fn tell_status(text: &str) {
+    // a line break would begin another message
+    tell(NotifyState::Status(&text.replace('\n', " ")));
 }
 
 fn tell(state: NotifyState<'_>) {

@@ -7,6 +7,7 @@ use spillgate_core::node::{TableOrigin, UsageCursor};
 
 use crate::driver::Driver;
 use crate::storage::snapshot::{Identity, Keyring};
+use crate::storage::unusable::UnusableFile;
 use crate::storage::usage::UsageLog;
 
 /// How often changes are written. A crash forgets this time, and the time that a write takes.
@@ -41,9 +42,14 @@ impl UsageWriter {
     }
 
     /// Restores the usage that the node `own` can use, and returns the head of its file.
-    pub(super) fn restore(&mut self, driver: &Driver, own: &Identity) -> Option<Identity> {
+    pub(super) fn restore(
+        &mut self,
+        driver: &Driver,
+        own: &Identity,
+        unusable: &mut Vec<UnusableFile>,
+    ) -> Option<Identity> {
         let metering = driver.node().metering();
-        self.log.restore(own, |part| metering.restore(part, driver.now()).map_err(|error| error.to_string()))
+        self.log.restore(own, unusable, |part| metering.restore(part, driver.now()).map_err(|error| error.to_string()))
     }
 
     /// Notes that everything has been restored. A single node goes on with its log. A node that joins writes a new one.

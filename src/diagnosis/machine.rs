@@ -38,10 +38,13 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 
 fn readiness(cluster: &Cluster) -> Check {
     let finding = match &cluster.state {
-        NodeState::Joining => Some(Finding::new(
-            "the node is not ready: it waits for its cluster, or for Redis",
-            "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not respond. The log says why it waits.",
-        )),
+        NodeState::Joining => Some(match &cluster.health.hold {
+            Some(hold) => Finding::new(one_line(&hold.cause), one_line(&hold.remedy)),
+            None => Finding::new(
+                "the node is not ready: it waits for its cluster, or for Redis",
+                "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not respond. The log says why it waits.",
+            ),
+        }),
         NodeState::Draining => Some(Finding::new(
             "the node rejects all checks, because it was drained or is being stopped",
             "Send `DELETE /v1/drain` if it should get traffic again.",

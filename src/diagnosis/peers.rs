@@ -22,7 +22,7 @@ const CHECK_MTU: &str = "If that is in order, check the MTU of the path: QUIC ne
 const SETTLING_MS: f64 = 120_000.0;
 
 const MAKE_ALIKE: &str = "Give both the same cluster name, the same secret or authority, and the same version of \
-    spillgate. Until then each grants the whole limit.";
+    spillgate. Until then each grants the whole limit, if it is ready.";
 
 /// All checks of this module; none for a single node.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
@@ -146,7 +146,10 @@ fn seeds(facts: &Facts, health: &Health) -> Check {
             "this node began alone, because no seed responded: it grants the whole limit, without the counts of others",
             "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
         ));
-    } else if is_alone && seeds.iter().all(|seed| seed.state == SeedState::Myself && seed.reason.is_none()) {
+    } else if is_alone
+        && health.hold.is_none()
+        && seeds.iter().all(|seed| seed.state == SeedState::Myself && seed.reason.is_none())
+    {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",

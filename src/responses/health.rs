@@ -1,6 +1,7 @@
 //! What may need an operator's attention: `health` in the response to `GET /v1/cluster`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::view::BrokenLink;
@@ -18,6 +19,9 @@ pub struct Health {
     pub seeds: Vec<SeedHealth>,
     /// Whether the node began without a peer although its seeds name others, and has met none since.
     pub began_alone: bool,
+    /// Why this starting node may only join a running cluster. It is absent if nothing holds the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
     /// The certificate of `[cluster.tls]`.
     pub certificate: Option<CertificateHealth>,
     /// The certificate of `[http.tls]`.
@@ -105,6 +109,22 @@ pub struct Health {
     /// What may let all requests pass, or deny all. It is absent if there is nothing.
     #[serde(skip_serializing_if = "Enforcement::is_fine")]
     pub enforcement: Enforcement,
+}
+
+/// Why a starting node does not serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Hold {
+    /// What the node lacks.
+    pub cause: String,
+    /// What to do about it.
+    pub remedy: String,
+}
+
+impl fmt::Display for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}", self.cause, self.remedy)
+    }
 }
 
 /// What may let all requests pass, or deny all.

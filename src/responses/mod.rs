@@ -20,8 +20,8 @@ use spillgate_core::time::Nanos;
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, MemcachedServer, Redis};
 pub use health::{
-    CertificateHealth, Enforcement, Health, HiddenUsage, HidingLimit, LinkHealth, RuleEntry, RuleTypo, SeedHealth,
-    SharedAddress,
+    CertificateHealth, Enforcement, Health, HiddenUsage, HidingLimit, Hold, LinkHealth, RuleEntry, RuleTypo,
+    SeedHealth, SharedAddress,
 };
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use journal::{

@@ -8,8 +8,12 @@ use std::{fs, io};
 pub(super) const UNUSABLE: &str = "unusable";
 /// The suffix of a file that the node has not read.
 pub(super) const UNREADABLE: &str = "unreadable";
+/// The suffix of a file of another cluster, or of another secret.
+pub(super) const FOREIGN: &str = "foreign";
+/// The suffix of a snapshot whose keys had all expired. That is usual, unless the clock was wrong. Only the last is kept.
+pub(super) const STALE: &str = "stale";
 /// The suffixes of all files that are set aside with data in them.
-const SET_ASIDE: [&str; 5] = [UNUSABLE, "foreign", "newer", "torn", UNREADABLE];
+const SET_ASIDE: [&str; 5] = [UNUSABLE, FOREIGN, "newer", "torn", UNREADABLE];
 
 /// The names of the files in `directory` that a node has set aside because it could not use their data, in order.
 pub(super) fn files_set_aside(directory: &Path) -> Vec<String> {
@@ -50,20 +54,20 @@ pub(super) fn copy_aside(file: &Path, reason: &str) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Keeps a file of counts from being replaced before the node has read it. Counts can be restored only at the start, so
-/// such a file is set aside.
+/// Keeps a file of counts from being replaced although the node has not used all of it. Counts can be restored only at the
+/// start, so such a file is set aside.
 #[derive(Debug, Default)]
 pub(super) struct Unread {
-    /// Whether such a file may be in the directory.
-    is_possible: bool,
+    /// If such a file may be in the directory, the suffix under which it is kept.
+    suffix: Option<&'static str>,
     /// The incarnations in the heads of the files that the node has read or written.
     known: BTreeSet<u64>,
 }
 
 impl Unread {
-    /// Notes that the file could be neither read nor set aside, or that the node has another directory.
-    pub(super) const fn expect_file(&mut self) {
-        self.is_possible = true;
+    /// Notes that the node could not use the file, or that it has another directory.
+    pub(super) const fn expect_file(&mut self, suffix: &'static str) {
+        self.suffix = Some(suffix);
     }
 
     /// Notes that the node has all data of the files with this incarnation.
@@ -73,17 +77,29 @@ impl Unread {
 
     /// Must precede each replacement of `file`. `incarnation` reads the file's head.
     pub(super) fn set_aside(&mut self, file: &Path, incarnation: impl FnOnce() -> Option<u64>) -> io::Result<()> {
-        if self.is_possible && !incarnation().is_some_and(|found| self.known.contains(&found)) {
-            let aside = path_aside(file, UNREADABLE);
-            match fs::rename(file, &aside) {
-                Ok(()) => {
+        let Some(suffix) = self.suffix else { return Ok(()) };
+        if !incarnation().is_some_and(|found| self.known.contains(&found)) {
+            match keep(file, suffix) {
+                Ok(_) if suffix == STALE => {}
+                Ok(aside) => {
                     tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
-        self.is_possible = false;
+        self.suffix = None;
         Ok(())
     }
+}
+
+/// Keeps the content of `file` under a name with that `suffix`, and returns that name.
+fn keep(file: &Path, suffix: &str) -> io::Result<PathBuf> {
+    let aside = match suffix {
+        // a part of the file may be in use, so it must stay until its replacement is on disk
+        UNUSABLE => return copy_aside(file, suffix),
+        STALE => numbered_path(file, suffix, 1),
+        _ => path_aside(file, suffix),
+    };
+    fs::rename(file, &aside).map(|()| aside)
 }

@@ -3,12 +3,14 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256, digest};
 
 /// The longest frame, in bytes.
-const FRAME_BYTES_MAX: usize = 16 << 20;
+pub(super) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The bytes of a frame before its content.
 pub(super) const HEAD_BYTES: usize = 12;
+/// So many zeros at the end of a file are space that a crash has left unwritten. No content ends like that.
+const UNWRITTEN_ZEROS: usize = 16;
 
 fn checksum(content: &[u8]) -> Vec<u8> {
     digest(&SHA256, content).as_ref()[..8].to_vec()
@@ -49,7 +51,7 @@ pub(super) fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8
 /// The content of the next frame, or `None` at the end of the file. After an error of the kind `InvalidData`, the next
 /// frame can be read.
 pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let cut = || io::Error::other("the file ends within a change, as after a crash while it was written");
+    let cut = || io::Error::other("a change has a wrong length");
     let head = read_up_to(file, HEAD_BYTES)?;
     if head.is_empty() {
         return Ok(None);
@@ -64,13 +66,25 @@ pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Whether `rest` is damaged, and not what a crash leaves of one frame. It is damaged if it holds all the content of its
-/// first frame, or a further frame.
-pub(super) fn has_whole_frame(rest: &[u8]) -> bool {
-    let is_whole = rest.split_at_checked(HEAD_BYTES).is_some_and(|(head, content)| checksum(content) == head[4..]);
-    let fits =
-        |from: &&[u8]| from.first_chunk().is_some_and(|length| u32::from_le_bytes(*length) as usize <= from.len());
-    is_whole || (1..rest.len()).map(|at| &rest[at..]).filter(fits).any(|mut from| read_frame(&mut from).is_ok())
+/// Whether the `rest` of a file is what a crash leaves of a write: the start of a frame, and perhaps unwritten space.
+pub(super) fn is_torn(rest: &[u8]) -> bool {
+    let zeros = rest.iter().rev().take_while(|byte| **byte == 0).count();
+    let written = if zeros >= UNWRITTEN_ZEROS { &rest[..rest.len() - zeros] } else { rest };
+    let Some((length, after_length)) = written.split_first_chunk() else { return true };
+    let Some((sum, content)) = after_length.split_at_checked(HEAD_BYTES - length.len()) else { return true };
+
+    let length = u32::from_le_bytes(*length) as usize;
+    let is_incomplete = content.len() < length && length <= FRAME_BYTES_MAX;
+    is_incomplete && !begins_with_content(content, sum)
+}
+
+/// Whether some start of `bytes` has the checksum `sum`. The frame is whole then, and only its length is damaged.
+fn begins_with_content(bytes: &[u8], sum: &[u8]) -> bool {
+    let mut context = Context::new(&SHA256);
+    bytes.iter().any(|byte| {
+        context.update(&[*byte]);
+        context.clone().finish().as_ref().starts_with(sum)
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use spillgate_core::internals::records::{LimitChange, Record};
 
 use super::aside::{UNUSABLE, path_aside};
 use super::check_owner;
+use super::unusable::{Cause, Needed, UnusableFile};
 use crate::config::limit_of_change;
 
 /// The file's name in the data directory.
@@ -54,37 +55,33 @@ pub struct LegacyFile {
 }
 
 impl LegacyFile {
-    /// Passes each change in the file to `take`, if `directory` has one. Logs an error if a part of it can't be used.
-    /// A file that can't be opened, or is of another cluster, stays as it is for a later start.
+    /// Passes each change in the file to `take`, if `directory` has one. If a part of it can't be used, it is added to
+    /// `unusable`. A file that can't be opened, or is of another cluster, stays as it is for a later start.
     pub fn read(
         directory: &Path,
         cluster: Option<&str>,
+        unusable: &mut Vec<UnusableFile>,
         mut take: impl FnMut(Record) -> Result<(), String>,
     ) -> Option<Self> {
         let path = directory.join(NAME);
-        let leave =
-            |why: String| tracing::error!(why, path = %path.display(), "the limits set by callers are not read");
+        let mut give_up = |cause| unusable.push(UnusableFile::new(&path, cause, Needed::Yes));
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            bytes => bytes.map_err(|error| leave(error.to_string())).ok()?,
+            bytes => bytes.map_err(|error| give_up(Cause::Unreadable(error.to_string()))).ok()?,
         };
 
-        let content = serde_json::from_slice::<Content>(&bytes).map_err(|error| error.to_string());
+        let content = serde_json::from_slice::<Content>(&bytes).map_err(|error| Cause::Damaged(error.to_string()));
         if let Ok(content) = &content {
-            check_owner(content.cluster.as_deref(), cluster).map_err(leave).ok()?;
+            check_owner(content.cluster.as_deref(), cluster).map_err(&mut give_up).ok()?;
         }
 
         // takes the valid changes even if others are invalid
         let taken = content.and_then(|content| {
-            content.changes.into_iter().map(|change| take(change.into_record()?)).fold(Ok(()), Result::and)
+            let each = content.changes.into_iter().map(|change| take(change.into_record()?));
+            each.fold(Ok(()), Result::and).map_err(Cause::PartlyDamaged)
         });
-        let file = Self { path, is_usable: taken.is_ok() };
-        if let Err(why) = taken {
-            let path = file.path.display();
-            let kept_as = path_aside(&file.path, UNUSABLE).display().to_string();
-            tracing::error!(why, %path, kept_as, "the limits set by callers can't be used");
-        }
-        Some(file)
+        let is_usable = taken.map_err(give_up).is_ok();
+        Some(Self { path, is_usable })
     }
 
     /// Removes the file. If a part of it could not be used, it is kept under another name.

@@ -3,14 +3,21 @@
 mod aside;
 pub mod directory;
 mod frames;
+mod log_reader;
 pub mod migrations;
 pub mod records;
 pub mod snapshot;
+pub mod unusable;
 pub mod usage;
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+
+use unusable::Cause;
+
+/// The name of the log of usage in the data directory.
+const USAGE_FILE: &str = "spillgate.usage";
 
 /// Opens a regular file for reading. Opening a pipe could wait forever.
 fn open_file(path: &Path) -> io::Result<File> {
@@ -19,9 +26,9 @@ fn open_file(path: &Path) -> io::Result<File> {
 
 /// Checks that a file which names the cluster `owner` is of this node's cluster. `None` stands for a single node,
 /// whose data any node may use.
-fn check_owner(owner: Option<&str>, own: Option<&str>) -> Result<(), String> {
+fn check_owner(owner: Option<&str>, own: Option<&str>) -> Result<(), Cause> {
     match owner {
-        Some(name) if owner != own => Err(format!("they belong to cluster {name:?}")),
+        Some(name) if owner != own => Err(Cause::OtherCluster(name.to_owned())),
         _ => Ok(()),
     }
 }

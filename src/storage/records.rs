@@ -4,19 +4,22 @@
 //! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
 //! completely or not at all. The file is written anew when most of its records are outdated.
 
+use std::collections::HashMap;
 use std::fs::OpenOptions;
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use spillgate_core::internals::records::{Record, Records, Source, batches, decode, encode};
+use spillgate_core::internals::records::{Kind, Record, Records, Source, batches, decode, encode};
 use spillgate_core::node::Node;
 use spillgate_core::time::Now;
 
-use super::aside::{UNUSABLE, copy_aside};
-use super::frames::{append_frames, read_frame, read_up_to, write_frame};
+use super::aside::copy_aside;
+use super::check_owner;
+use super::frames::{append_frames, write_frame};
+use super::log_reader::{End, LogReader};
 use super::migrations::LegacyFile;
 use super::snapshot::replace_file;
-use super::{check_owner, open_file};
+use super::unusable::{Cause, Needed, UnusableFile};
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.keys";
@@ -42,16 +45,34 @@ pub struct RecordLog {
 enum Unkept {
     /// The file has not been read. A later attempt may succeed.
     Unread,
-    /// A part of the file can't be used, and there is no copy of it yet.
-    Uncopied,
+    /// A part of the file can't be used, and there is no copy of it yet. The copy gets this suffix.
+    Uncopied(&'static str),
 }
 
 fn merge(node: &Node, records: Vec<Record>, now: Now) -> Result<(), String> {
     node.merge(records, Source::Copy, now).rejected.map_or(Ok(()), |error| Err(error.to_string()))
 }
 
+fn read_records(reader: LogReader, mut take: impl FnMut(Vec<Record>)) -> Result<End, Cause> {
+    reader.read_changes(|change| decode(change).map(&mut take).map_err(|error| error.to_string()))
+}
+
+/// Whether a file that the node can't restore has a limit, a setting or a ban that is in force.
+fn has_settings(reader: LogReader, now: Now) -> Needed {
+    let mut in_force = HashMap::new();
+    let end = read_records(reader, |records| {
+        for record in records {
+            if let Some(subject) = record.subject().filter(|of| !matches!(of.kind, Kind::BanStep | Kind::Import)) {
+                let applies = record.value().is_ok_and(|value| value.applies_at(now.wall_millis()));
+                in_force.insert((subject.kind as u8, subject.limit.to_owned(), subject.key.to_owned()), applies);
+            }
+        }
+    });
+    if end.is_err() || in_force.into_values().any(|applies| applies) { Needed::Yes } else { Needed::No }
+}
+
 impl RecordLog {
-    /// The file in `directory` for a node of `cluster`. Nothing is written before [`Self::read`] has succeeded.
+    /// The file in `directory` for a node of `cluster`. Nothing is written before the file has been read.
     #[must_use]
     pub fn new(directory: &Path, cluster: Option<&str>) -> Self {
         let directory = directory.to_owned();
@@ -59,15 +80,14 @@ impl RecordLog {
         Self { directory, cluster, written: None, legacy: None, unkept: Some(Unkept::Unread) }
     }
 
-    /// Opens the file in `directory` for a node of `cluster`, and gives `node` the records of earlier runs.
-    #[must_use]
-    pub fn open(directory: &Path, cluster: Option<&str>, node: &Node, now: Now) -> Self {
-        let mut log = Self::new(directory, cluster);
-        if let Err(error) = log.read_file(node, now) {
-            tracing::error!(%error, path = %log.path().display(), "some limits, settings or bans can't be read");
+    /// Gives `node` the records of earlier runs, and changes nothing on the disk. Returns the files that it can't use.
+    pub fn restore(&mut self, node: &Node, now: Now) -> Vec<UnusableFile> {
+        let mut unusable = Vec::from_iter(self.read_file(node, now).err());
+        if !self.is_unread() {
+            let take = |record| merge(node, vec![record], now);
+            self.legacy = LegacyFile::read(&self.directory, self.cluster.as_deref(), &mut unusable, take);
         }
-        log.read_legacy(node, now);
-        log
+        unusable
     }
 
     fn path(&self) -> PathBuf {
@@ -91,96 +111,78 @@ impl RecordLog {
     /// later one wins. The next [`Self::append`] writes all records.
     ///
     /// # Errors
-    /// The file can be neither read nor copied.
+    /// The file can't be read.
     pub fn read(&mut self, node: &Node, now: Now) -> io::Result<()> {
-        let read = self.read_file(node, now);
+        let unusable = self.restore(node, now);
         self.written = None;
-        if !self.is_unread() {
-            self.read_legacy(node, now);
+        for file in unusable {
+            if self.is_unread() {
+                return Err(io::Error::other(format!("{NAME} {}", file.cause)));
+            }
+            tracing::error!("{file}; this node goes on without that data");
         }
-        read
+        Ok(())
     }
 
     /// Passes the records in the file to `take`, and changes nothing on the disk. A missing file has no records.
     ///
     /// # Errors
-    /// The file, or a part of it, can't be read.
-    pub fn inspect(&self, take: impl FnMut(Vec<Record>)) -> io::Result<()> {
-        match open_file(&self.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            file => self.read_frames(BufReader::new(file?), take).map(drop),
+    /// The file, or a part of it, can't be used.
+    pub fn inspect(&self, take: impl FnMut(Vec<Record>)) -> Result<(), Cause> {
+        let Some((reader, owner)) = self.begin()? else { return Ok(()) };
+        check_owner(owner.as_deref(), self.cluster.as_deref())?;
+        read_records(reader, take).map(drop)
+    }
+
+    /// Reads the file up to the name of its cluster. Returns `None` if there is no file.
+    fn begin(&self) -> Result<Option<(LogReader, Option<String>)>, Cause> {
+        let Some(reader) = LogReader::open(&self.path(), FIRST_LINE)? else { return Ok(None) };
+        let owner = decode(&reader.head).map_err(|_| Cause::UnknownFormat)?;
+        Ok(Some((reader, owner)))
+    }
+
+    /// Gives `node` the records in the file, as far as they can be used.
+    fn read_file(&mut self, node: &Node, now: Now) -> Result<(), UnusableFile> {
+        self.unkept = None;
+        let Some((reader, owner)) = self.begin().map_err(|cause| self.give_up(cause, Needed::Yes))? else {
+            return Ok(());
+        };
+        if let Err(cause) = check_owner(owner.as_deref(), self.cluster.as_deref()) {
+            return Err(self.give_up(cause, has_settings(reader, now)));
         }
-    }
 
-    fn read_legacy(&mut self, node: &Node, now: Now) {
-        let take = |record| merge(node, vec![record], now);
-        self.legacy = LegacyFile::read(&self.directory, self.cluster.as_deref(), take);
-    }
-
-    /// Gives `node` the records in the file. If a part of the file can't be used, a copy of the file is kept, and the error
-    /// is logged. If the copy fails too, the error is returned.
-    fn read_file(&mut self, node: &Node, now: Now) -> io::Result<()> {
-        let take = |records| {
+        let mut count = 0;
+        let end = read_records(reader, |records| {
+            count += records.len();
             if let Err(error) = merge(node, records, now) {
                 tracing::error!(error, "a record in the data directory is ignored");
             }
-        };
-        match open_file(&self.path()).and_then(|file| self.read_frames(BufReader::new(file), take)) {
-            Ok(records) => {
-                self.written = records;
-                self.unkept = None;
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.unkept = None,
-            Err(error) => {
-                let is_unread = error.raw_os_error().is_some() || !self.path().is_file();
-                self.unkept = Some(if is_unread { Unkept::Unread } else { Unkept::Uncopied });
-                if self.keep_copy(&error.to_string()).is_err() {
-                    return Err(io::Error::new(error.kind(), format!("{NAME} can't be read: {error}")));
-                }
-            }
-        }
+        });
+        let end = end.map_err(|cause| self.give_up(cause, Needed::Yes))?;
+
+        // the file of a single node must get the cluster's name
+        self.written = (!end.is_torn && owner == self.cluster).then_some(count);
         Ok(())
     }
 
+    /// Keeps the file from being replaced before it has been read or copied.
+    fn give_up(&mut self, cause: Cause, needed: Needed) -> UnusableFile {
+        let is_unread = matches!(cause, Cause::Unreadable(_));
+        self.unkept = Some(if is_unread { Unkept::Unread } else { Unkept::Uncopied(cause.suffix()) });
+        UnusableFile::new(&self.path(), cause, needed)
+    }
+
     /// Copies the file, so that it may be replaced.
-    fn keep_copy(&mut self, why: &str) -> io::Result<()> {
-        let path = self.path();
-        match open_file(&path).and_then(|_| copy_aside(&path, UNUSABLE)) {
+    fn keep_copy(&mut self, suffix: &str) -> io::Result<()> {
+        match copy_aside(&self.path(), suffix) {
             Ok(aside) => {
-                let path = path.display();
-                let kept_as = aside.display();
-                tracing::error!(error = why, %path, %kept_as, "some limits, settings or bans can't be read");
+                tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io::Error::new(error.kind(), format!("{NAME} can't be set aside: {error}"))),
         }
         self.unkept = None;
         Ok(())
-    }
-
-    /// Returns the number of records, or `None` if the file must be written anew because it is a single node's. Goes on
-    /// after a damaged frame, and returns the error at the end.
-    fn read_frames(&self, mut file: impl Read, mut take: impl FnMut(Vec<Record>)) -> io::Result<Option<usize>> {
-        if read_up_to(&mut file, FIRST_LINE.len())? != FIRST_LINE {
-            return Err(io::Error::other("the file has an unknown format"));
-        }
-        let cluster: Option<String> = decode(&read_frame(&mut file)?.unwrap_or_default()).map_err(io::Error::other)?;
-        check_owner(cluster.as_deref(), self.cluster.as_deref()).map_err(io::Error::other)?;
-
-        let mut result = Ok(0);
-        loop {
-            match read_frame(&mut file) {
-                Ok(None) if cluster == self.cluster => return result.map(Some),
-                Ok(None) => return result.map(|_| None),
-                Ok(Some(content)) => {
-                    let records: Vec<Record> = decode(&content).map_err(io::Error::other)?;
-                    result = result.map(|count| count + records.len());
-                    take(records);
-                }
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => result = Err(error),
-                Err(error) => return Err(error),
-            }
-        }
     }
 
     /// Makes the next [`Self::append`] write all records, because some changes are not known any more.
@@ -195,11 +197,11 @@ impl RecordLog {
     pub fn append(&mut self, changes: &[Vec<Record>], all: &Records) -> io::Result<()> {
         match self.unkept {
             Some(Unkept::Unread) => return Err(io::Error::other(format!("{NAME} has not been read yet"))),
-            Some(Unkept::Uncopied) => self.keep_copy("it could not be copied when it was read")?,
+            Some(Unkept::Uncopied(suffix)) => self.keep_copy(suffix)?,
             None => {}
         }
 
-        let is_complete = || self.written.is_some() && self.path().exists() || all.counts().records == 0;
+        let is_complete = || if self.path().exists() { self.written.is_some() } else { all.counts().records == 0 };
         if changes.is_empty() && self.legacy.is_none() && is_complete() {
             return Ok(());
         }
@@ -278,8 +280,14 @@ mod tests {
 
     fn restarted(directory: &Path, cluster: &str) -> (Node, RecordLog) {
         let node = node();
-        let log = RecordLog::open(directory, Some(cluster), &node, NOW);
+        let mut log = RecordLog::new(directory, Some(cluster));
+        log.restore(&node, NOW);
         (node, log)
+    }
+
+    /// Whether a node of `cluster` needs a file that it can't use.
+    fn is_held(directory: &Path, cluster: &str, now: Now) -> bool {
+        RecordLog::new(directory, Some(cluster)).restore(&node(), now).iter().any(|file| file.needed == Needed::Yes)
     }
 
     fn has_file(directory: &Path, content: &[u8]) -> bool {
@@ -330,8 +338,7 @@ mod tests {
             json!({"name": "set", "version": 9, "node": "a", "at": 8, "by": "ann", "limit": r#"{"rate":"5/s"}"#});
         let limits = json!({"cluster": "c", "changes": [limit]}).to_string();
         fs::write(directory.path().join("spillgate.limits"), limits).unwrap();
-        let (node, mut log) = restarted(directory.path(), "other");
-        log.append(&[], node.records()).unwrap();
+        assert!(is_held(directory.path(), "other", NOW));
 
         // a link to itself can't be opened, not even by root
         let moved = directory.path().join("moved");
@@ -364,15 +371,27 @@ mod tests {
             fs::write(&path, &whole[..length]).unwrap();
             let complete = ends.iter().filter(|end| **end <= length).count();
             assert_eq!(restarted(directory.path(), "c").0.records().counts().bans, complete, "{length}");
+            assert!(!is_held(directory.path(), "c", NOW), "{length}");
         }
         let mut damaged = whole;
         damaged[ends[1] - 1] ^= 1;
         fs::write(&path, &damaged).unwrap();
+        assert!(is_held(directory.path(), "c", NOW));
         let (node, mut log) = restarted(directory.path(), "c");
         ban(&node, &mut log, "d");
         assert!(has_file(directory.path(), &damaged));
         assert_eq!(restarted(directory.path(), "c").0.records().counts().bans, 3);
         assert_eq!(restarted(directory.path(), "other").0.records().counts().bans, 0);
+    }
+
+    #[test]
+    fn a_foreign_file_is_needed_only_while_one_of_its_records_is_in_force() {
+        let directory = tempfile::tempdir().unwrap();
+        let (node, mut log) = restarted(directory.path(), "c");
+        ban(&node, &mut log, "k");
+
+        assert!(is_held(directory.path(), "other", NOW));
+        assert!(!is_held(directory.path(), "other", Now::at(Nanos::from_secs(3))));
     }
 
     #[test]

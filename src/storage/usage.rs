@@ -4,24 +4,24 @@
 //! table, as JSON. Each further one has the whole state of some keys, and replaces what earlier frames say about them.
 //! When most of the file is outdated, a new one is written beside it. Changes go to both files meanwhile.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write as _};
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::aside::{UNUSABLE, Unread, copy_aside, path_aside};
-use super::frames::{HEAD_BYTES, append_frames, has_whole_frame, read_frame, read_up_to, write_frame};
-use super::open_file;
-use super::snapshot::{Identity, Replacement};
+use spillgate_core::internals::wire::usage::decode_usage;
 
-/// The file's name in the data directory.
-const NAME: &str = "spillgate.usage";
+use super::USAGE_FILE as NAME;
+use super::aside::{UNREADABLE, Unread};
+use super::frames::{HEAD_BYTES, append_frames, write_frame};
+use super::log_reader::LogReader;
+use super::snapshot::{Identity, Replacement};
+use super::unusable::{Cause, Needed, UnusableFile};
+
 const FIRST_LINE: &[u8] = b"spillgate usage 1\n";
 /// How many outdated bytes a file may have in any case.
 const OUTDATED_BYTES_MAX: u64 = 4 << 20;
 /// About how many bytes a key takes.
 const KEY_BYTES: u64 = 100;
-/// An incomplete end of up to this many bytes is that of a write which a crash has cut. A longer one is damage.
-const CUT_BYTES_MAX: u64 = 64 << 10;
 
 /// The file in which a node keeps its metered usage.
 #[derive(Debug)]
@@ -29,6 +29,8 @@ pub struct UsageLog {
     directory: PathBuf,
     /// The size of the file. `None` if it is missing, incomplete or of another table, so that nothing can be appended.
     bytes: Option<u64>,
+    /// Whether an interrupted write follows those bytes.
+    is_torn: bool,
     /// About how large the file would be if it were written anew.
     needed_bytes: u64,
     /// The file that will replace the present one.
@@ -36,36 +38,44 @@ pub struct UsageLog {
     unread: Unread,
 }
 
-/// What reading the frames has found.
-#[derive(Default)]
-struct Found {
-    /// The end of the last whole frame.
-    bytes: u64,
-    keys: usize,
-    damage: Option<String>,
-}
-
 /// Returns the head of the file, if a node of `cluster` may use it. The node needs the key of the hash before it starts.
 #[must_use]
 pub fn peek(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
-    begin(&directory.join(NAME)).ok().map(|(_, head, _)| head).filter(|head| head.is_for(cluster))
+    read_head(&directory.join(NAME)).filter(|head| head.is_for(cluster))
 }
 
-/// Reads the first line and the head. Also returns their size.
-fn begin(path: &Path) -> io::Result<(BufReader<File>, Identity, u64)> {
-    let mut file = BufReader::new(open_file(path)?);
-    if read_up_to(&mut file, FIRST_LINE.len())? != FIRST_LINE {
-        return Err(io::Error::other("the file has an unknown format"));
+fn read_head(path: &Path) -> Option<Identity> {
+    Some(begin(path).ok()??.1)
+}
+
+/// Reads the file up to its head. Returns `None` if there is no file.
+fn begin(path: &Path) -> Result<Option<(LogReader, Identity)>, Cause> {
+    let Some(reader) = LogReader::open(path, FIRST_LINE)? else { return Ok(None) };
+    let head = serde_json::from_slice(&reader.head).map_err(|_| Cause::UnknownFormat)?;
+    Ok(Some((reader, head)))
+}
+
+/// Whether a file that the node can't restore has rows.
+fn has_rows(reader: LogReader) -> Needed {
+    let mut has_keys = false;
+    let end = reader.read_changes(|bytes| {
+        let (part, _) = decode_usage(bytes).map_err(|error| error.to_string())?;
+        has_keys |= !part.keys.is_empty();
+        Ok(())
+    });
+    match end {
+        _ if has_keys => Needed::Yes,
+        Ok(_) => Needed::No,
+        Err(_) => Needed::IfMetered,
     }
-    let head = read_frame(&mut file)?.unwrap_or_default();
-    Ok((file, serde_json::from_slice(&head)?, (FIRST_LINE.len() + HEAD_BYTES + head.len()) as u64))
 }
 
 impl UsageLog {
     /// The log in `directory`. Nothing can be appended before [`Self::restore`] or [`Self::finish_rewrite`].
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), bytes: None, needed_bytes: 0, next: None, unread: Unread::default() }
+        let directory = directory.to_owned();
+        Self { directory, bytes: None, is_torn: false, needed_bytes: 0, next: None, unread: Unread::default() }
     }
 
     fn path(&self) -> PathBuf {
@@ -73,53 +83,42 @@ impl UsageLog {
     }
 
     /// Passes each part of the file to `take`, which returns the number of its keys. Returns the file's head if the node
-    /// `own` can use the file. If any of it can't be used, the file is kept under another name, and the log says why.
-    pub fn restore(&mut self, own: &Identity, take: impl FnMut(&[u8]) -> Result<usize, String>) -> Option<Identity> {
-        let (file, head, bytes) = match begin(&self.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            begun => begun.map_err(|error| self.set_aside(UNUSABLE, &error.to_string())).ok()?,
+    /// `own` can use the file. If any of it can't be used, the file is added to `unusable`.
+    pub fn restore(
+        &mut self,
+        own: &Identity,
+        unusable: &mut Vec<UnusableFile>,
+        mut take: impl FnMut(&[u8]) -> Result<usize, String>,
+    ) -> Option<Identity> {
+        let path = self.path();
+        let mut give_up = |cause: Cause, needed| {
+            self.unread.expect_file(cause.suffix());
+            unusable.push(UnusableFile::new(&path, cause, needed));
         };
-        head.check_usable_by(own).map_err(|whose| self.set_aside("foreign", &format!("it is of {whose}"))).ok()?;
 
-        let size = file.get_ref().metadata().map_or(u64::MAX, |metadata| metadata.len());
-        match read_parts(file, bytes, size, take) {
-            // the file stays in place until it is replaced, because a part of it is used
-            Found { damage: Some(why), .. } => {
-                let copied = copy_aside(&self.path(), UNUSABLE);
-                if copied.is_ok() {
-                    self.unread.note_known(head.incarnation);
-                }
-                self.note_kept(&why, copied);
-            }
-            Found { bytes, keys, .. } => {
-                tracing::info!(path = %self.path().display(), changes = keys, "restored the metered usage");
+        let (reader, head) = begin(&path).map_err(|cause| give_up(cause, Needed::IfMetered)).ok()??;
+        if let Err(cause) = head.check_usable_by(own) {
+            give_up(cause, has_rows(reader));
+            return None;
+        }
+
+        let mut changes = 0;
+        match reader.read_changes(|part| take(part).map(|keys| changes += keys)) {
+            Err(cause) => give_up(cause, if changes > 0 { Needed::Yes } else { Needed::IfMetered }),
+            Ok(end) => {
+                tracing::info!(path = %path.display(), changes, is_torn = end.is_torn, "restored the metered usage");
                 self.unread.note_known(head.incarnation);
-                let cut = || OpenOptions::new().write(true).open(self.path())?.set_len(bytes);
-                self.bytes = (bytes == size || cut().is_ok()).then_some(bytes);
+                self.bytes = Some(end.offset);
+                self.is_torn = end.is_torn;
             }
         }
         Some(head)
     }
 
-    /// Gives the file another name.
-    fn set_aside(&mut self, reason: &str, why: &str) {
-        let aside = path_aside(&self.path(), reason);
-        self.note_kept(why, fs::rename(self.path(), &aside).map(|()| aside));
-    }
-
-    /// Logs where the file is kept. If that has failed, it is set aside before it is replaced.
-    fn note_kept(&mut self, why: &str, kept: io::Result<PathBuf>) {
-        if kept.is_err() {
-            self.unread.expect_file();
-        }
-        let kept_as = kept.map_or_else(|error| error.to_string(), |aside| aside.display().to_string());
-        tracing::error!(why, path = %self.path().display(), kept_as, "metered usage can't be read and was set aside");
-    }
-
     /// Notes that the directory is not the one that was restored from, and may have a file that the node has not read.
     pub fn note_new_directory(&mut self) {
         self.abandon();
-        self.unread.expect_file();
+        self.unread.expect_file(UNREADABLE);
     }
 
     /// Notes how many keys the node has after a restore, which tells how much of the file is outdated.
@@ -153,7 +152,11 @@ impl UsageLog {
         if let Some(bytes) = self.bytes
             && !parts.is_empty()
         {
-            append_frames(&OpenOptions::new().append(true).open(self.path())?, parts)?;
+            let file = OpenOptions::new().append(true).open(self.path())?;
+            if std::mem::take(&mut self.is_torn) {
+                file.set_len(bytes)?;
+            }
+            append_frames(&file, parts)?;
             self.bytes = Some(bytes + parts.iter().map(|part| (HEAD_BYTES + part.len()) as u64).sum::<u64>());
         }
         parts.iter().try_for_each(|part| self.add_to_rewrite(part))
@@ -199,47 +202,19 @@ impl UsageLog {
         let Some(next) = self.next.take() else { return Ok(()) };
         let bytes = next.file.metadata()?.len();
         let path = self.path();
-        self.unread.set_aside(&path, || begin(&path).ok().map(|(_, head, _)| head.incarnation))?;
+        self.unread.set_aside(&path, || Some(read_head(&path)?.incarnation))?;
         next.finish()?;
         self.bytes = Some(bytes);
+        self.is_torn = false;
         self.needed_bytes = bytes;
         Ok(())
     }
 }
 
-/// Passes the parts from the offset `bytes` on to `take`. The file has `size` bytes. Goes on after a damaged part.
-fn read_parts(
-    mut file: impl Read + Seek,
-    bytes: u64,
-    size: u64,
-    mut take: impl FnMut(&[u8]) -> Result<usize, String>,
-) -> Found {
-    let mut found = Found { bytes, ..Found::default() };
-    loop {
-        match read_frame(&mut file) {
-            Ok(None) => return found,
-            Ok(Some(part)) => {
-                found.bytes += (HEAD_BYTES + part.len()) as u64;
-                take(&part).map_or_else(|why| found.damage = Some(why), |keys| found.keys += keys);
-            }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => found.damage = Some(error.to_string()),
-            Err(error) if error.raw_os_error().is_none() && is_cut(&mut file, found.bytes, size) => {
-                tracing::warn!("the last write of metered usage is incomplete, as after a crash, and is ignored");
-                return found;
-            }
-            Err(error) => return Found { damage: Some(error.to_string()), ..found },
-        }
-    }
-}
-
-/// Whether a file of `size` bytes has nothing but the start of one write from the offset `at` on.
-fn is_cut(file: &mut (impl Read + Seek), at: u64, size: u64) -> bool {
-    let mut rest = || file.seek(SeekFrom::Start(at)).and_then(|_| read_up_to(file, CUT_BYTES_MAX as usize));
-    size.saturating_sub(at) <= CUT_BYTES_MAX && rest().is_ok_and(|rest| !has_whole_frame(&rest))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::storage::aside::files_set_aside;
 
@@ -257,13 +232,20 @@ mod tests {
         log
     }
 
-    fn restarted(directory: &Path, cluster: &str) -> (UsageLog, String) {
-        let (mut log, mut parts) = (UsageLog::new(directory), Vec::new());
-        log.restore(&head(cluster), |part| {
+    /// The log after a restart, the parts that it has restored, and why it could not use the file.
+    fn restarted(directory: &Path, cluster: &str) -> (UsageLog, String, Option<UnusableFile>) {
+        let (mut log, mut parts, mut unusable) = (UsageLog::new(directory), Vec::new(), Vec::new());
+        log.restore(&head(cluster), &mut unusable, |part| {
             parts.push(String::from_utf8_lossy(part).into_owned());
             Ok(1)
         });
-        (log, parts.join(" "))
+        (log, parts.join(" "), unusable.pop())
+    }
+
+    fn rewrite(log: &mut UsageLog) {
+        assert!(log.needs_rewrite());
+        log.begin_rewrite(&Identity::new("a", Some("c"), 2, &[1; 16])).unwrap();
+        log.finish_rewrite().unwrap();
     }
 
     #[test]
@@ -271,27 +253,47 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = written(directory.path()).path();
         let whole = fs::read(&path).unwrap();
-        for cut in 1..HEAD_BYTES + "three".len() {
-            fs::write(&path, &whole[..whole.len() - cut]).unwrap();
-            restarted(directory.path(), "c").0.append(&[b"four".to_vec()]).unwrap();
+        for (cut, zeros) in (1..=HEAD_BYTES + "three".len()).flat_map(|cut| [(cut, 0), (cut, 40), (cut, 4096)]) {
+            fs::write(&path, [&whole[..whole.len() - cut], &vec![0; zeros]].concat()).unwrap();
+            let (mut log, _, unusable) = restarted(directory.path(), "c");
+            assert_eq!(unusable, None, "{cut}, {zeros}");
+
+            log.append(&[b"four".to_vec()]).unwrap();
             assert_eq!(restarted(directory.path(), "c").1, "one two four");
         }
         assert_eq!(files_set_aside(directory.path()), [""; 0]);
     }
 
     #[test]
-    fn a_damaged_or_foreign_file_is_kept_and_named() {
+    fn the_torn_end_of_a_large_write_is_no_damage() {
         let directory = tempfile::tempdir().unwrap();
-        let path = written(directory.path()).path();
-        let mut damaged = fs::read(&path).unwrap();
-        let two = damaged.len() - HEAD_BYTES - "three".len() - 1;
-        damaged[two] ^= 1;
-        fs::write(&path, &damaged).unwrap();
-        let (log, parts) = restarted(directory.path(), "c");
-        assert_eq!((log.needs_rewrite(), parts.as_str()), (true, "one three"));
-        assert_eq!(restarted(directory.path(), "other").1, "");
-        assert_eq!(files_set_aside(directory.path()), ["spillgate.usage.foreign", "spillgate.usage.unusable"]);
-        assert_eq!(fs::read(directory.path().join("spillgate.usage.foreign")).unwrap(), damaged);
+        let mut log = written(directory.path());
+        log.append(&[vec![b'x'; 300_000]]).unwrap();
+        let whole = fs::read(log.path()).unwrap();
+        fs::write(log.path(), &whole[..whole.len() - 100_000]).unwrap();
+
+        let (_, parts, unusable) = restarted(directory.path(), "c");
+        assert_eq!((parts.as_str(), unusable), ("one two three", None));
+    }
+
+    #[test]
+    fn a_damaged_or_foreign_file_stays_until_it_is_replaced_and_is_then_kept() {
+        for (cluster, expected, suffix) in [("c", "one three", "unusable"), ("other", "", "foreign")] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = written(directory.path()).path();
+            let mut damaged = fs::read(&path).unwrap();
+            let two = damaged.len() - HEAD_BYTES - "three".len() - 1;
+            damaged[two] ^= 1;
+            fs::write(&path, &damaged).unwrap();
+
+            let (mut log, parts, unusable) = restarted(directory.path(), cluster);
+            assert_eq!(parts, expected);
+            assert_ne!(unusable.unwrap().needed, Needed::No);
+            assert_eq!((fs::read(&path).unwrap(), files_set_aside(directory.path()).len()), (damaged.clone(), 0));
+
+            rewrite(&mut log);
+            assert_eq!(fs::read(directory.path().join(format!("{NAME}.{suffix}"))).unwrap(), damaged);
+        }
     }
 
     #[test]
@@ -302,7 +304,10 @@ mod tests {
             let (directory, mut damaged) = (tempfile::tempdir().unwrap(), whole.clone());
             damaged[byte] ^= 0x40;
             fs::write(directory.path().join(NAME), &damaged).unwrap();
-            restarted(directory.path(), "c");
+
+            let (mut log, _, unusable) = restarted(directory.path(), "c");
+            assert_ne!(unusable.unwrap().needed, Needed::No, "{byte}");
+            rewrite(&mut log);
             assert_eq!(fs::read(directory.path().join("spillgate.usage.unusable")).unwrap(), damaged, "{byte}");
         }
     }

@@ -36,8 +36,8 @@ class Daemon(Server):
             f'[http]\nlisten = "127.0.0.1:{self.http}"\nunix = "{self.unix}"\n'
             f'[resp]\nlisten = "127.0.0.1:{self.resp}"\n{settings}'
         )
-        data = ["--data-dir", str(directory / str(self.http))] if on_disk else []
-        super().__init__([setup.programs["spillgate"], "serve", "--config", file, *data], core)
+        storage = f"SPILLGATE_DATA_DIR={directory / str(self.http)}" if on_disk else "SPILLGATE_MEMORY_ONLY=true"
+        super().__init__(["env", storage, setup.programs["spillgate"], "serve", "--config", file], core)
 
     def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         super().stop(how)

@@ -88,7 +88,7 @@ def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack, 
     (directory / "token").touch(0o600)
     (directory / "token").write_text(TOKEN)
     token = ["--token-file", str(directory / "token")] if has_failover else []
-    flags = [*token, "--http", "0.0.0.0:8470"] if has_failover else []
+    flags = ["--memory-only", *([*token, "--http", "0.0.0.0:8470"] if has_failover else [])]
 
     seeds, nodes = [f"{address(machine)}:8471" for machine in range(MACHINES)], []
     for machine, seed in enumerate(seeds):

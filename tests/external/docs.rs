@@ -6,12 +6,13 @@ mod steps;
 use spillgate_harness::pages::{chapter, pages};
 
 #[tokio::test]
-async fn the_pages_of_start_work_in_order_in_one_shell() {
-    let steps: Vec<_> = chapter("start").iter().flat_map(|page| steps::of_guide(page)).collect();
+async fn the_pages_of_start_work_twice_in_order_in_one_shell() {
+    let twice = [chapter("start"), chapter("start")].concat();
+    let steps: Vec<_> = twice.iter().flat_map(|page| steps::of_guide(page)).collect();
 
     let outputs_compared = shell::follow(&steps).await;
 
-    assert!(outputs_compared > 35, "{outputs_compared}");
+    assert!(outputs_compared > 70, "{outputs_compared}");
 }
 
 #[tokio::test]

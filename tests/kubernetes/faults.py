@@ -167,7 +167,7 @@ def vanished() -> None:
 
 
 def cut_off() -> None:
-    """A new pod can't reach its peers. Others respond for it for a minute. Then it begins alone, and alerts fire."""
+    """A new pod can't reach its peers. Others respond for it, it stays unready, and an alert fires."""
     release = installed()
     quotas, old, token = Quotas(release), release.pod_on(FIRST.node), release.token("read")
     family, address = "ip6" if IPV6 else "ip", old["status"]["podIP"]
@@ -181,15 +181,15 @@ def cut_off() -> None:
                 new = wait_for("there is a new pod", lambda: release.pod_on(FIRST.node))["metadata"]["name"]
                 address = wait_for("it has an address", lambda: release.pod_on(FIRST.node)["status"].get("podIP"))
                 status = partial(Api(address, token).json, "/v1/cluster")
-                wait_for(f"{new} has run for 50 s", lambda: status()["uptime_ms"] > 50_000)
+                wait_for(f"{new} has run for 70 s", lambda: status()["uptime_ms"] > 70_000)
+                hold(status()["state"] == "joining", "a pod without data has begun alone")
             hold(not counts.failures and not counts.granted_again, f"{counts}, {counts.granted_again} granted again")
-            for name in ("SpillgateBeganAlone", "SpillgateClusterSplit"):
-                alerts.wait_until_fired(release, name)
+            alerts.wait_until_fired(release, "SpillgateClusterSplit")
             say(f"{counts}; alerts: {', '.join(sorted(alerts.fired(release)))}")
     finally:
         FIRST.nft("delete table inet cut")
     release.settle()
-    wait_for("it is not alone any more", lambda: not status()["began_alone"])
+    wait_for("it has joined", lambda: status()["state"] == "ready")
     quotas.verify()
 
 

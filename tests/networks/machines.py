@@ -64,7 +64,7 @@ class Machine:
         (self.folder / "node.toml").write_text(f"[cluster]\nsecret_file = 'secret'\nseeds = {seeds}\n{settings}")
 
         flags = f"--config node.toml --node-id {self.name} --limit api={TOKENS}/365d,accuracy=strict"
-        script = f"mount --bind hosts /etc/hosts; exec {program} serve {flags} 2>log"
+        script = f"mount --bind hosts /etc/hosts; SPILLGATE_MEMORY_ONLY=true exec {program} serve {flags} 2>log"
         process = self.cleanup.enter_context(subprocess.Popen([*self.inside, "sh", "-ec", script], cwd=self.folder))
         self.cleanup.callback(process.kill)
         until("the node listens", lambda: self.request("/healthz") or process.poll() is not None)

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 /** Starts the daemon in the environment variable SPILLGATE on a free port. It ends with the test. */
 export async function daemon(t, ...args) {
-  const child = spawn(process.env.SPILLGATE, ['serve', ...(args.includes('--http') ? [] : ['--http', '127.0.0.1:0']), ...args], { stdio: ['ignore', 'ignore', 'pipe'] });
+  const child = spawn(process.env.SPILLGATE, ['serve', '--memory-only', ...(args.includes('--http') ? [] : ['--http', '127.0.0.1:0']), ...args], { stdio: ['ignore', 'ignore', 'pipe'] });
   t.after(() => child.kill('SIGKILL'));
   let log = '';
   for await (const chunk of child.stderr.setEncoding('utf8').iterator({ destroyOnReturn: false })) {

@@ -45,7 +45,7 @@ final class Server
     {
         $more .= $token === '' ? '' : "\ntoken_file = '" . self::file($token) . "'";
         $config = self::file("[http]\nlisten = '$this->address'\n$more\n" . self::LIMITS);
-        return $this->run([getenv('SPILLGATE'), 'serve', '--config', $config]);
+        return $this->run([getenv('SPILLGATE'), 'serve', '--memory-only', '--config', $config]);
     }
 
     public function mock(string $response, string $afterwards = 'close', string $readiness = '200 OK'): self

@@ -38,7 +38,8 @@ lease_ttl = "1h"
 
 class Daemon:
     def __init__(self, *arguments: str) -> None:
-        command = [os.environ["SPILLGATE"], "serve", *arguments]
+        storage = [] if "--data-dir" in arguments else ["--memory-only"]
+        command = [os.environ["SPILLGATE"], "serve", *storage, *arguments]
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
         assert self.process.stderr
         log = ""

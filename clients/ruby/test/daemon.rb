@@ -39,7 +39,7 @@ class Daemon
     more = "token_file = 'token'\n#{more}" if token
     File.write("#{folder}/node.toml", "[http]\nlisten = '127.0.0.1:#{port}'\n#{more}\n#{LIMITS}")
 
-    command = [ENV.fetch("SPILLGATE"), "serve", "--config", "#{folder}/node.toml"]
+    command = [ENV.fetch("SPILLGATE"), "serve", "--memory-only", "--config", "#{folder}/node.toml"]
     @pid = spawn({ "SPILLGATE_LOG" => "error" }, *command, unsetenv_others: true)
     Helper.wait_until("the daemon listens") { listens? }
     self

@@ -24,6 +24,9 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER 65532:65532
 # creates the directory for that user, so that a new volume at this path belongs to it too
 WORKDIR /var/lib/spillgate
+# the default data directory is a folder in it
+ENV STATE_DIRECTORY=/var/lib/spillgate
+VOLUME /var/lib/spillgate
 EXPOSE 8470 8471/udp 8472
 ENTRYPOINT ["/spillgate"]
 CMD ["serve"]

@@ -8,7 +8,9 @@ use std::time::Instant;
 use spillgate_core::view::ReplicaId;
 
 use super::identity::tls::Tls;
-use super::{Cluster, ClusterError, Credentials, DialFailure, OutdatedPeer, Seed, SeedReach, Shared, Validity};
+use super::{
+    Cluster, ClusterError, Credentials, DialFailure, OutdatedPeer, Seed, SeedReach, SeedResponses, Shared, Validity,
+};
 
 /// Checks whether a node can use these credentials, as [`Cluster::bind`] does. Returns when peers accept its
 /// certificate, or `None` if it never expires.
@@ -79,6 +81,13 @@ impl Cluster {
     pub fn others(&self) -> SeedReach {
         let Shared { mesh, seeds, resolved, .. } = &*self.shared;
         seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(SeedReach::None)
+    }
+
+    /// Returns how the addresses of the seeds have responded.
+    #[must_use]
+    pub fn seed_responses(&self) -> SeedResponses {
+        let Shared { mesh, seeds, resolved, .. } = &*self.shared;
+        resolved.responses(seeds, mesh)
     }
 
     /// Returns the addresses of seeds at which a node responds that is not of this cluster. One name may stand for

@@ -40,7 +40,7 @@ pub use config::ClusterConfig;
 pub use connections::refusal::DialFailure;
 pub use discovery::agreement::Definitions;
 pub use discovery::notice::NOTICE_BYTES_MAX;
-pub use discovery::seeds::{Seed, SeedReach};
+pub use discovery::seeds::{Seed, SeedReach, SeedResponses};
 pub use error::ClusterError;
 pub use health::check_credentials;
 pub use identity::Credentials;

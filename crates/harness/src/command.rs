@@ -39,6 +39,8 @@ pub fn command(args: &[&str]) -> Command {
     for (variable, _) in std::env::vars_os().filter(|(v, _)| v.to_string_lossy().starts_with("SPILLGATE_")) {
         command.env_remove(variable);
     }
+    // no node of a test may keep its data in the user's home
+    command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", "/dev/null");
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }

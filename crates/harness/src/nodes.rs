@@ -140,3 +140,17 @@ pub async fn joining_with(limits: &str) -> (Daemon, Relay) {
     setups.truncate(1);
     (start_behind(&relay, &directory, setups).await.remove(0), relay)
 }
+
+/// Waits until `doctor` and the log say why a node does not serve, with each of `parts`. The node must still not serve
+/// when it is older than the time after which a node without seeds begins a cluster.
+pub async fn until_held(daemon: &Daemon, parts: &[&str]) {
+    until("it is logged", async || daemon.logged("not ready until it can join a running cluster") > 0).await;
+    until("the node has waited", async || daemon.get("/v1/cluster").await["uptime_ms"].as_u64() > Some(2500)).await;
+
+    let doctor = daemon.command("doctor").await.out;
+    for part in parts {
+        assert!(doctor.contains(part), "{part:?} is not in {doctor}");
+        assert!(daemon.logged(part) > 0, "{part:?} is not in {}", daemon.log());
+    }
+    assert!(!daemon.ready().await, "{}", daemon.log());
+}

@@ -160,7 +160,7 @@ pub async fn readyz(State(api): Shared) -> HandlerResult {
         Readiness::Ready => Ok(render::json(&Status { status: Readiness::Ready.as_str() })),
         Readiness::Joining => Err(Problem::new(
             Kind::Joining,
-            "this node is joining its cluster, can't reach all of it, or is waiting for Redis",
+            "this node is joining its cluster, can't reach all of it, or is waiting for Redis; `spillgate doctor` says which",
         )),
         Readiness::Draining => Err(draining()),
     }

@@ -188,7 +188,7 @@ async fn spawn(
     }
 
     let mut child = command
-        .args(["serve", "--config"])
+        .args(["serve", "--memory-only", "--config"])
         .arg(file)
         .env(FORMAT_VARIABLE, "json")
         .env(FILTER_VARIABLE, "info")

@@ -15,6 +15,7 @@ use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::config::{Config, ConfigError};
+use crate::daemon::hold_of_single_node;
 use crate::diagnosis::{self, Check, Facts, Finding, Findings, OTHER_NODES};
 use crate::responses::{Cluster, Member};
 
@@ -85,8 +86,11 @@ pub async fn run(
             }
         }
         Err(error @ (ClientError::Connect { .. } | ClientError::Timeout { .. } | ClientError::Exchange { .. })) => {
-            let remedy = "Start the node with `spillgate serve`, or name its address with --addr.";
-            checks.push(Check::new("node", "", [Finding::new(error.to_string(), remedy)]));
+            let remedy = "Start the node with `spillgate serve`, or name its address with --addr. If it exits, its last \
+                          message names the remedy, also in `systemctl status spillgate` or the pod's log.";
+            let config = file.and_then(|(_, config)| config.as_ref().ok());
+            let of_files = config.and_then(hold_of_single_node).map(|hold| Finding::new(hold.cause, hold.remedy));
+            checks.push(Check::new("node", "", [of_files.unwrap_or_else(|| Finding::new(error.to_string(), remedy))]));
         }
         Err(rejected) => return Err(rejected),
     }

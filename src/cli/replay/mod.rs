@@ -48,7 +48,7 @@ pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exi
     }
 
     let mut results = Results { notes: config.warnings().cloned().collect(), ..Results::default() };
-    let node = single_node(&config, &mut results.notes);
+    let node = single_node(&config, args.config.is_some(), &mut results.notes);
     let mut routed = read(args, &config, &node, &mut results)?;
 
     let progress = bar("replaying {wide_bar} {percent} %", routed.checks.len());
@@ -89,8 +89,9 @@ fn bar(template: &str, length: u64) -> ProgressBar {
     ProgressBar::new(length).with_style(style).with_finish(ProgressFinish::AndClear)
 }
 
-/// A node without peers. It has the settings of keys from `data_dir`, and the limits that only `data_dir` has.
-fn single_node(config: &Config, notes: &mut Vec<String>) -> Node {
+/// A node without peers. It has the settings of keys from `data_dir`, and the limits that only `data_dir` has. The
+/// default directory counts only if the configuration `has_file`, because it need not belong to the limits of flags.
+fn single_node(config: &Config, has_file: bool, notes: &mut Vec<String>) -> Node {
     let settings = NodeConfig {
         replica: ReplicaId { node: "replay".into(), incarnation: 1 },
         hash_key: [0; 16],
@@ -105,7 +106,7 @@ fn single_node(config: &Config, notes: &mut Vec<String>) -> Node {
     };
     let node = Node::new(settings, config.limits.clone());
 
-    let Some(directory) = &config.node.data_dir else { return node };
+    let (true, Some(directory)) = (has_file, &config.node.storage.directory()) else { return node };
     let today = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Now { wall: Nanos::from_secs(today.as_secs()).0, ..Now::at(Nanos::ZERO) };
     let cluster = config.cluster.as_ref().map(|cluster| cluster.name.as_str());
@@ -118,7 +119,9 @@ fn single_node(config: &Config, notes: &mut Vec<String>) -> Node {
 
     let directory = directory.display();
     match (read, node.records().counts().settings) {
-        (Err(error), _) => notes.push(format!("The settings of keys in {directory} can't be read: {error}.")),
+        (Err(error), _) => {
+            notes.push(format!("The settings of keys in {directory} can't be used: their file {error}."))
+        }
         (Ok(()), 0) => {}
         (Ok(()), keys) => notes.push(format!("The settings of {} in {directory} apply.", counted(keys, "key"))),
     }

@@ -72,8 +72,9 @@ pub(super) static CLUSTER: &[Key] = &[
     key(
         "join_timeout",
         duration(Nanos::ZERO, Nanos::from_secs(600)),
-        "How long a starting node looks for a cluster before it begins one. Default: 60s if its seeds name other nodes \
-         that don't respond, else 5s.",
+        "How long a starting node looks for a cluster before it begins one, even if it has no data and most seeds are \
+         silent. Default: 5s, or 60s if a seed does not respond; a node without data then also needs a majority of its \
+         seeds.",
     ),
 ];
 

@@ -41,8 +41,16 @@ pub(super) static NODE: &[Key] = &[
         Kind::Path,
         "Directory in which the node saves its counts, and the limits, settings and bans that were set through the \
          API. They then survive a restart of the whole cluster. The directory is created if it is missing. Each node \
-         needs its own. Default: nothing survives a restart.",
+         needs its own. Default: a folder in $STATE_DIRECTORY, or else in $XDG_STATE_HOME/spillgate, that is named after \
+         the HTTP port or the socket.",
     ),
+    key(
+        "memory_only",
+        Kind::Flag,
+        "true: the node has no data directory, so a restart of all nodes erases usage, settings and bans. That is also \
+         so if the HTTP port is 0 and data_dir is not set.",
+    )
+    .defaults_to("false"),
     key(
         "snapshot_interval",
         duration(Nanos::from_millis(100), Nanos::from_secs(3_600)),

@@ -182,6 +182,7 @@ fn flags_win_over_the_file() {
     let overrides = Overrides {
         node_id: Some("flag".to_owned()),
         data_dir: Some("/data".into()),
+        memory_only: false,
         http: Some("127.0.0.1:11".parse().unwrap()),
         resp: Some("127.0.0.1:14".parse().unwrap()),
         token_file: Some("token".into()),
@@ -203,7 +204,10 @@ fn flags_win_over_the_file() {
     assert_eq!(choices, [OnPartition::Share, OnPartition::Deny]);
 
     let cluster = config.cluster.unwrap();
-    assert_eq!((config.node.id, config.node.data_dir), ("flag".to_owned(), Some("/data".into())));
+    assert_eq!(
+        (config.node.id, config.node.storage),
+        ("flag".to_owned(), crate::config::Storage::Named("/data".into()))
+    );
     assert_eq!(config.http.admin_token_file, overrides.admin_token_file);
     assert_eq!(config.http.read_token_file, overrides.read_token_file);
     assert_eq!((config.http.listen, config.http.token_file), (overrides.http, overrides.token_file));

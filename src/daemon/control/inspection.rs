@@ -191,6 +191,7 @@ impl Inspection for DaemonControl {
             idempotency_keys_forgotten: self.driver.node().forgotten_idempotency_keys(),
             idempotency_key_ignored_by: self.ignored_idempotency_keys.names(Instant::now()),
             began_alone: self.began_alone.load(Relaxed),
+            hold: self.hold.lock().clone(),
             api_certificate: validity.map(|validity| health::certificate(validity, SystemTime::now())),
             members_away,
             broken_links: self.driver.node().broken_links(self.driver.now().at).into_iter().map(Into::into).collect(),

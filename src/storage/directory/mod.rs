@@ -212,6 +212,17 @@ impl DataDir {
         }
     }
 
+    /// Whether the directory exists and is not empty. Waits for the disk.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn has_files(&self) -> io::Result<bool> {
+        match fs::read_dir(&self.path) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(false),
+            files => Ok(files?.next().is_some()),
+        }
+    }
+
     /// Reads the directory for [`Self::files_set_aside`]. Waits for the disk.
     pub fn list_files(&self) {
         let names = super::aside::files_set_aside(&self.path);

@@ -19,7 +19,9 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 pub enum InUse {
     /// Another process uses the directory.
-    #[error("data_dir {0:?} is in use by another process: give each node a directory of its own")]
+    #[error(
+        "data_dir {0:?} is in use by another process: give each node a directory of its own, with --data-dir or [node] data_dir"
+    )]
     Taken(PathBuf),
     /// The directory can't be created or opened, or its disk does not respond.
     #[error("data_dir {path:?} can't be used: {source}; make a directory that this user may write to")]
@@ -58,7 +60,10 @@ impl DataDir {
     }
 
     /// Runs `work` on a thread, which stays behind if the disk hangs.
-    async fn unless_hanging<T: Send + 'static>(
+    ///
+    /// # Errors
+    /// That of `work`, or the disk hangs.
+    pub async fn unless_hanging<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {

@@ -9,8 +9,9 @@ use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN};
 use spillgate_core::internals::wire::saved::PART_BYTES_MAX;
 
 use super::head::Identity;
-use crate::storage::aside::UNREADABLE;
+use crate::storage::aside::{FOREIGN, UNREADABLE};
 use crate::storage::open_file;
+use crate::storage::unusable::Cause;
 
 /// The format version of new snapshots.
 pub const VERSION: u32 = 1;
@@ -19,29 +20,25 @@ const MAGIC: &str = "spillgate snapshot ";
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// Why a file can't be used as this node's snapshot.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(super) enum Unusable {
-    #[error("there is none")]
     Absent,
-    #[error("it can't be read: {0}")]
     Unreadable(io::Error),
-    #[error("it is no whole snapshot: {0}")]
     Torn(String),
-    #[error("it has format {0}, this version reads {VERSION}: run the version that wrote it to use it")]
-    Newer(u32),
-    #[error("it is of {0}")]
-    Foreign(String),
+    Newer,
+    Foreign(Cause),
 }
 
 impl Unusable {
-    /// Returns the suffix for the name of a file that is set aside for this reason.
-    pub(super) const fn name(&self) -> &'static str {
-        match self {
-            Self::Absent | Self::Unreadable(_) => UNREADABLE,
-            Self::Torn(_) => "torn",
-            Self::Newer(_) => "newer",
-            Self::Foreign(_) => "foreign",
-        }
+    /// The cause, and the suffix under which the file is kept. `None` if there is no file.
+    pub(super) fn into_cause(self) -> Option<(Cause, &'static str)> {
+        Some(match self {
+            Self::Absent => return None,
+            Self::Unreadable(error) => (Cause::Unreadable(error.to_string()), UNREADABLE),
+            Self::Torn(why) => (Cause::Damaged(why), "torn"),
+            Self::Newer => (Cause::UnknownFormat, "newer"),
+            Self::Foreign(cause) => (cause, FOREIGN),
+        })
     }
 }
 
@@ -160,7 +157,7 @@ fn begin(path: &Path) -> Result<(Reader, Identity), Unusable> {
     let version: u32 =
         line.strip_prefix(MAGIC).ok_or_else(no_snapshot)?.trim_end().parse().map_err(|_| no_snapshot())?;
     if version > VERSION {
-        return Err(Unusable::Newer(version));
+        return Err(Unusable::Newer);
     }
     let identity = self::line(&mut reader)?;
     let identity = serde_json::from_str(&identity).map_err(|e| Unusable::Torn(format!("its head is not JSON: {e}")))?;

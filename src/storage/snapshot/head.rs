@@ -6,6 +6,7 @@ use spillgate_core::node::TableOrigin;
 
 use super::key::{KeptKey, Keyring, fingerprint, parse_key};
 use crate::storage::check_owner;
+use crate::storage::unusable::Cause;
 
 /// Identifies the node that wrote a snapshot, and the table in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,13 +87,8 @@ impl Identity {
     }
 
     /// Checks that the node `own` can use the data. The error says whose data it is otherwise.
-    pub(in crate::storage) fn check_usable_by(&self, own: &Self) -> Result<(), String> {
-        match &self.cluster {
-            Some(cluster) if !self.is_for(own.cluster.as_deref()) => {
-                Err(format!("node {:?} of cluster {cluster:?}", self.node))
-            }
-            _ if self.fingerprint() == own.fingerprint() => Ok(()),
-            _ => Err("a time when the cluster had another secret or `ca` file".to_owned()),
-        }
+    pub(in crate::storage) fn check_usable_by(&self, own: &Self) -> Result<(), Cause> {
+        check_owner(self.cluster.as_deref(), own.cluster.as_deref())?;
+        if self.fingerprint() == own.fingerprint() { Ok(()) } else { Err(Cause::OtherSecret) }
     }
 }

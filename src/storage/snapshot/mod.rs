@@ -1,7 +1,7 @@
 //! Writes the table of keys to disk, so that quotas survive a restart.
 //!
 //! A new snapshot is written to a separate file, which replaces the last snapshot only after it has reached the disk
-//! completely. A snapshot that can't be used is renamed to show the reason, and the node starts without it.
+//! completely. A snapshot that can't be used is renamed before it is replaced.
 
 mod file;
 mod head;
@@ -10,7 +10,6 @@ mod replace;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -22,8 +21,9 @@ pub use head::Identity;
 pub use key::Keyring;
 pub use replace::{Replacement, replace_file};
 
-use super::aside::{Unread, path_aside};
-use file::Unusable;
+use super::USAGE_FILE;
+use super::aside::{STALE, UNREADABLE, Unread};
+use super::unusable::{Needed, UnusableFile};
 
 /// The name of the snapshot in the data directory.
 pub const FILE: &str = "spillgate.snapshot";
@@ -70,28 +70,44 @@ impl SnapshotFile {
     }
 
     /// Passes each slice of the last snapshot to `take`, which returns how many keys it accepted and how many it
-    /// dropped. A snapshot that can't be used is set aside. The log contains the outcome. Returns the head of a
-    /// snapshot that was read to its end.
-    pub fn restore(&self, take: impl FnMut(&[u8]) -> Result<(usize, usize), String>) -> Option<Identity> {
+    /// dropped. Returns the head of a snapshot that was read to its end. Any other is added to `unusable`.
+    pub fn restore(
+        &self,
+        unusable: &mut Vec<UnusableFile>,
+        take: impl FnMut(&[u8]) -> Result<(usize, usize), String>,
+    ) -> Option<Identity> {
         let path = self.directory.join(FILE);
         let found = file::open(&path, &self.identity, self.bytes_max)
             .and_then(|found| Ok((found.identity.clone(), found.hand_out(take)?)));
-        match &found {
-            Ok((_, (0, dropped @ 1..))) => {
-                self.set_aside("stale", &format!("none of its {dropped} keys is still valid"));
+
+        match found {
+            Ok((head, (keys, dropped))) => {
+                tracing::info!(path = %path.display(), keys, dropped, "restored the snapshot");
+                if keys == 0 && dropped > 0 {
+                    self.unread.lock().expect_file(STALE);
+                } else {
+                    self.unread.lock().note_known(head.incarnation);
+                }
+                Some(head)
             }
-            Ok((_, (keys, dropped))) => tracing::info!(path = %path.display(), keys, dropped, "restored the snapshot"),
-            Err(Unusable::Absent) => tracing::info!(path = %path.display(), "there is no snapshot: starting empty"),
-            Err(unusable) => self.set_aside(unusable.name(), &unusable.to_string()),
+            Err(error) => {
+                let (cause, suffix) = error.into_cause()?;
+                self.unread.lock().expect_file(suffix);
+                unusable.push(UnusableFile::new(&path, cause, self.needed(&path)));
+                None
+            }
         }
-        let (head, _) = found.ok()?;
-        self.unread.lock().note_known(head.incarnation);
-        Some(head)
+    }
+
+    /// Whether the snapshot at `path` may have rows that no other file has. A log of usage has all rows.
+    fn needed(&self, path: &Path) -> Needed {
+        let is_empty = path.metadata().is_ok_and(|file| file.len() == 0);
+        if is_empty || self.directory.join(USAGE_FILE).exists() { Needed::No } else { Needed::IfMetered }
     }
 
     /// Notes that the directory is not the one that was restored from, and may have a snapshot that the node has not read.
     pub fn note_new_directory(&self) {
-        self.unread.lock().expect_file();
+        self.unread.lock().expect_file(UNREADABLE);
     }
 
     /// This node, and the key of the hash that it started with.
@@ -104,18 +120,6 @@ impl SnapshotFile {
     #[must_use]
     pub fn exists(&self) -> bool {
         self.directory.join(FILE).is_file()
-    }
-
-    fn set_aside(&self, name: &str, why: &str) {
-        let from = self.directory.join(FILE);
-        let to = path_aside(&from, name);
-        match fs::rename(&from, &to) {
-            Ok(()) => tracing::warn!(why, kept_as = %to.display(), "the snapshot can't be used and was set aside"),
-            Err(error) => {
-                self.unread.lock().expect_file();
-                tracing::warn!(why, path = %from.display(), %error, "the snapshot can't be used and can't be renamed");
-            }
-        }
     }
 
     /// Writes a snapshot of these slices. It replaces the last one if `is_valid` returns true after the last slice.

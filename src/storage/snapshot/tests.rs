@@ -1,3 +1,4 @@
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use spillgate_core::internals::crdt::{ANCESTORS_MAX, Lineage};
@@ -17,6 +18,17 @@ fn write(snapshots: &SnapshotFile, slices: impl Iterator<Item = Vec<u8>>) {
     snapshots.write(snapshots.identity(), slices, || true).unwrap();
 }
 
+/// Starts a later run, which writes an empty snapshot. Returns the slices that it has restored before.
+fn restart_and_write(directory: &Path) -> Vec<Vec<u8>> {
+    let later = SnapshotFile::new(directory, Identity::new("a", Some("prod"), 6, &[1; 16]), 1000);
+    let before = names(directory);
+    let found = found(&later);
+    assert_eq!(names(directory), before, "a start renames nothing");
+
+    write(&later, std::iter::empty());
+    found
+}
+
 fn slices() -> Vec<Vec<u8>> {
     (1..200u8).map(|i| vec![i; usize::from(i)]).collect()
 }
@@ -24,7 +36,7 @@ fn slices() -> Vec<Vec<u8>> {
 /// Returns the slices that a restart restores.
 fn found(snapshots: &SnapshotFile) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
-    snapshots.restore(|slice| {
+    snapshots.restore(&mut Vec::new(), |slice| {
         found.push(slice.to_vec());
         Ok((1, 0))
     });
@@ -72,10 +84,10 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
 
     for (i, bytes) in spoilt.into_iter().enumerate() {
         fs::write(&path, &bytes).unwrap();
-        assert_eq!(found(&snapshots), Vec::<Vec<u8>>::new(), "case {i}");
-        let names = names(directory.path());
-        assert!(names.len() == 1 && names[0] != FILE, "case {i}: {names:?}");
-        fs::remove_file(directory.path().join(&names[0])).unwrap();
+        assert_eq!(restart_and_write(directory.path()), Vec::<Vec<u8>>::new(), "case {i}");
+        let aside = directory.path().join(&names(directory.path())[1]);
+        assert_eq!(fs::read(&aside).unwrap(), bytes, "case {i}");
+        fs::remove_file(aside).unwrap();
     }
 
     // the next snapshot can still be written
@@ -88,12 +100,15 @@ fn a_snapshot_of_another_cluster_secret_or_version_is_set_aside_with_its_reason(
     let directory = tempfile::tempdir().unwrap();
     for identity in [Identity::new("a", Some("test"), 5, &[1; 16]), Identity::new("a", Some("prod"), 5, &[2; 16])] {
         write(&SnapshotFile::new(directory.path(), identity, 1000), slices().into_iter());
-        assert!(found(&snapshots(directory.path())).is_empty());
+        assert!(restart_and_write(directory.path()).is_empty());
     }
     let path = directory.path().join(FILE);
     fs::write(&path, "spillgate snapshot 2\nwhatever that may mean").unwrap();
-    assert!(found(&snapshots(directory.path())).is_empty());
-    assert_eq!(names(directory.path()), ["foreign", "foreign.2", "newer"].map(|reason| format!("{FILE}.{reason}")));
+    assert!(restart_and_write(directory.path()).is_empty());
+    assert_eq!(
+        names(directory.path())[1..],
+        ["foreign", "foreign.2", "newer"].map(|reason| format!("{FILE}.{reason}"))
+    );
 }
 
 #[test]
@@ -106,16 +121,18 @@ fn a_snapshot_of_another_node_or_of_a_single_node_is_used() {
 }
 
 #[test]
-fn a_snapshot_whose_keys_are_all_dropped_is_stale() {
+fn only_the_last_snapshot_whose_keys_were_all_dropped_is_kept() {
     let directory = tempfile::tempdir().unwrap();
-    let snapshots = snapshots(directory.path());
-    write(&snapshots, slices().into_iter());
-    snapshots.restore(|_| Ok((0, 3)));
-    assert_eq!(names(directory.path()), [format!("{FILE}.stale")]);
-    // an empty snapshot of an idle node is valid
-    write(&snapshots, std::iter::empty());
-    assert!(found(&snapshots).is_empty());
-    assert_eq!(names(directory.path()), [FILE.to_owned(), format!("{FILE}.stale")]);
+    write(&snapshots(directory.path()), slices().into_iter());
+    for incarnation in 6..9 {
+        let run = SnapshotFile::new(directory.path(), Identity::new("a", Some("prod"), incarnation, &[1; 16]), 1000);
+        let stale = fs::read(directory.path().join(FILE)).unwrap();
+        run.restore(&mut Vec::new(), |_| Ok((0, 3)));
+        write(&run, slices().into_iter());
+
+        assert_eq!(names(directory.path()), [FILE.to_owned(), format!("{FILE}.stale")]);
+        assert_eq!(fs::read(directory.path().join(format!("{FILE}.stale"))).unwrap(), stale);
+    }
 }
 
 #[test]
@@ -133,8 +150,8 @@ fn a_snapshot_that_is_no_regular_file_is_set_aside_without_blocking() {
     let path = directory.path().join(FILE);
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     assert_eq!(peek(directory.path(), Some("prod")), None);
-    assert!(found(&snapshots(directory.path())).is_empty());
-    assert_eq!(names(directory.path()), [format!("{FILE}.unreadable")]);
+    assert!(restart_and_write(directory.path()).is_empty());
+    assert_eq!(names(directory.path())[1..], [format!("{FILE}.unreadable")]);
 }
 
 /// Writes the snapshot to a device that is always full. Only the temporary file links to it, so the directory itself
@@ -192,7 +209,7 @@ fn a_table_origin_of_maximum_length_is_restored() {
     let first = node(&[1; 16]);
     first.write(&first.identity().with_origin(&origin, u64::MAX, &keyring), slices().into_iter(), || true).unwrap();
     assert_eq!(peek(directory.path(), Some(&name)).unwrap().hash_key(&keyring), Some([2; 16]));
-    assert_eq!(node(&[2; 16]).restore(|_| Ok((1, 0))).unwrap().lineage(), Some((lineage, u64::MAX)));
+    assert_eq!(node(&[2; 16]).restore(&mut Vec::new(), |_| Ok((1, 0))).unwrap().lineage(), Some((lineage, u64::MAX)));
 }
 
 #[test]

@@ -24,7 +24,7 @@ async fn the_filter_finds_the_client_and_no_address_that_it_has_forged() {
     std::fs::write(&log, format!("{shown}\n")).unwrap();
 
     let address = format!("127.0.0.1:{}", free_port());
-    let mut serve = command(&["serve", "--config", config.to_str().unwrap(), "--http", &address]);
+    let mut serve = command(&["serve", "--memory-only", "--config", config.to_str().unwrap(), "--http", &address]);
     let _node =
         serve.stderr(std::fs::File::options().append(true).open(&log).unwrap()).kill_on_drop(true).spawn().unwrap();
 

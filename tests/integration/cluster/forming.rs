@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, start_cluster, until};
-use spillgate_harness::nodes::{all_see, behind, exhaust, meet_behind, member, spend, start_behind, take_one};
+use spillgate_harness::nodes::{
+    all_see, behind, exhaust, meet_behind, member, spend, start_behind, take_one, until_held,
+};
 use spillgate_harness::relay::{Path, Relay};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -250,7 +252,7 @@ async fn an_incompatible_peer_is_logged_once_with_its_address_and_the_consequenc
         let cluster = "join_timeout = \"1s\"".to_owned();
         let setup = Setup { seeds: vec![address.to_string()], cluster, ..member(&directory, "a", HUNDRED) };
         let a = Daemon::start(&directory, setup).await;
-        until("it is ready, alone", async || a.ready().await).await;
+        until_held(&a, &["refuse it", &address.to_string()]).await;
         a
     };
     let a = tokio::select! {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, until};
+use spillgate_harness::data_dir::keeping;
 use spillgate_harness::metrics::sample;
-use spillgate_harness::nodes::{all_see, behind, member, spend, start_behind, take_one};
+use spillgate_harness::nodes::{all_see, behind, member, spend, start_behind, take_one, until_held};
 use spillgate_harness::relay::Relay;
 use spillgate_harness::world::{SEED, World};
 use tempfile::TempDir;
@@ -41,11 +42,21 @@ async fn a_node_whose_seed_has_only_old_addresses_waits_and_so_does_systemd() {
     setup.variables.push(("NOTIFY_SOCKET".to_owned(), notify.to_str().unwrap().to_owned()));
     let b = Daemon::start(&directory, setup).await;
     assert_waits(&b).await;
-    let mut told = [0; 64];
-    assert!(systemd.try_recv(&mut told).is_err(), "{told:?}");
+    let told = async || {
+        let mut bytes = [0; 1000];
+        let length = timeout(DEADLINE, systemd.recv(&mut bytes)).await.unwrap().unwrap();
+        String::from_utf8_lossy(&bytes[..length]).into_owned()
+    };
+    let status = told().await;
+    assert!(
+        status.starts_with("STATUS=") && status.contains("127.0.0.9") && status.contains("join_timeout"),
+        "{status}"
+    );
+    assert!(systemd.try_recv(&mut [0]).is_err());
+
     world.set_seed("127.0.0.1");
-    let n = timeout(DEADLINE, systemd.recv(&mut told)).await.unwrap().unwrap();
-    assert_eq!(&told[..n], b"READY=1\n");
+    until("the status is cleared", async || told().await == "STATUS=\n").await;
+    assert_eq!(told().await, "READY=1\n");
     assert_eq!(take_one(&b, "k").await["allowed"], false);
     assert!(!began_alone(&b).await);
 }
@@ -97,6 +108,41 @@ async fn nodes_begin_after_join_timeout_if_a_seed_never_comes_and_one_that_is_al
     meet(&daemons).await;
     until("it is not alone any more", async || !began_alone(&daemons[0]).await).await;
     assert!(!began_alone(&daemons[1]).await);
+}
+
+/// Runs a cluster of the first node alone, which uses `tokens`. Then starts it again with all its seeds.
+async fn restart_with_silent_seeds(tokens: u64) -> (Relay, Vec<Setup>, Daemon) {
+    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
+    let mut setups = behind(&mut relay, &directory, &["a", "b", "gone"], QUOTA).await;
+    let first = Setup { node: keeping(&directory, "a").node, ..setups.remove(0) };
+
+    let mut alone = start_behind(&relay, &directory, vec![Setup { seeds: Vec::new(), ..first.clone() }]).await;
+    meet(&alone).await;
+    assert_eq!(alone[0].check("k", tokens).await["allowed"], true);
+    alone[0].stop().await;
+
+    let a = start_behind(&relay, &directory, vec![first]).await.remove(0);
+    (relay, setups, a)
+}
+
+#[tokio::test]
+async fn a_node_with_an_empty_snapshot_begins_only_with_a_majority_of_its_seeds() {
+    let (relay, mut setups, a) = restart_with_silent_seeds(0).await;
+    until_held(&a, &["has no data", &relay.address("gone").to_string(), "join_timeout"]).await;
+
+    // the snapshot names only `a` as a member, so the two wait just three seconds for the third seed
+    let mut daemons = start_behind(&relay, &a.directory, vec![setups.remove(0)]).await;
+    daemons.push(a);
+    meet(&daemons).await;
+    assert_eq!(daemons[1].get("/v1/cluster").await["health"].get("hold"), None);
+}
+
+#[tokio::test]
+async fn a_node_with_data_begins_without_its_seeds() {
+    let (_relay, _, a) = restart_with_silent_seeds(60).await;
+
+    until("it is ready", async || a.ready().await).await;
+    assert_eq!(a.level("k").await.round(), 40.0);
 }
 
 #[tokio::test]

@@ -224,17 +224,17 @@ async fn a_snapshot_that_cannot_be_used_is_set_aside_and_the_node_starts() {
     let newer = b"spillgate snapshot 2\n{}\n".to_vec();
     for (bytes, name, why) in [
         (whole[..whole.len() / 2].to_vec(), "torn", "ends too early"),
-        (garbage, "torn.2", "no whole snapshot"),
+        (garbage, "torn.2", "is damaged"),
         (Vec::new(), "torn.3", "ends too early"),
-        (newer, "newer", "it has format 2"),
+        (newer, "newer", "has an unknown format"),
     ] {
         fs::write(&file, &bytes).unwrap();
         a = a.restart().await;
         assert_eq!(a.check("k", 0).await["remaining"], 100, "{name}");
         assert_eq!(a.logged(why), 1, "{name}: {}", a.log());
         let aside = file.with_extension(format!("snapshot.{name}"));
-        assert_eq!(fs::read(aside).unwrap(), bytes);
         a.stop().await;
+        assert_eq!(fs::read(aside).unwrap(), bytes);
     }
 
     // the snapshot of another node is usable, because a machine may get a new name

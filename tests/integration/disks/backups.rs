@@ -9,6 +9,7 @@ use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
 use spillgate_harness::data_dir::{data_dir, keeping};
 use spillgate_harness::nodes::member;
+use spillgate_harness::world::World;
 use tempfile::TempDir;
 
 use super::FILES;
@@ -174,18 +175,6 @@ async fn a_backup_that_joins_is_not_added_to_a_recent_import_and_each_node_says_
 }
 
 #[tokio::test]
-async fn a_backup_from_before_a_new_secret_is_set_aside_and_reported() {
-    let directory = lose_a_cluster().await;
-    fs::remove_file(directory.path().join("secret")).unwrap();
-    let mut cluster = Vec::new();
-
-    restore(&directory, "b", &mut cluster).await;
-
-    assert_eq!(billed(&cluster[0]).await, 0);
-    assert!(cluster[0].command("doctor").await.out.contains("spillgate.usage.foreign"));
-}
-
-#[tokio::test]
 async fn a_backup_from_before_a_new_secret_opens_with_both_secrets() {
     let directory = lose_a_cluster().await;
     let old = fs::read_to_string(directory.path().join("secret")).unwrap();
@@ -196,6 +185,30 @@ async fn a_backup_from_before_a_new_secret_opens_with_both_secrets() {
     restore(&directory, "b", &mut cluster).await;
 
     assert_eq!(billed(&cluster[0]).await, 300);
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn a_backup_of_a_year_ago_opens_on_one_node_and_on_three() {
+    let directory = lose_a_cluster().await;
+    let world = World::new();
+    world.set_clock(366 * 86_400);
+
+    for names in [&NAMES[..1], &NAMES] {
+        let mut cluster: Vec<Daemon> = Vec::new();
+        for name in names {
+            copy(&directory.path().join("backup"), &data_dir(&directory, name));
+            let seeds = cluster.iter().filter_map(|seed| seed.cluster).map(|address| address.to_string()).collect();
+            let setup = Setup { node: keeping(&directory, name).node, seeds, ..member(&directory, name, LIMITS) };
+            cluster.push(Daemon::start(&directory, world.of(setup)).await);
+        }
+        meet(&cluster).await;
+
+        all_bill(&cluster, 300).await;
+        for daemon in &mut cluster {
+            daemon.kill().await;
+        }
+    }
 }
 
 #[tokio::test]

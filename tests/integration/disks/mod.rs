@@ -1,9 +1,11 @@
 //! A disk that is full, read-only, gone or hangs, a process without file descriptors, and backups.
 
 mod backups;
+mod default_directory;
 mod descriptors;
 mod running;
 mod starting;
+mod unusable_files;
 
 use std::fs;
 use std::path::PathBuf;

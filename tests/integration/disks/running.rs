@@ -56,11 +56,28 @@ async fn a_node_survives_a_disk_on_which_fsync_hangs() {
 }
 
 #[tokio::test]
-async fn a_node_stops_although_its_disk_hangs() {
+async fn a_node_that_cannot_save_its_usage_stops_with_an_error() {
+    let stop = async |(fault, cause): (&str, &str)| {
+        let disk = Disk::new();
+        let mut a = disk.start_member(None).await;
+        disk.begin(fault);
+        assert!(!furnish(&a, "k").await);
+
+        a.signal("TERM");
+        assert_eq!(a.ended().await, Some(2));
+        until("the error says so", async || a.logged("the latest metered usage is lost") == 1).await;
+        assert!(a.log().lines().last().unwrap().contains(cause), "{}", a.log());
+    };
+    tokio::join!(stop(("hanging", "the disk has not answered")), stop(("full", "No space left on device")));
+}
+
+#[tokio::test]
+async fn a_node_without_a_metered_limit_stops_cleanly_on_a_full_disk() {
     let disk = Disk::new();
-    let mut a = disk.start_member(None).await;
-    disk.begin("hanging");
-    assert!(!furnish(&a, "k").await);
+    let mut a = disk.start(Setup { limits: "[[limit]]\nname = 'api'\nrate = '9/d'".to_owned(), ..disk.single() }).await;
+    disk.begin("full");
+    a.check("k", 1).await;
+
     a.stop().await;
     until("the log says so", async || a.logged("some of its data is not in data_dir") == 1).await;
 }

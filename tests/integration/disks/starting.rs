@@ -3,7 +3,8 @@
 use std::fs;
 
 use serde_json::json;
-use spillgate_harness::daemon::{Daemon, until};
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::nodes::{member, until_held};
 
 use super::{Disk, FILES, files_set_aside, furnish, has, until_reported};
 
@@ -60,6 +61,17 @@ async fn a_member_starts_while_its_disk_hangs() {
 }
 
 #[tokio::test]
+async fn a_member_whose_disk_is_gone_begins_no_cluster() {
+    let disk = Disk::new();
+    run_and_stop(&disk).await;
+    disk.begin("gone");
+
+    let a = Daemon::start(&disk.0, Setup { secret: member(&disk.0, "a", "").secret, ..disk.single() }).await;
+
+    until_held(&a, &["data-a can't be read", "Input/output error"]).await;
+}
+
+#[tokio::test]
 async fn a_single_node_refuses_to_start_without_its_disk() {
     let disk = Disk::new();
     for (fault, cause) in [("read-only", "Read-only"), ("gone", "Input/output"), ("hanging", "has not answered")] {
@@ -96,10 +108,12 @@ async fn damaged_files_that_could_not_be_set_aside_at_the_start_are_kept_later()
         fs::write(disk.directory().join(file), &bytes).unwrap();
         bytes
     });
+    let b = disk.start_peer().await;
     disk.begin("read-only");
-    let a = disk.start_member(None).await;
+    let a = disk.start_member(Some(&b)).await;
     assert!(!furnish(&a, "new").await);
     disk.end("read-only");
+    until("all are replaced", async || FILES.iter().all(|file| !damaged.contains(&disk.read(file)))).await;
     disk.until_it_has(&a, "new").await;
     let aside: Vec<String> = serde_json::from_value(files_set_aside(&a).await).unwrap();
     assert_eq!(aside.iter().map(|file| disk.read(file)).collect::<Vec<_>>(), damaged, "{aside:?}");

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
 use spillgate_harness::data_dir::{data_dir, keeping};
-use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 
 const QUOTA: &str = r#"
@@ -179,20 +177,6 @@ async fn a_member_of_a_cluster_writes_a_log_although_no_limit_is_metered() {
     let secret = Some(write_secret(directory.path(), "secret"));
     let _daemon = Daemon::start(&directory, Setup { secret, ..keeping(&directory, "a") }).await;
     until("the log is written", async || data_dir(&directory, "a").join("spillgate.usage").exists()).await;
-}
-
-#[tokio::test]
-async fn a_file_that_was_set_aside_is_named_until_it_is_removed() {
-    let directory = Arc::new(TempDir::new().unwrap());
-    let mut daemon = single(&directory, "a").await;
-    daemon.stop().await;
-    std::fs::write(data_dir(&directory, "a").join("spillgate.usage"), "spillgate usage 2\n").unwrap();
-    let daemon = daemon.restart().await;
-    let doctor = async || run(&["doctor", "--addr", &format!("http://{}", daemon.http)]).await.out;
-    assert!(doctor().await.contains("spillgate.usage.unusable"));
-    assert_eq!(sample(&daemon, "spillgate_files_set_aside").await, 1.0);
-    std::fs::remove_file(data_dir(&directory, "a").join("spillgate.usage.unusable")).unwrap();
-    assert!(!doctor().await.contains("spillgate.usage"));
 }
 
 #[tokio::test]

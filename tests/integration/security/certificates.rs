@@ -217,7 +217,7 @@ async fn an_expired_certificate_is_named_where_it_keeps_a_node_out() {
     let b = Daemon::start(&directory, world.of(authority.setup("b", &authority.path("b"), 0, &[&a]))).await;
     until("b is told why", async || b.logged("does not accept its certificate: invalid peer certificate") > 0).await;
     until("a is told why", async || a.logged("does not accept this node's certificate: it has expired") > 0).await;
-    until("b begins alone", async || b.logged("this node begins with the whole limit beside theirs") > 0).await;
+    until("b is held", async || b.logged("the seeds that may have it refuse it") > 0).await;
     for daemon in [&a, &b] {
         until("it is logged", async || daemon.logged("certificate is at fault") > 0).await;
         assert!(daemon.logged("certificate is at fault") > 0 && daemon.logged("secret") == 0, "{}", daemon.log());

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
-use spillgate_harness::nodes::{all_see, behind, meet_behind, spend, start_behind};
+use spillgate_harness::data_dir::keeping;
+use spillgate_harness::nodes::{all_see, behind, meet_behind, spend, start_behind, until_held};
 use spillgate_harness::relay::{Datagram, Relay};
 use tempfile::TempDir;
 
@@ -56,16 +57,13 @@ async fn a_node_with_another_secret_is_rejected_and_learns_no_members_or_counts(
     relay.record();
     let stranger = start_behind(&relay, &directory, vec![setup]).await.remove(0);
     until("it has tried both again and again", async || tries(&relay.recorded(), "stranger") >= 6).await;
-    until("it has given up waiting", async || stranger.ready().await).await;
+    until_held(&stranger, &["has no data", "refuse it", "the same secret"]).await;
 
     let cluster = stranger.get("/v1/cluster").await;
     assert_eq!(cluster["members"].as_array().unwrap().len(), 1, "{cluster}");
-    assert_eq!(stranger.level("k").await, 100.0);
     assert!(!stranger.log().contains("member#"), "{}", stranger.log());
     until("it is logged", async || stranger.logged("a peer was refused") >= 1).await;
     assert_eq!(stranger.logged("a peer was refused"), 1, "{}", stranger.log());
-    until("it is logged", async || stranger.logged("its seed is of another cluster") >= 1).await;
-    assert_eq!(stranger.logged("its seed is of another cluster"), 1, "{}", stranger.log());
     for member in &members {
         let cluster = member.get("/v1/cluster").await;
         assert_eq!(cluster["members"].as_array().unwrap().len(), 2, "{cluster}");
@@ -76,7 +74,7 @@ async fn a_node_with_another_secret_is_rejected_and_learns_no_members_or_counts(
     // the members still work
     spend(&members[1], "k", 30).await;
     all_see(&members, "k", 40.0).await;
-    assert_eq!(stranger.level("k").await, 100.0);
+    assert!(stranger.is_unavailable().await);
 }
 
 #[tokio::test]
@@ -86,6 +84,15 @@ async fn a_node_of_another_cluster_stays_apart_though_it_has_the_secret() {
     let mut setups = behind(&mut relay, &directory, &["a", "b", "c"], LIMIT).await;
     setups[2].cluster_name = "another".to_owned();
     setups[2].cluster = "join_timeout = \"1s\"".to_owned();
+    setups[2].node = keeping(&directory, "c").node;
+    setups[..2].iter_mut().for_each(|setup| setup.seeds.truncate(2));
+
+    // only a node with data begins beside seeds that refuse it
+    let mut first_run = start_behind(&relay, &directory, vec![Setup { seeds: Vec::new(), ..setups[2].clone() }]).await;
+    meet(&first_run).await;
+    spend(&first_run[0], "own", 1).await;
+    first_run[0].stop().await;
+
     let mut daemons = start_behind(&relay, &directory, setups).await;
     let other = daemons.pop().unwrap();
     meet(&daemons).await;

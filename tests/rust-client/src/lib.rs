@@ -95,7 +95,7 @@ impl Daemon {
 
     fn serve_with_token(token_file: &Path, address: &str, args: &[&str]) -> Self {
         let mut process = Command::new(program())
-            .args(["serve", "--http", address, "--token-file"])
+            .args(["serve", "--memory-only", "--http", address, "--token-file"])
             .arg(token_file)
             .args(args)
             .stderr(Stdio::piped())

@@ -52,6 +52,17 @@ pub enum SeedReach {
     Missing,
 }
 
+/// How the addresses of all seeds have responded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SeedResponses {
+    /// How many addresses lead to a peer, or to this node itself.
+    pub responding: usize,
+    /// The addresses at which no node responds, and the seeds that have no address.
+    pub silent: Vec<String>,
+    /// The addresses at which a node refuses this one, each with the reason.
+    pub refusing: Vec<String>,
+}
+
 /// The last resolution of each seed.
 #[derive(Default)]
 pub(crate) struct SeedAddresses {
@@ -97,6 +108,30 @@ impl SeedAddresses {
         let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return SeedReach::Missing };
         let each = of_family(&addresses, mesh.hello.address).map(|address| other_at(address, mesh));
         each.max().unwrap_or(SeedReach::Missing)
+    }
+
+    /// Returns how the `seeds` have responded. An address counts once, even if several seeds have it.
+    pub(crate) fn responses(&self, seeds: &[String], mesh: &Mesh) -> SeedResponses {
+        let mut responses = SeedResponses::default();
+        let mut addresses = BTreeSet::new();
+        for seed in seeds {
+            match self.outcomes.lock().get(seed) {
+                Some(Ok(found)) => addresses.extend(of_family(found, mesh.hello.address)),
+                _ => responses.silent.push(seed.clone()),
+            }
+        }
+
+        for address in addresses {
+            match (other_at(address, mesh), mesh.unreached(address)) {
+                (SeedReach::Missing, Some(DialFailure::Virtual)) => responses.responding += 1,
+                (SeedReach::Missing, _) => responses.silent.push(address.to_string()),
+                (SeedReach::Refusing, Some(DialFailure::Refused(why))) => {
+                    responses.refusing.push(format!("{address} ({why})"));
+                }
+                _ => responses.responding += 1,
+            }
+        }
+        responses
     }
 }
 

@@ -51,7 +51,8 @@ final class Daemon {
             config += "token_file = '" + write(token) + "'\n";
         }
 
-        var command = new ProcessBuilder(System.getenv("SPILLGATE"), "serve", "--config", write(config + LIMITS));
+        String file = write(config + LIMITS);
+        var command = new ProcessBuilder(System.getenv("SPILLGATE"), "serve", "--memory-only", "--config", file);
         command.environment().clear();
         command.environment().put("SPILLGATE_LOG", "error");
         process = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
