@@ -59,9 +59,11 @@ def chart() -> None:
         set_here = variables(kinds[kind])
         hold(("SPILLGATE_ADMIN_TOKEN_FILE" in set_here) != (settings is released), "the secret has other keys")
         hold(("SPILLGATE_DATA_DIR" in set_here) == (settings is more), "counts are on disk by choice, only")
+        hold(("SPILLGATE_MEMORY_ONLY" in set_here) != (settings is more), "a pod without a volume looks for a disk")
         unknown = {*set_here, *variables(kinds["Job"])} - known
         hold(not unknown, f"the program does not read {unknown}")
     chart_defaults()
+    metered_limits()
     bad_values = ["imagee=x", "redisProtocol=perhaps", "minAvailable=50%", "terminationGracePeriodSeconds=0"]
     for bad_value in (*bad_values, "kind=Job", "kind=Deployment,persistence.enabled=true", "stopDelaySeconds=30"):
         try:
@@ -69,6 +71,30 @@ def chart() -> None:
         except Failed:
             continue
         raise Failed(f"the chart takes --set {bad_value}")
+
+
+def metered_limits() -> None:
+    """The chart deploys a metered limit without a disk only if the values say so."""
+
+    def storage(limit: str, *settings: str) -> set[str] | None:
+        try:
+            kinds = render(f'config=[[limit]]\nname = "month"\n{limit}', *settings)
+        except Failed:
+            return None
+        return {"SPILLGATE_MEMORY_ONLY", "SPILLGATE_DATA_DIR"} & {*variables(kinds["DaemonSet"])}
+
+    in_memory, monthly = {"SPILLGATE_MEMORY_ONLY"}, 'rate = "1M/month"'
+    daily = 'rate = "9/d"\nalgorithm = '
+    windows = (f'{daily}"calendar-window"', f'{daily}"fixed-window"\nhistory = 3')
+    for metered in (monthly, "rate = '5 per 2 Years'", "rate='5/y'", *windows):
+        hold(storage(metered) is None, f"the chart loses the usage of {metered}")
+        hold(storage(metered, "memoryOnly=true") == in_memory, f"memoryOnly is not enough for {metered}")
+    for other in ('rate = "9/day" # not per month', f"{monthly}\nhistory = 0", f'rate = "9/m"\n# {monthly}'):
+        hold(storage(other) == in_memory, f"the chart takes {other} for metered")
+
+    hold(storage(monthly, "persistence.enabled=true") == {"SPILLGATE_DATA_DIR"}, "persistence is not enough")
+    hold(storage(f'{monthly}\n[node]\ndata_dir = "/own"') == set(), "the chart overrides the user's data_dir")
+    hold(storage(monthly, "persistence.enabled=true", "memoryOnly=true") is None, "the chart takes a contradiction")
 
 
 def chart_defaults() -> None:

@@ -30,6 +30,10 @@ persistence:
   storageClassName: ""
   size: 1Gi
 
+# Without `persistence`, the pods keep everything in memory. The chart accepts that for a metered limit, such as a
+# monthly quota, only if this is true: its usage is lost when all pods stop.
+memoryOnly: false
+
 # The name of your own secret with the keys cluster.secret (`spillgate secret`) and api.token (`openssl rand -hex 32`).
 # By default, the chart creates a secret and keeps it. Set this if charts are rendered without access to the cluster
 # (Argo CD, `helm template`): each rendering then has other values, and Kubernetes rejects all but the first.

@@ -6,6 +6,13 @@
 {{- if and $persistence.enabled (eq $kind "Deployment") }}
 {{- fail "persistence needs the kind StatefulSet or DaemonSet: the pods of a Deployment change their names" }}
 {{- end }}
+{{- $hasDisk := or $persistence.enabled (include "spillgate.namesDataDir" .) }}
+{{- if and $hasDisk .Values.memoryOnly }}
+{{- fail "memoryOnly contradicts persistence or your own data directory: remove one of them" }}
+{{- end }}
+{{- if and (not $hasDisk) (not .Values.memoryOnly) (include "spillgate.hasMeteredLimit" .) }}
+{{- fail "config has a metered limit, whose usage is lost when all pods stop: set persistence.enabled=true with the kind StatefulSet or DaemonSet, or accept that with memoryOnly=true" }}
+{{- end }}
 {{- if lt (int .Values.terminationGracePeriodSeconds) (add $delay 5) }}
 {{- fail "terminationGracePeriodSeconds must be at least 5 more than stopDelaySeconds" }}
 {{- end }}
@@ -102,6 +109,8 @@ spec:
             {{- end }}
             {{- if $persistence.enabled }}
             - { name: SPILLGATE_DATA_DIR, value: /var/lib/spillgate/data }
+            {{- else if not $hasDisk }}
+            - { name: SPILLGATE_MEMORY_ONLY, value: "true" }
             {{- end }}
             # for the commands that are run in the pod
             {{- if (.Values.tls).secretName }}
