@@ -8,6 +8,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
+use spillgate_core::internals::bans::Author;
 use spillgate_core::internals::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Node, RefundCall};
@@ -118,30 +119,18 @@ impl Driver {
         self.change(check, StoreOp::Refund, finish).await
     }
 
-    /// Gives the key its whole capacity back, and lifts its ban: at this node at once, and at the peers as soon as they
-    /// hear of it.
+    /// Gives the key its whole capacity back, and [lifts its ban](Self::lift_ban): at this node at once, and at the peers
+    /// as soon as they hear of it.
     ///
     /// # Errors
     /// [`CheckError`].
-    pub async fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
-        self.reset_count(limit, key, true).await
-    }
-
-    /// Like [`Self::reset`], but the key's ban stays unless `lifts_ban` is true.
-    pub(crate) async fn reset_count(
-        &self,
-        limit: LimitRef<'_>,
-        key: &str,
-        lifts_ban: bool,
-    ) -> Result<Refunded, CheckError> {
+    pub async fn reset(&self, limit: LimitRef<'_>, key: &str, by: Author) -> Result<Refunded, CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
         let check = request(limit, key, 0);
         let finish = |stored| {
             let refunded = self.0.node.finish_reset(&check, stored, self.now())?;
-            if lifts_ban {
-                self.lift_ban(limit, key);
-            }
+            self.lift_ban(limit, key, by);
             self.pass_on(limit, key);
             Ok(refunded)
         };

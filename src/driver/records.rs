@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::internals::records::{Kind, Merged, Record, RecordError, Source, Subject};
+use spillgate_core::internals::records::{Author, Kind, Merged, Record, RecordError, Source, Subject};
 use spillgate_core::view::ReplicaId;
 use tokio::sync::Notify;
 
@@ -96,9 +96,13 @@ impl Driver {
         rejected.map_or(Ok(()), Err)
     }
 
-    /// Lifts the ban of a key, if it has one, and forgives its earlier bans.
-    pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str) {
-        let lifting = self.0.node.lift_ban(limit, key, self.now());
+    /// Lifts the ban of a key, if it has one, and forgives its earlier bans. Only an administrator lifts an
+    /// administrator's ban.
+    pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, by: Author) {
+        let lifting = match by {
+            Author::Administrator => self.0.node.lift_ban(limit, key, self.now()),
+            Author::Program => self.0.node.lift_automatic_ban(limit, key, self.now()),
+        };
         let forgiving = self.0.node.forgive_bans(limit, key, self.now());
 
         let records = Vec::from_iter(lifting.into_iter().chain(forgiving));

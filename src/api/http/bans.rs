@@ -113,7 +113,7 @@ pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<(), Problem> {
 
 /// Lifts the ban of a key as an administrator.
 pub(super) fn lift(api: &Api, limit: LimitRef<'_>, key: &str) -> Result<(), Problem> {
-    api.driver.lift_ban(limit, key);
+    api.driver.lift_ban(limit, key, Author::Administrator);
     if api.configured(limit, |limit| limit.ban_growth().is_some()) {
         lift_at_silent_peers(api, Subject::ban_step(limit.name(), key))?;
     }

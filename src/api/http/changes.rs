@@ -5,6 +5,7 @@ use axum::extract::{Extension, State};
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
 use spillgate_core::decision::{self, Decision, LimitRef};
+use spillgate_core::internals::bans::Author;
 use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::CAPACITY_MAX;
 
@@ -14,7 +15,7 @@ use super::{HandlerResult, Shared, bans};
 use crate::api::Api;
 use crate::api::gate::Operation;
 use crate::api::incidents::Freshness;
-use crate::api::problem::Problem;
+use crate::api::problem::{Kind, Problem};
 use crate::api::render::{self, Decided};
 use crate::api::request::{self, Limit, Target};
 use crate::api::server::body;
@@ -102,7 +103,8 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
 /// Gives a key its whole capacity back, and lifts its ban.
 ///
 /// The name may be that of a limit that requests define. If the request defines its limit, an administrator's ban stays.
-/// Under a limit with `protect_usage`, this needs an administrator's access token.
+/// An administrator's access token is needed under a limit that is metered or has `protect_usage`, and for a key that an
+/// administrator has banned.
 #[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
 pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> HandlerResult {
@@ -137,18 +139,30 @@ async fn fill(
     key: &str,
     is_by_name: bool,
 ) -> Result<decision::Refunded, Problem> {
+    let ban = api.driver.node().records().get(limit.ban_of(key), api.driver.now());
+    let is_kept_out = ban.as_ref().is_some_and(|ban| ban.ban_author() != Some(Author::Program));
+    let is_administrator = rights.allow(Need::Admin);
+
     api.reject_if_protected(limit, rights)?;
+    if !is_administrator && api.configured(limit, |limit| limit.rule().is_metered()) {
+        return Err(needs_administrator(&format!("limit {:?} is metered", limit.name())));
+    }
+    if !is_administrator && is_by_name && is_kept_out {
+        return Err(needs_administrator("an administrator has banned this key"));
+    }
     let _admitted = api.admit_change()?;
 
-    let mut was_banned = bans::is_banned(api, limit, key);
     // stores reset a key after each login, and before each block
-    let lifts_ban = is_by_name || api.administrators_inline_ban(limit.name(), key).is_none();
-    let refunded = api.driver.reset_count(limit, key, lifts_ban).await.map_err(|error| api.operator_problem(&error))?;
+    let lifts_any_ban = is_administrator && (is_by_name || api.administrators_inline_ban(limit.name(), key).is_none());
+    let by = if lifts_any_ban { Author::Administrator } else { Author::Program };
+    let refunded = api.driver.reset(limit, key, by).await.map_err(|error| api.operator_problem(&error))?;
+
+    let mut was_banned = ban.is_some();
     match limit {
         LimitRef::Inline(rule) if is_by_name => {
-            api.reset_companions(rule, key).await.map_err(|error| api.operator_problem(&error))?
+            api.reset_companions(rule, key, by).await.map_err(|error| api.operator_problem(&error))?
         }
-        LimitRef::Named(name) if rights.allow(Need::Admin) && api.network_ban(name, key).is_some() => {
+        LimitRef::Named(name) if is_administrator && api.network_ban(name, key).is_some() => {
             bans::lift_network(api, name, key)?;
             was_banned = true;
         }
@@ -160,6 +174,10 @@ async fn fill(
         bans::save(api).await?;
     }
     Ok(refunded)
+}
+
+fn needs_administrator(cause: &str) -> Problem {
+    Problem::new(Kind::Forbidden, format!("{cause}, so a reset needs an access token of admin_token_file"))
 }
 
 /// The response to a refund or a reset.

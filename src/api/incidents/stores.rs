@@ -216,11 +216,11 @@ impl Api {
     }
 
     /// Resets the companions of a key, and lifts their bans.
-    pub(in crate::api) async fn reset_companions(&self, rule: &Rule, key: &str) -> Result<(), CheckError> {
+    pub(in crate::api) async fn reset_companions(&self, rule: &Rule, key: &str, by: Author) -> Result<(), CheckError> {
         for (name, key) in companions(rule.limit(), key, self.driver.now().wall_millis() / 1000) {
             let counted = self.driver.node().table().inline_rule_of(&name, &key);
             if let Some(companion) = counted.or_else(|| plain_counter(&name, rule.rate().period())) {
-                self.driver.reset(LimitRef::Inline(&companion), &key).await?;
+                self.driver.reset(LimitRef::Inline(&companion), &key, by).await?;
             }
         }
         Ok(())

@@ -133,6 +133,41 @@ async fn under_protect_usage_only_the_administrator_lowers_a_bill_or_lifts_a_ban
 }
 
 #[tokio::test]
+async fn an_applications_reset_erases_no_bill_and_lifts_only_automatic_bans() {
+    let more = "[[limit]]\nname = 'paid'\nrate = '1000/100 years'\n\
+        [[limit]]\nname = 'login'\nrate = '1/h'\nban = { after = 1, for = '1h' }\n";
+    let (daemon, _) = start(TOKENS, more).await;
+    let (app, admin) = (client(&daemon, "app"), client(&daemon, "admin"));
+    let of = |limit: &Value| json!({"limit": limit, "key": "k"});
+    let reason = async |limit: &Value| ask(&app, "POST", "/v1/check", &of(limit)).await.1["reason"].take();
+
+    let paid = of(&json!("paid"));
+    ask(&app, "POST", "/v1/charge", &json!({"limit": "paid", "key": "k", "cost": 700})).await;
+    let (status, problem) = ask(&app, "POST", "/v1/reset", &paid).await;
+    assert!(status == 403 && problem.to_string().contains("is metered"), "{problem}");
+    assert_eq!(ask(&app, "POST", "/v1/refund", &paid).await.1["refunded"], 1);
+    assert_eq!(ask(&admin, "POST", "/v1/reset", &paid).await.1["refunded"], 699);
+
+    let login = json!("login");
+    assert_eq!([reason(&login).await, reason(&login).await, reason(&login).await][2], "banned");
+    assert_eq!(ask(&app, "POST", "/v1/reset", &of(&login)).await.0, 200);
+    assert_eq!(reason(&login).await, Value::Null);
+
+    let inline = json!({"name": "own", "rate": "5/h"});
+    reason(&inline).await;
+    for (name, limit) in [("login", &login), ("own", &inline)] {
+        ask(&admin, "PUT", &format!("/v1/bans/{name}/k"), &json!({"for": "1h"})).await;
+        let (status, problem) = ask(&app, "POST", "/v1/reset", &of(&json!(name))).await;
+        assert!(status == 403 && problem.to_string().contains("an administrator has banned"), "{problem}");
+        ask(&app, "POST", "/v1/reset", &of(limit)).await;
+        assert_eq!(reason(limit).await, "banned");
+
+        ask(&admin, "POST", "/v1/reset", &of(&json!(name))).await;
+        assert_eq!(reason(limit).await, Value::Null);
+    }
+}
+
+#[tokio::test]
 async fn each_token_may_use_its_routes_and_no_others() {
     let (daemon, _) = start(TOKENS, "").await;
     for route in routes(&client(&daemon, "")).await {

@@ -5,7 +5,7 @@ use crate::cluster::view::{KeyUsage, ReplicaId};
 use crate::metering::TopUp;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::model::limit::{BanGrowth, Limits, Origin};
-use crate::model::records::{Kind, Merged, Record, Records, Source, Subject};
+use crate::model::records::{Author, Kind, Merged, Record, Records, Source, Subject};
 use crate::model::time::{Nanos, Now};
 use crate::requests::bans::{self, DenialCounter, denials_of};
 
@@ -98,11 +98,27 @@ impl Node {
     /// Lifts the ban of a key, and forgets its denials. That includes a ban that a peer has just made. Returns the
     /// record that the caller has to save, if there is one.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
+        self.forget_denials(limit, key, now);
+
+        let lifting = bans::deletion(&self.records, limit.ban_of(key), self.limiter.is_clustered(), now)?;
+        self.merge(vec![lifting], Source::Own, now).updates.pop()
+    }
+
+    /// Like [`Self::lift_ban`], but an administrator's ban stays. So does any ban that this node has not heard of, because
+    /// it may be one.
+    #[doc(hidden)]
+    pub fn lift_automatic_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
+        self.forget_denials(limit, key, now);
+
+        let subject = limit.ban_of(key);
+        let ban = self.records.get(subject, now).filter(|ban| ban.ban_author() == Some(Author::Program))?;
+        self.merge(vec![Records::delete_only(subject, &ban)], Source::Own, now).updates.pop()
+    }
+
+    fn forget_denials(&self, limit: LimitRef<'_>, key: &str, now: Now) {
         let id = denials_of(self.table().hash(limit.name(), limit.origin(), key));
         let stage = self.reset_stage();
         bans::forget_denials(&mut self.table().lock(id), id, stage, now);
-        let lifting = bans::deletion(&self.records, limit.ban_of(key), self.limiter.is_clustered(), now)?;
-        self.merge(vec![lifting], Source::Own, now).updates.pop()
     }
 
     /// Makes the key's next automatic ban its first. Returns the record that the caller has to save, if there is one.

@@ -1,12 +1,12 @@
 //! Bans that grow, compared with what a central limiter would remember.
 
 use spillgate_core::decision::{Check, LimitRef, Reason};
-use spillgate_core::internals::bans::BanGrowth;
+use spillgate_core::internals::bans::{Author, BanGrowth, prepare};
 use spillgate_core::internals::records::Record;
 use spillgate_core::limit::{Accuracy, Algorithm, Ban, Limit, Limits, RuleSpec};
 use spillgate_core::time::Nanos;
 
-use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
+use crate::network::{Cluster, EPOCH, MS, SECOND, limit, limits};
 
 const TIMES: [u64; 3] = [3 * SECOND, 5 * SECOND, 8 * SECOND];
 const FORGET: u64 = 25 * SECOND;
@@ -186,4 +186,34 @@ fn a_grant_that_arrives_during_a_ban_makes_no_step() {
 
     (0..10).for_each(|_| request(cluster, &mut memory));
     assert_eq!(memory.bans, 1);
+}
+
+#[test]
+fn an_application_lifts_an_automatic_ban_but_not_the_administrators_that_is_on_its_way() {
+    let cluster = &mut Cluster::formed(3, limits(limit(Algorithm::TokenBucket, "100/s", Accuracy::Strict)));
+    let ban = |cluster: &mut Cluster, author| {
+        let time = Nanos(3600 * SECOND);
+        cluster
+            .call(0, |node, now, _| prepare(&node.limits(), node.records(), CHECK.limit, CHECK.key, time, author, now))
+    };
+    let lift = |cluster: &mut Cluster| {
+        cluster.run(100 * MS);
+        let lifting = cluster.call(1, |node, now, _| node.lift_automatic_ban(CHECK.limit, CHECK.key, now));
+        cluster.publish(Vec::from_iter(lifting));
+        cluster.run(SECOND);
+    };
+    let allowed = |cluster: &mut Cluster| [0, 1, 2].map(|i| cluster.check(i, CHECK.key, 1).allowed);
+
+    let automatic = ban(cluster, Author::Program).unwrap();
+    cluster.publish(vec![automatic]);
+    cluster.run(SECOND);
+    assert_eq!(allowed(cluster), [false; 3]);
+
+    let delayed = ban(cluster, Author::Administrator).unwrap();
+    lift(cluster);
+    assert_eq!(allowed(cluster), [true; 3]);
+
+    cluster.publish(vec![delayed]);
+    lift(cluster);
+    assert_eq!(allowed(cluster), [false; 3]);
 }

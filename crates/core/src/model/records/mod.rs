@@ -212,6 +212,13 @@ impl Records {
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
     }
 
+    /// Makes a deletion of the `known` record of `subject` alone. A later record wins, even if it is still in transit.
+    pub(crate) fn delete_only(subject: Subject<'_>, known: &Value) -> Record {
+        let value =
+            Value { version: known.version + 1, ends: Some(0), kept_until: known.kept_until, content: Vec::new() };
+        Record { name: subject.name(), value: encode(&value).into() }
+    }
+
     /// Makes a deletion for a record of `subject` that a peer may have made until now, and that is still in transit.
     /// `None` if the store has too many deletions already.
     pub(crate) fn delete_in_transit(&self, subject: Subject<'_>, now: Now) -> Option<Record> {
