@@ -57,6 +57,11 @@ pub(crate) fn in_words(time: Nanos) -> String {
     }
 }
 
+/// Like `1 key has` or `2 keys have`.
+pub(crate) fn keys_have(keys: usize) -> String {
+    if keys == 1 { "1 key has".to_owned() } else { format!("{keys} keys have") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

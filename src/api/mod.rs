@@ -178,8 +178,15 @@ pub trait Configuration {
     /// change is saved on this node's disk. May block on files.
     ///
     /// # Errors
-    /// All errors in the limit; nothing has changed then.
-    fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String>;
+    /// All errors in the limit, or the loss of a plan in use. Without `names_history`, also a shorter time for which usage
+    /// is kept. Nothing has changed then.
+    fn set_limit(
+        &self,
+        name: &str,
+        limit: &Map<String, Value>,
+        names_history: bool,
+        by: Option<&str>,
+    ) -> Result<bool, String>;
 
     /// Deletes a limit that was set through the API, on all nodes. If the configuration file has a limit of that name,
     /// it is in force again. Returns whether there was a limit to delete. May block on files.

@@ -5,7 +5,7 @@ use spillgate_core::internals::records::{LIMIT_BYTES_MAX, LimitChange};
 use spillgate_core::limit::Limit;
 use spillgate_core::time::Nanos;
 
-use super::limit_json::limit_of_json;
+use super::limit_json::stored_limit_of_json;
 
 /// Returns the limit that a change sets, or `None` for a deletion.
 ///
@@ -22,6 +22,6 @@ pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
         fields.insert("ban".to_owned(), serde_json::from_str(ban).map_err(|error| error.to_string())?);
     }
 
-    let limit = limit_of_json(name, &fields)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
+    let limit = stored_limit_of_json(name, &fields)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
     Ok(Some(limit.with_changed_at(Nanos::from_millis(*at).0)))
 }

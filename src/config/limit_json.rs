@@ -10,7 +10,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::Overrides;
-use super::limits::read_limits;
+use super::limits::{Input, read_limits};
 use super::section::Section;
 
 /// How many errors one message lists at most.
@@ -21,17 +21,22 @@ const ERRORS_MAX: usize = 10;
 /// # Errors
 /// All errors, each with its key, the value and what is allowed.
 pub fn limit_of_json(name: &str, fields: &Map<String, Value>) -> Result<Limit, String> {
-    read_json(name, fields).map(|(limit, _)| limit)
+    read_json(name, fields, Input::New).map(|(limit, _)| limit)
+}
+
+/// Like [`limit_of_json`], for a limit that a node has accepted already.
+pub(super) fn stored_limit_of_json(name: &str, fields: &Map<String, Value>) -> Result<Limit, String> {
+    read_json(name, fields, Input::Stored).map(|(limit, _)| limit)
 }
 
 /// The warnings about the durations of a limit that [`limit_of_json`] accepts.
 pub(crate) fn duration_warnings_of_json(name: &str, fields: &Map<String, Value>) -> Vec<String> {
-    let warnings = read_json(name, fields).map(|(_, warnings)| warnings).unwrap_or_default();
+    let warnings = read_json(name, fields, Input::New).map(|(_, warnings)| warnings).unwrap_or_default();
     warnings.iter().map(|warning| warning.text().to_owned()).collect()
 }
 
 /// Returns the limit, and the warnings about its durations.
-fn read_json(name: &str, fields: &Map<String, Value>) -> Result<(Limit, Vec<Problem>), String> {
+fn read_json(name: &str, fields: &Map<String, Value>, input: Input) -> Result<(Limit, Vec<Problem>), String> {
     let name_value = Value::from(name);
     let fields = fields.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
     let fields = [("name", &name_value)].into_iter().chain(fields);
@@ -47,7 +52,7 @@ fn read_json(name: &str, fields: &Map<String, Value>) -> Result<(Limit, Vec<Prob
     let root = DeTable::from_iter([(Spanned::new(0..0, "limit".into()), Spanned::new(0..0, DeValue::Array(limits)))]);
     let document = Document::new(&text);
     let section = Section::root(&document, &root, Path::new(""));
-    let limits = read_limits(&section, &Overrides::default(), &mut Vec::new());
+    let limits = read_limits(&section, &Overrides::default(), input, &mut Vec::new());
     let warnings = section.take_duration_warnings();
 
     let problems = Problems::new(None, document.into_problems());
@@ -154,6 +159,17 @@ mod tests {
         }
         let error = limit_of_json("a b", json!({"rate": "5/s"}).as_object().unwrap()).unwrap_err();
         assert!(error.contains("must be 1 to 128 letters"), "{error}");
+    }
+
+    #[test]
+    fn a_rate_whose_rows_expire_early_is_rejected_unless_it_is_stored() {
+        for json in [
+            json!({"rate": "9/month", "plan": [{"name": "p", "rate": "9/h"}]}),
+            json!({"rate": "9/month", "override": [{"key": "k", "rate": "9/h"}]}),
+        ] {
+            assert!(read(&json).unwrap_err().contains("9/h would expire before it is billed"), "{json}");
+            assert!(stored_limit_of_json("api", json.as_object().unwrap()).is_ok(), "{json}");
+        }
     }
 
     proptest! {

@@ -15,21 +15,35 @@ use super::keys::known;
 use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
-use super::replaced_limit;
 use super::section::Section;
+use super::{replaced_limit, retention};
 use crate::responses::Warning;
 use spillgate_toml::{Place, Problem};
 
+/// Where the text of a limit comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Input {
+    /// A file or a request.
+    New,
+    /// A record, from a disk or a peer. A node has accepted the limit, so it applies even if its rows expire early.
+    Stored,
+}
+
 /// Reads all limits. Limits from flags replace those of the same name in the file. What may be an error, but has
 /// a meaning, is added to `warnings`.
-pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides, warnings: &mut Vec<Problem>) -> Limits {
+pub(super) fn read_limits(
+    root: &Section<'_>,
+    overrides: &Overrides,
+    input: Input,
+    warnings: &mut Vec<Problem>,
+) -> Limits {
     warnings.extend(overrides.limit_warnings.iter().map(|text| Problem::new(Place::Flag(LIMIT_FLAG), text.clone())));
     let mut limits = BTreeMap::new();
     let sections = root.tables("limit", "name");
     let names: Vec<_> = sections.iter().map(|s| s.text("name")).collect();
     report_repeated(&sections, &names, "name");
     for (section, name) in sections.iter().zip(&names) {
-        if let Some(limit) = read_limit(section, name.as_ref(), warnings) {
+        if let Some(limit) = read_limit(section, name.as_ref(), input, warnings) {
             limits.insert(limit.rule().limit().to_owned(), limit);
         }
     }
@@ -72,11 +86,23 @@ pub(super) fn report_repeated(sections: &[Section<'_>], values: &[Option<Placed<
 }
 
 /// Reads a limit completely before it returns, so that all errors are reported at once.
-fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut Vec<Problem>) -> Option<Limit> {
+fn read_limit(
+    section: &Section<'_>,
+    name: Option<&Placed<&str>>,
+    input: Input,
+    warnings: &mut Vec<Problem>,
+) -> Option<Limit> {
     let (ban, ban_growth) = read_ban(&section.table("ban")).unzip();
     let spec = read_rule(section, ban, warnings);
     let algorithm = spec.as_ref().map(|spec| spec.algorithm);
-    let mut rate_of = |section: &Section<'_>| read_rate(section, algorithm, warnings);
+    let billed = spec.as_ref().filter(|_| input == Input::New);
+    let mut rate_of = |section: &Section<'_>| {
+        let rate = read_rate(section, algorithm, warnings)?;
+        if let Some(Err(text)) = billed.map(|limit| retention::check_rate(limit, rate)) {
+            section.report(section.place(known!("rate")), &text);
+        }
+        Some(rate)
+    };
 
     let sections = section.tables("override", "key");
     let keys: Vec<_> = sections.iter().map(|s| s.text("key")).collect();

@@ -227,7 +227,7 @@ impl Config {
 
         let lines = |problems| Problems::new(path, problems).to_string().lines().map(str::to_owned).collect();
         let mut warnings = Vec::new();
-        let limits = limits::read_limits(&root, overrides, &mut warnings);
+        let limits = limits::read_limits(&root, overrides, limits::Input::New, &mut warnings);
         if http.admin_token_file.is_none() {
             limits::warn_of_unprotected(&root, &limits, &mut warnings);
         }

@@ -16,7 +16,7 @@ pub(super) fn warnings(file: &Limit, flag: &Limit, options: &[&str]) -> Vec<Stri
         )
     });
 
-    loss.into_iter().chain(retention::of_limit(file, flag).map(|warning| warning.detail)).collect()
+    loss.into_iter().chain(retention::shortening(file, flag)).collect()
 }
 
 /// The keys whose values in the `file` no longer apply.

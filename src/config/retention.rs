@@ -1,12 +1,12 @@
-//! Finds the changes after which metered usage is kept for a shorter time, so that it may expire before it is billed.
+//! Finds the rates and the changes of limits under which metered usage would expire before it is billed.
 
 use std::fmt;
 use std::sync::Arc;
 
-use spillgate_core::limit::{Algorithm, KeySettings, Limit, Rule};
+use spillgate_core::limit::{Algorithm, HISTORY_MAX, Limit, Rule, RuleSpec};
+use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
 
-use crate::responses::Warning;
 use crate::text::in_words;
 
 /// A twelfth of the average year.
@@ -17,16 +17,24 @@ const MONTH: Nanos = Nanos::from_secs(2_629_746);
 struct Retention(Nanos);
 
 impl Retention {
-    fn of(rule: &Rule) -> Self {
-        // a key that is blocked or unlimited keeps the periods of the rate that it would have
-        let rate = rule.spec().replaced_rate.unwrap_or(rule.rate());
-        let period = match rate.months() {
-            0 if rate.is_unlimited() && rule.algorithm() == Algorithm::CalendarWindow => MONTH,
-            0 if rate.is_unlimited() => rule.window(),
-            0 => rate.period(),
-            months => MONTH.times(months.into()),
-        };
-        Self(period.times(rule.history().into()))
+    /// The time for one of the rules of `limit`. A shorter period keeps more rows so that they last until the limit's
+    /// invoice. Their time beyond the limit's own does not count.
+    fn of(rule: &Rule, limit: &Limit) -> Self {
+        let time = |rule: &Rule| period(rule).times(rule.history().into());
+        let is_shorter = period(rule) < period(limit.rule());
+
+        Self(if is_shorter { time(rule).min(time(limit.rule())) } else { time(rule) })
+    }
+}
+
+fn period(rule: &Rule) -> Nanos {
+    // a key that is blocked or unlimited keeps the periods of the rate that it would have
+    let rate = rule.spec().replaced_rate.unwrap_or(rule.rate());
+    match rate.months() {
+        0 if rate.is_unlimited() && rule.algorithm() == Algorithm::CalendarWindow => MONTH,
+        0 if rate.is_unlimited() => rule.window(),
+        0 => rate.period(),
+        months => MONTH.times(months.into()),
     }
 }
 
@@ -40,48 +48,47 @@ impl fmt::Display for Retention {
     }
 }
 
-/// Warns if `new` keeps usage for a shorter time than `old`. `whose` names the keys, without revealing any.
-fn of_rule(whose: &str, old: &Rule, new: &Rule) -> Option<Warning> {
-    let [before, after] = [old, new].map(Retention::of);
-    if after.0 >= before.0 {
-        return None;
+/// Checks the new `rate` of a plan, an override or a key, under a limit with the settings `limit`.
+///
+/// # Errors
+/// The first rows of one of the limit's periods would be dropped before that period ends.
+pub fn check_rate(limit: &RuleSpec, rate: Rate) -> Result<(), String> {
+    if !limit.outlasts_rows_of(rate) {
+        return Ok(());
     }
 
-    let effect = if new.is_metered() {
-        format!("is now kept for only {after} after a period ends, instead of {before}: bill it within that time")
-    } else {
-        format!("is no longer kept, instead of for {before} after a period ends: set history if you bill it")
-    };
-    Some(Warning::shorter_history(format!("new usage of {whose} {effect}, or undo the change")))
+    Err(format!(
+        "the usage under the rate {rate} would expire before it is billed: at most {HISTORY_MAX} periods are kept, and \
+         they must cover one period of the limit's rate {}; give a longer period, use a second limit for this rate, or \
+         set history = 0 if you don't bill by this limit",
+        limit.rate
+    ))
 }
 
-/// Warns if a change of a limit shortens the time for any of its rates. The warning is about the first such rate.
-pub fn of_limit(old: &Limit, new: &Limit) -> Option<Warning> {
-    if !old.rule().is_metered() {
-        return None;
-    }
-    let limit = format!("limit {:?}", old.rule().limit());
+/// Says how a change of a limit shortens the time for which rows are kept, if it does. The text is about the first such
+/// rate, and reveals no key.
+pub fn shortening(old: &Limit, new: &Limit) -> Option<String> {
+    let of_rule = |whose: &str, old_rule: &Rule, new_rule: &Rule| {
+        let before = Retention::of(old_rule, old);
+        let after = Retention::of(new_rule, new);
 
-    let of_plan = |(name, rule): (&str, &Arc<Rule>)| {
-        of_rule(&format!("plan {name:?} of {limit}"), rule, new.find_plan(name).unwrap_or(new.rule()))
+        (after.0 < before.0).then(|| match after.0 {
+            Nanos::ZERO => {
+                format!("new usage of {whose} is no longer kept, instead of for {before} after a period ends")
+            }
+            _ => format!("new usage of {whose} is kept for only {after} after a period ends, instead of {before}"),
+        })
     };
+
+    let limit = format!("limit {:?}", old.rule().limit());
+    let of_plan =
+        |(name, rule): (&str, &Arc<Rule>)| of_rule(&format!("plan {name:?} of {limit}"), rule, new.find_plan(name)?);
     let of_overrides = || {
         let whose = format!("some keys of {limit}, whose overrides have changed,");
         let mut patterns = old.overrides().into_iter().chain(new.overrides());
         patterns.find_map(|(pattern, _)| of_rule(&whose, old.rule_for(&pattern), new.rule_for(&pattern)))
     };
     of_rule(&limit, old.rule(), new.rule()).or_else(|| old.plans().find_map(of_plan)).or_else(of_overrides)
-}
-
-/// Warns if the `new` settings of `key` shorten the time. A key without settings has the default ones.
-pub fn of_key(limit: &Limit, key: &str, old: &KeySettings, new: &KeySettings) -> Option<Warning> {
-    let keeps_rate = (&old.plan, &old.rate) == (&new.plan, &new.rate);
-    if keeps_rate || !limit.rule().is_metered() {
-        return None;
-    }
-
-    let new = KeySettings { plan: new.plan.as_deref().map(|plan| plan.trim().to_owned()), ..new.clone() };
-    of_rule("the key", &old.rule_for(limit, key), &new.rule_for(limit, key))
 }
 
 #[cfg(test)]
@@ -94,29 +101,33 @@ mod tests {
     }
 
     #[test]
-    fn each_change_of_a_limit_that_shortens_the_time_has_a_warning() {
+    fn each_change_of_a_limit_that_shortens_the_time_is_found() {
         let month = "rate = '9/month'";
+        let three = "rate = '9/month'; history = 3";
         let yearly_plan = "rate = '9/month'; plan = [{ name = 'p', rate = '9/year' }]";
         let yearly_key = "rate = '9/month'; override = [{ key = 'secret*', rate = '9/year' }]";
 
         for (old, new, part) in [
-            (month, "rate = '9/m'; algorithm = 'calendar-window'", "\"m\" is now kept for only 1 minute after"),
-            ("rate = '9/month'; history = 3", month, "only 1 month after a period ends, instead of 3 months"),
+            (month, "rate = '9/m'; algorithm = 'calendar-window'", "\"m\" is kept for only 1 minute after"),
+            (three, month, "only 1 month after a period ends, instead of 3 months"),
             (month, "rate = '9/month'; history = 0", "is no longer kept, instead of for 1 month"),
             (month, "rate = '9/s'", "is no longer kept"),
             ("rate = '9/d'; algorithm = 'fixed-window'; history = 7", "rate = '9/d'", "instead of for 7 days"),
-            (yearly_plan, month, "plan \"p\" of limit \"m\" is now kept for only 1 month"),
-            (yearly_plan, "rate = '9/month'; plan = [{ name = 'P', rate = '9/h' }]", "only 1 hour"),
-            (yearly_key, month, "whose overrides have changed, is now kept for only 1 month"),
-            (month, "rate = '9/month'; override = [{ key = 'secret', rate = '9/d' }]", "only 1 day"),
+            (
+                yearly_plan,
+                "rate = '9/month'; plan = [{ name = 'P' }]",
+                "plan \"p\" of limit \"m\" is kept for only 1 month",
+            ),
+            (yearly_key, month, "whose overrides have changed, is kept for only 1 month"),
+            (three, &format!("{three}; override = [{{ key = 'secret', rate = '9/d' }}]"), "only 36 days"),
         ] {
-            let detail = of_limit(&limit(old), &limit(new)).unwrap_or_default().detail;
+            let detail = shortening(&limit(old), &limit(new)).unwrap_or_default();
             assert!(detail.contains(part) && !detail.contains("secret"), "{old} to {new}: {detail}");
         }
     }
 
     #[test]
-    fn a_change_that_keeps_usage_as_long_has_no_warning() {
+    fn a_change_that_keeps_usage_as_long_is_no_shortening() {
         let month = "rate = '9/month'";
         for (old, new) in [
             (month, "rate = '1/month'; timezone = 'Asia/Tokyo'; starts = '2026-01-31'"),
@@ -126,9 +137,13 @@ mod tests {
             (month, "rate = 'unlimited'; algorithm = 'calendar-window'"),
             (month, "rate = '9/month'; override = [{ key = 'a', rate = '0/s' }, { key = 'b', rate = 'unlimited' }]"),
             (month, "rate = '9/month'; plan = [{ name = 'new', rate = '9/d' }]"),
+            (month, "rate = '9/month'; override = [{ key = 'a', rate = '9/d' }]"),
+            ("rate = '9/month'; override = [{ key = 'a', rate = '9/w' }]", month),
+            ("rate = '9/month'; plan = [{ name = 'p', rate = '9/year' }]", month),
+            (month, "rate = '0/month'"),
             ("rate = '9/d'", "rate = '9/s'"),
         ] {
-            assert_eq!(of_limit(&limit(old), &limit(new)), None, "{old} to {new}");
+            assert_eq!(shortening(&limit(old), &limit(new)), None, "{old} to {new}");
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Keeps the limits in force: those that callers have set at any node, and otherwise those of the configuration.
 
+mod losses;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -39,6 +41,11 @@ struct State {
 }
 
 impl State {
+    /// Whether a limit that a caller has set is in force under that name.
+    fn is_replaced(&self, name: &str) -> bool {
+        self.changes.get(name).is_some_and(|(_, limit)| limit.is_some())
+    }
+
     fn set_limits(&self) -> impl Iterator<Item = (&LimitChange, &Limit)> {
         self.changes.values().filter_map(|(change, limit)| Some((change, limit.as_ref()?)))
     }
@@ -208,26 +215,22 @@ impl LiveLimits {
     }
 
     fn enforce(&self, state: &mut State) {
-        let is_replaced = |name: &str| state.changes.get(name).is_some_and(|(_, limit)| limit.is_some());
-        let unchanged =
-            || state.configured.iter().filter(|(name, _)| !is_replaced(name)).map(|(_, limit)| limit.clone());
-        let all = unchanged().chain(state.set_limits().map(|(_, limit)| limit.clone()));
+        let unchanged = state.configured.iter().filter(|(name, _)| !state.is_replaced(name));
+        let unchanged = Vec::from_iter(unchanged.map(|(_, limit)| limit.clone()));
+        let all = unchanged.iter().cloned().chain(state.set_limits().map(|(_, limit)| limit.clone()));
         let limits = Limits::new(all).expect("the limits that are set have other names than the unchanged ones");
         if let Some(told) = &mut state.unsaved {
             warn_of_unsaved(&limits, told);
         }
         let were_off = self.driver.node().table().switched_off();
-        if *self.driver.limits() != limits {
-            self.orphans.note_change(&limits);
-            self.driver.set_limits(limits);
-        } else if self.has_new_switches() {
+        if *self.driver.limits() != limits || self.has_new_switches() {
             self.driver.set_limits(limits);
         }
         log_switches(&were_off, &self.driver.node().table().switched_off());
 
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
-            let compared = Limits::new(unchanged()).expect("their names differ");
+            let compared = Limits::new(unchanged).expect("their names differ");
             cluster.set_definitions(definitions(&compared, self.driver.on_partition()));
         }
     }

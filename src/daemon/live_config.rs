@@ -3,21 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use spillgate_core::limit::Limits;
 use spillgate_gateways::{Gateways, ratelimit};
 
 use super::LoadConfig;
 use super::file_changes;
 use super::file_reader::FileReader;
 use super::limits::LiveLimits;
-use crate::config::{Config, retention};
+use crate::config::Config;
 use crate::responses::ChangeRow;
-
-/// For how long further reloads repeat the warning about a shorter history.
-const REPEATED_FOR: Duration = Duration::from_secs(60);
 
 /// The configuration in force.
 pub(super) struct LiveConfig {
@@ -30,8 +25,6 @@ pub(super) struct LiveConfig {
     gateways: RwLock<Arc<Gateways>>,
     unused: Mutex<Unused>,
     flag_limits: BTreeSet<String>,
-    /// The warnings of the last reload that has changed a limit, each with the time of that reload.
-    shorter_histories: Mutex<Vec<(Instant, String)>>,
 }
 
 /// Why the configuration file is not in force, or not all of it.
@@ -53,16 +46,7 @@ impl LiveConfig {
         let gateways = RwLock::new(Arc::new(config.gateways.clone()));
         let flag_limits = config.flag_limits.clone();
         let running = Mutex::new(config);
-        Self {
-            file,
-            load,
-            limits,
-            running,
-            gateways,
-            unused: Mutex::default(),
-            flag_limits,
-            shorter_histories: Mutex::default(),
-        }
+        Self { file, load, limits, running, gateways, unused: Mutex::default(), flag_limits }
     }
 
     /// Whether the node was started with a `--limit` of that name.
@@ -107,6 +91,7 @@ impl LiveConfig {
         if emptied && new.limits.is_empty() && !running.limits.is_empty() {
             return Err("the file is empty; to remove every limit, leave a comment in it".to_owned());
         }
+        self.limits.check_configuration(&new.limits)?;
 
         let file = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
         let set_by_callers = self.limits.changes();
@@ -125,7 +110,6 @@ impl LiveConfig {
             if !kept.is_empty() {
                 report += &format!("; the API's limits stay in force for {}", kept.join(", "));
             }
-            self.note_shorter_histories(&running.limits, &new.limits, &kept);
             running.limits = new.limits;
             self.limits.orphans.scan();
         }
@@ -137,24 +121,8 @@ impl LiveConfig {
         }
         // also those of an earlier reload: the watcher may have read the file just before a caller asks for it
         report.extend(self.limits.orphans.all().iter().map(|orphans| format!("; {orphans}")));
-        for (_, warning) in self.shorter_histories.lock().iter().filter(|(at, _)| at.elapsed() < REPEATED_FOR) {
-            report += &format!("; {warning}");
-        }
         report.extend(new.limit_warnings.iter().map(|warning| format!("; {warning}")));
         Ok(report)
-    }
-
-    /// Logs the limits that now keep usage for a shorter time. The API's limits stay in force for the names in `kept`.
-    fn note_shorter_histories(&self, old: &Limits, new: &Limits, kept: &[String]) {
-        let in_force = old.iter().filter(|(name, _)| kept.iter().all(|kept| kept != name));
-        let warnings = in_force.filter_map(|(name, limit)| retention::of_limit(limit, new.find(name)?));
-
-        let mut noted = Vec::new();
-        for warning in warnings {
-            tracing::warn!("{}", warning.detail);
-            noted.push((Instant::now(), warning.detail));
-        }
-        *self.shorter_histories.lock() = noted;
     }
 }
 

@@ -4,15 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use spillgate_core::limit::{Limit, Limits};
 
 use crate::driver::Driver;
 use crate::responses::Orphans;
 
 /// How often the usage under a missing limit is counted again, because it ends with its periods.
 const COUNT_EVERY: Duration = Duration::from_secs(30);
-/// How long a change is reported whose effect on the keys can't be seen in the table afterwards.
-const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The name of a limit, and of its plan if that is what is missing.
 type Missing = (String, Option<String>);
@@ -29,8 +26,6 @@ pub(super) struct OrphanWatch {
     driver: Driver,
     /// For each missing limit, the keys with usage. It is kept, because counting them reads the whole table.
     with_usage: RwLock<BTreeMap<String, usize>>,
-    /// For each limit that is no longer metered, and each removed plan that requests named: the keys that had usage, and when.
-    changed: RwLock<BTreeMap<Missing, (usize, Instant)>>,
     last: Mutex<Option<Scan>>,
 }
 
@@ -44,7 +39,7 @@ struct Scan {
 
 impl OrphanWatch {
     pub(super) fn new(driver: Driver) -> Self {
-        Self { driver, with_usage: RwLock::default(), changed: RwLock::default(), last: Mutex::default() }
+        Self { driver, with_usage: RwLock::default(), last: Mutex::default() }
     }
 
     /// The limits and plans that are missing now. This does not scan the table of keys.
@@ -63,39 +58,14 @@ impl OrphanWatch {
         for (name, keys) in self.with_usage.read().iter() {
             found.entry((name.clone(), None)).or_default().with_usage = *keys;
         }
-        for (missing, (keys, _)) in self.changed.read().iter().filter(|(_, (_, at))| at.elapsed() < REPORTED_FOR) {
-            found.entry(missing.clone()).or_default().with_usage = *keys;
-        }
 
-        let orphans = |((limit, plan), AffectedKeys { with_settings, with_usage }): (Missing, _)| {
-            let unmetered = plan.is_none() && limits.find(&limit).is_some();
-            Orphans { limit, plan, with_settings, with_usage, unmetered }
+        let orphans = |((limit, plan), AffectedKeys { with_settings, with_usage }): (Missing, _)| Orphans {
+            limit,
+            plan,
+            with_settings,
+            with_usage,
         };
         found.into_iter().map(orphans).collect()
-    }
-
-    /// Counts the keys whose usage loses its metering or its plan under the `new` limits. Call this before they are in force.
-    pub(super) fn note_change(&self, new: &Limits) {
-        self.changed.write().retain(|(name, plan), _| is_lost(new, name, plan.as_deref()));
-
-        let old = self.driver.limits();
-        let was_metered = |name: &str| old.find(name).is_some_and(|limit| limit.rule().is_metered());
-        let may_lose = |(name, limit): (&str, &Limit)| {
-            was_metered(name)
-                && (is_lost(new, name, None) || limit.plans().any(|(plan, _)| is_lost(new, name, Some(plan))))
-        };
-        if !old.iter().any(may_lose) {
-            return;
-        }
-
-        for (name, by_plan) in
-            self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| was_metered(name))
-        {
-            let all = (None, by_plan.values().sum());
-            let named = by_plan.iter().filter_map(|(plan, keys)| Some((Some(plan.as_deref()?.to_owned()), *keys)));
-            let lost = named.chain([all]).filter(|(plan, _)| is_lost(new, &name, plan.as_deref()));
-            self.changed.write().extend(lost.map(|(plan, keys)| ((name.clone(), plan), (keys, Instant::now()))));
-        }
     }
 
     /// Reads the table, and logs what has gone missing since the last call. Call this after the limits have changed.
@@ -105,7 +75,7 @@ impl OrphanWatch {
         let limits = self.driver.limits();
         let missing =
             self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| limits.find(name).is_none());
-        *self.with_usage.write() = missing.map(|(name, by_plan)| (name, by_plan.values().sum())).collect();
+        *self.with_usage.write() = missing.collect();
 
         let mut logged = BTreeSet::new();
         for orphans in self.all() {
@@ -128,14 +98,5 @@ impl OrphanWatch {
 
     fn run(&self) -> Option<u64> {
         self.driver.node().origin().map(|origin| origin.run)
-    }
-}
-
-/// Whether `limits` has the limit `name`, but not its `plan`. Without a plan: whether that limit is not metered.
-fn is_lost(limits: &Limits, name: &str, plan: Option<&str>) -> bool {
-    let Some(limit) = limits.find(name) else { return false };
-    match plan {
-        Some(plan) => limit.find_plan(plan).is_none(),
-        None => !limit.rule().is_metered(),
     }
 }

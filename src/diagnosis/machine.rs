@@ -211,10 +211,6 @@ fn orphaned_keys(orphans: &Orphans) -> Finding {
         Some(_) => {
             format!("Add the plan again, or give these keys another one. `spillgate key list {limit}` shows them.")
         }
-        None if orphans.unmetered => {
-            "To bill the running period, make the limit metered again at once. A bucket refills what was used."
-                .to_owned()
-        }
         None => format!(
             "Add the limit again under this name, and its keys have all of that back. If it is gone for good, remove \
              the settings that `spillgate key list {limit}` shows, with `spillgate key delete`."

@@ -1,7 +1,6 @@
 //! The responses about keys: their state, their settings and their bans.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
 use super::BusyClient;
@@ -164,23 +163,8 @@ pub struct KeySettings {
 }
 
 impl KeySettings {
-    /// The fields of these settings after a `patch`, in which `null` removes a field. A plan replaces the key's own
-    /// rate, and the other way round. The result is empty if nothing is left that could expire.
-    #[must_use]
-    pub fn patched(self, patch: Map<String, Value>) -> Map<String, Value> {
-        let Value::Object(mut fields) = json!(Self { key: String::new(), ..self }) else { return patch };
-        let sets = |field: &str| patch.get(field).is_some_and(|value| !value.is_null());
-        if sets("plan") || sets("rate") || sets("concurrency") {
-            fields.retain(|field, _| !["plan", "rate", "burst", "concurrency"].contains(&field.as_str()));
-        }
-        let sets_end = sets("expires_at");
-        fields.extend(patch);
-        fields.retain(|_, value| !value.is_null());
-        if !sets_end && fields.keys().all(|field| field == "expires_at" || field == "key") {
-            fields.remove("expires_at");
-        }
-        fields
-    }
+    /// The names of the settings: in JSON, as columns, and in the order of an export.
+    pub const NAMES: [&str; 7] = ["plan", "rate", "burst", "concurrency", "timezone", "starts", "expires_at"];
 }
 
 /// A page of the keys that have settings.
@@ -205,7 +189,7 @@ pub struct KeysSet {
     /// Whether the settings are saved on this node's disk. It is absent after a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
-    /// With `remove_empty`: how many keys lose their settings, because their items have none.
+    /// With `remove_empty`: how many keys lose settings, because their items have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<usize>,
     /// Effects of the change that may not be intended. It is absent if there are none.

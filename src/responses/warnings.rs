@@ -5,16 +5,15 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::text::printable;
+use crate::text::{keys_have, printable};
 
 const OTHER_KEY: &str = "other-key";
-const SHORTER_HISTORY: &str = "shorter-history";
 
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
     /// `ambiguous-duration`, `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `not-restored`,
-    /// `orphaned-keys`, `other-key`, `shorter-history`, `unprotected` or `unreached`. A later version may have more.
+    /// `orphaned-keys`, `other-key`, `unprotected` or `unreached`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -39,16 +38,6 @@ impl Warning {
     /// A duration has the unit `M`.
     pub fn ambiguous_duration(detail: String) -> Self {
         Self::new("ambiguous-duration", detail)
-    }
-
-    /// Metered usage is kept for a shorter time than before.
-    pub fn shorter_history(detail: String) -> Self {
-        Self::new(SHORTER_HISTORY, detail)
-    }
-
-    /// Whether this is a [`Self::shorter_history`].
-    pub fn is_shorter_history(&self) -> bool {
-        self.r#type == SHORTER_HISTORY
     }
 
     /// A limit has `protect_usage`, but the node has no administrator's token.
@@ -111,42 +100,33 @@ impl Warning {
     }
 }
 
-/// Keys whose limit or plan does not exist, or whose limit is no longer metered.
+/// Keys whose limit or plan does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Orphans {
     /// The limit's name.
     pub limit: String,
-    /// The plan that the limit lacks. `null` if the limit itself is missing or not metered.
+    /// The plan that the limit lacks. `null` if the limit itself is missing.
     pub plan: Option<String>,
     /// How many keys have settings under that limit, or with that plan.
     pub with_settings: usize,
-    /// How many keys have metered usage under that limit, or from requests that name that plan.
+    /// How many keys have metered usage under that limit. It is 0 for a plan.
     pub with_usage: usize,
-    /// Whether the limit exists, but is no longer metered.
-    pub unmetered: bool,
 }
 
 impl fmt::Display for Orphans {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let have = |keys: usize| if keys == 1 { "1 key has".to_owned() } else { format!("{keys} keys have") };
         let limit = printable(&self.limit);
         if let Some(plan) = self.plan.as_deref().map(printable) {
-            let have = have(self.with_settings + self.with_usage);
+            let have = keys_have(self.with_settings);
             return write!(
                 f,
                 "the limit {limit} has no plan {plan}, but {have} it: the limit's own rate applies instead"
             );
         }
-        if self.unmetered {
-            let have = have(self.with_usage);
-            return write!(
-                f,
-                "the limit {limit} is no longer metered, but {have} usage under it: what is granted now gets no row"
-            );
-        }
         let counts = [(self.with_settings, "settings"), (self.with_usage, "metered usage")];
-        let counts = counts.iter().filter(|(keys, _)| *keys > 0).map(|(keys, what)| format!("{} {what}", have(*keys)));
+        let counts =
+            counts.iter().filter(|(keys, _)| *keys > 0).map(|(keys, what)| format!("{} {what}", keys_have(*keys)));
         write!(f, "the limit {limit} does not exist, but {} under it", counts.collect::<Vec<_>>().join(" and "))
     }
 }

@@ -1,5 +1,10 @@
 //! `/v1/limits/{limit}/keys`: the settings of single keys.
 
+mod patch;
+mod review;
+
+use std::collections::HashMap;
+
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{Request, Response, StatusCode, Uri};
@@ -7,16 +12,16 @@ use axum::response::IntoResponse as _;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::key_changes::{self, KeyChange, KeysError, Prepared};
 use spillgate_core::internals::records::{self, Kind as RecordKind, Record, Setting, Source, Subject};
 use spillgate_core::limit::{
-    Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant,
+    CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Limit, Limits, Origin, format_instant, parse_instant,
 };
 use spillgate_core::rate::Rate;
 use utoipa::ToSchema;
 use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
+use self::patch::{Known, has_rate};
 use super::audit::Note;
 use super::parameters::{self, KEYS_MAX, PageQuery, PathResult};
 use super::{HandlerResult, Shared, run_blocking};
@@ -25,12 +30,13 @@ use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, render};
-use crate::config::capital_m::CapitalM;
-use crate::config::retention;
 use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
 
 const EXAMPLE: &str = r#"{"plan":"gold"}"#;
+
+/// Of two changes that keep the same settings of a key, one would be lost.
+static ONE_PATCH_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// The settings of a key in a request.
 #[derive(Deserialize, ToSchema)]
@@ -89,6 +95,8 @@ struct ManyBody {
     dry_run: Option<bool>,
     /// If this is true, an item that has only a key removes that key's settings. Otherwise it is an error.
     remove_empty: Option<bool>,
+    /// The settings that a key keeps if its item lacks them, like `starts`. Another plan or rate still ends its expiry.
+    keep: Option<Vec<String>>,
 }
 
 fn many_keys() -> ArrayBuilder {
@@ -120,57 +128,26 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let change = change_of(&key, &body)?;
-    run_blocking(move || {
-        let warnings = Vec::from_iter(dropped_calendar(&api, &limit, &change));
-        set_one(&api, &limit, change, None, warnings)
-    })
-    .await?
+    run_blocking(move || set_one(&api, &limit, change, None)).await?
 }
 
 /// Changes some settings of a key on all nodes, and keeps the others.
 ///
-/// `null` removes a setting. A plan replaces the key's own rate and burst, and the other way round. Changes of
-/// different settings at different nodes all last.
+/// `null` removes a setting. A plan replaces the key's own rate and burst, and the other way round. A plan or a
+/// rate ends the key's expiry, unless the body names one. Changes of different settings at different nodes all last.
 #[utoipa::path(patch, path = "/v1/limits/{name}/keys/{*key}", operation_id = "update_key_settings",
     request_body = SettingsBody,
     responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
 pub async fn update(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> HandlerResult {
-    /// Of two updates that have read the same settings, one would be lost.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
-    // also rejects an unknown field that is `null`
-    change_of(&key, &body)?;
+    let change = change_of(&key, &body)?;
     let patch: Map<String, Value> = request::read(&body, EXAMPLE)?;
     run_blocking(move || {
-        let _alone = ONE_AT_A_TIME.lock();
-        let known = find(&api, &limit, &key).map(|value| responses::KeySettings::new(&key, &value)).unwrap_or_default();
-        let named = named_settings(&patch);
-        let drops_burst = named.contains(&Setting::Burst) && !patch.contains_key("burst");
-        let warning = if drops_burst { known.burst.map(Warning::burst_dropped) } else { None };
-        let members = Value::Object(known.patched(patch));
-        set_one(&api, &limit, change_of(&key, members.to_string().as_bytes())?, Some(&named), Vec::from_iter(warning))
+        let _alone = ONE_PATCH_AT_A_TIME.lock();
+        set_one(&api, &limit, change, Some(&patch))
     })
     .await?
-}
-
-/// The settings that a patch sets or removes, see [`responses::KeySettings::patched`].
-fn named_settings(patch: &Map<String, Value>) -> Vec<Setting> {
-    patch.iter().flat_map(|(field, value)| settings_of_field(field, value)).copied().collect()
-}
-
-/// The settings that one field of a patch changes.
-fn settings_of_field(field: &str, value: &Value) -> &'static [Setting] {
-    match field {
-        "plan" | "rate" | "concurrency" if !value.is_null() => &[Setting::Plan, Setting::Rate, Setting::Burst],
-        "plan" => &[Setting::Plan],
-        "rate" | "concurrency" => &[Setting::Rate],
-        "burst" => &[Setting::Burst],
-        "timezone" => &[Setting::Timezone],
-        "starts" => &[Setting::Starts],
-        "expires_at" => &[Setting::Expiry],
-        _ => &[],
-    }
 }
 
 /// Reads the settings of `key`.
@@ -182,56 +159,41 @@ fn change_of(key: &str, body: &[u8]) -> Result<KeyChange, Problem> {
     settings.change()
 }
 
-/// Applies one change: to the `named` settings, or else to all. The response has these `warnings` and those of [`review`].
-fn set_one(
-    api: &Api,
-    limit: &str,
-    change: KeyChange,
-    named: Option<&[Setting]>,
-    mut warnings: Vec<Warning>,
-) -> HandlerResult {
+/// Applies one change: to the settings that a `patch` names, or else to all.
+fn set_one(api: &Api, name: &str, mut change: KeyChange, patch: Option<&Map<String, Value>>) -> HandlerResult {
+    let limits = api.driver.limits();
+    let limit = find_limit(&limits, name)?;
     let key = change.key.clone();
-    let mut changes = [change];
-    warnings.extend(review(api, limit, &mut changes).into_iter().map(|one| Warning {
-        index: None,
-        items: None,
-        ..one
-    }));
+    let known = known(api, name, &key);
+    let names_rate = patch.is_some() && has_rate(&change.settings);
+
+    let mut warnings = Vec::from_iter(review::spell_out_rate(limit, &mut change.settings));
+    let named = patch.map(|patch| known.patch(&mut change, patch.keys().map(String::as_str)));
+    warnings.extend(match patch {
+        Some(patch) if names_rate && !patch.contains_key("burst") => known.settings.burst.map(Warning::burst_dropped),
+        Some(_) => None,
+        None => review::dropped_calendar(limit, &known, &change),
+    });
+    warnings.extend(review::warnings(api, limit, &known, &change));
 
     let Prepared { mut records, removed, .. } =
-        prepare(api, limit, &changes, named.is_some()).map_err(|(problem, _)| problem)?;
+        prepare(api, name, std::slice::from_ref(&change), named.is_some()).map_err(|(problem, _)| problem)?;
+    review::reject_loss(limit, &known, &change, names_rate)?;
+
     let record = if removed == 0 { records.first() } else { None };
     let shown = record.and_then(responses::KeySettings::of).unwrap_or_default();
     if let Some(named) = named {
         let all = api.driver.node().records();
         let now = api.driver.now();
         // a peer may have the setting that the patch removes
-        let whole = records.pop().unwrap_or_else(|| key_changes::removal(all, limit, &key, now));
-        records.push(all.narrow(&whole, named));
+        let whole = records.pop().unwrap_or_else(|| key_changes::removal(all, name, &key, now));
+        records.push(all.narrow(&whole, &named));
     }
 
     let persistent = Some(apply(api, records)?);
-    log(limit, &warnings);
+    log(name, &warnings);
     warnings.extend(api.unshared_warning());
     Ok(render::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
-}
-
-/// Warns if a change moves the periods of a key only because it leaves out the key's `starts` or `timezone`.
-fn dropped_calendar(api: &Api, limit: &str, KeyChange { key, settings, .. }: &KeyChange) -> Option<Warning> {
-    let known = KeySettings::decode(&find(api, limit, key)?.content)?;
-    let lacks = |known: &Option<String>, new: &Option<String>| known.is_some() && new.is_none();
-    let dropped = match (lacks(&known.starts, &settings.starts), lacks(&known.timezone, &settings.timezone)) {
-        (true, true) => "starts and timezone",
-        (true, false) => "starts",
-        (false, true) => "timezone",
-        (false, false) => return None,
-    };
-
-    let limits = api.driver.limits();
-    let new = settings.clone();
-    let kept = KeySettings { starts: new.starts.or(known.starts), timezone: new.timezone.or(known.timezone), ..new };
-    let [with, without] = limits.find(limit).map(|limit| [&kept, settings].map(|one| one.rule_for(limit, key)))?;
-    (!with.has_same_parts(&without)).then(|| Warning::calendar_changed(dropped))
 }
 
 /// Replaces the settings of many keys on all nodes, all or none.
@@ -247,80 +209,93 @@ pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Re
     Ok(Note::imported(keys, render::json(&result)))
 }
 
-fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
-    let ManyBody { keys, dry_run, remove_empty } = request::read(body, r#"{"keys":[{"key":"acme","plan":"gold"}]}"#)?;
+fn set_all(api: &Api, name: &str, body: &[u8]) -> Result<KeysSet, Problem> {
+    let example = r#"{"keys":[{"key":"acme","plan":"gold"}]}"#;
+    let ManyBody { keys, dry_run, remove_empty, keep } = request::read(body, example)?;
     if keys.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", keys.len())));
     }
 
+    let fields = keep.as_deref().map(fields_besides).transpose()?;
     let changes = keys.into_iter().enumerate().map(|(i, item)| item.0.change().map_err(|p| p.of_item("keys", i)));
     let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
-    let mut warnings = review(api, limit, &mut changes);
-    for (index, change) in changes.iter().enumerate() {
-        if let Some(warning) = dropped_calendar(api, limit, change) {
-            Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
-        }
-    }
+    let _alone = fields.as_ref().map(|_| ONE_PATCH_AT_A_TIME.lock());
+    let Reviewed { mut warnings, named, trimmed, loss } = review_all(api, name, &mut changes, fields.as_deref())?;
 
-    let prepared = prepare(api, limit, &changes, remove_empty == Some(true));
-    let Prepared { records, new, removed, room } = prepared.map_err(|(problem, index)| match index {
+    let prepared = prepare(api, name, &changes, remove_empty == Some(true));
+    let Prepared { mut records, new, removed, room } = prepared.map_err(|(problem, index)| match index {
         Some(index) => problem.of_item("keys", index),
         None => problem,
     })?;
-    let mut checked = KeysSet { set: 0, new, room, persistent: None, removed: remove_empty.map(|_| removed), warnings };
-    if dry_run == Some(true) {
-        return Ok(checked);
-    }
+    loss.map_or(Ok(()), Err)?;
 
     let set = records.len() - removed;
+    let removed = remove_empty.map(|_| removed + trimmed);
+    if dry_run == Some(true) {
+        return Ok(KeysSet { set: 0, new, room, persistent: None, removed, warnings });
+    }
+
+    for record in &mut records {
+        if let Some(named) = record.subject().and_then(|subject| named.get(subject.key)) {
+            *record = api.driver.node().records().narrow(record, named);
+        }
+    }
+
     let persistent = Some(apply(api, records)?);
-    log(limit, &checked.warnings);
-    checked.warnings.extend(api.unshared_warning());
-    Ok(KeysSet { set, room: room - new, persistent, ..checked })
+    log(name, &warnings);
+    warnings.extend(api.unshared_warning());
+    Ok(KeysSet { set, new, room: room - new, persistent, removed, warnings })
 }
 
-/// Spells out the unit of rates like `50000/M`. Warns of such rates, of a shorter history, of settings that have
-/// expired, and of addresses that are not their own keys.
-fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
-    let algorithm = api.driver.limits().find(limit).map(|limit| limit.rule().algorithm());
-    let is_calendar = algorithm == Some(Algorithm::CalendarWindow);
-    let now = api.driver.now().wall_millis();
-    let mut warnings = Vec::new();
-
-    for (index, KeyChange { key, settings, expires_at }) in changes.iter_mut().enumerate() {
-        let mut warn = |warning| Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
-        if let Some(read) = settings.rate.as_deref().and_then(|rate| CapitalM::read(rate, is_calendar)) {
-            settings.rate = Some(read.spelled);
-            warn(Warning::ambiguous_rate(read.warning));
-        }
-        api.key_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
-
-        let ended = expires_at.filter(|at| *at <= now);
-        shorter_history(api, limit, key, ended.is_none().then_some(&*settings)).into_iter().for_each(&mut warn);
-        if let Some(ended) = ended {
-            warn(Warning::expired(&format_instant(ended)));
-        } else if let Some(earlier) = expires_at.and_then(|at| lost_at(at, &find(api, limit, key)?, settings)) {
-            warn(Warning::not_restored(&earlier));
-        }
-    }
-    warnings
-}
-
-/// Warns if the usage of `key` is kept for a shorter time under its `new` settings, or without any.
-fn shorter_history(api: &Api, limit: &str, key: &str, new: Option<&KeySettings>) -> Option<Warning> {
-    let old = find(api, limit, key).and_then(|known| KeySettings::decode(&known.content)).unwrap_or_default();
-    retention::of_key(api.driver.limits().find(limit)?, key, &old, new.unwrap_or(&KeySettings::default()))
-}
-
-/// Names the `known` settings of a key, if they would have outlasted the `end` of its `new` ones and differ from them.
-fn lost_at(end: u64, known: &records::Value, new: &KeySettings) -> Option<String> {
-    let earlier = KeySettings::decode(&known.content)?;
-    if earlier == *new || known.ends.is_some_and(|ends| ends <= end) {
-        return None;
+/// The settings that are not among those to `keep`.
+fn fields_besides(keep: &[String]) -> Result<Vec<&'static str>, Problem> {
+    let all = responses::KeySettings::NAMES;
+    if let Some(unknown) = keep.iter().find(|field| !all.contains(&field.as_str())) {
+        return Err(invalid(format!("keep has {:?}, which is none of {}", shorten(unknown), all.join(", "))));
     }
 
-    let grant = earlier.plan.map(|plan| format!("plan {plan}")).or_else(|| Some(format!("rate {}", earlier.rate?)));
-    Some(grant.unwrap_or_else(|| "settings".to_owned()))
+    Ok(all.into_iter().filter(|field| keep.iter().all(|kept| kept != field)).collect())
+}
+
+/// What [`review_all`] has found.
+#[derive(Default)]
+struct Reviewed {
+    warnings: Vec<Warning>,
+    /// For each key that keeps settings, those that change.
+    named: HashMap<String, Vec<Setting>>,
+    /// How many items without settings remove some settings of their keys, but not all.
+    trimmed: usize,
+    /// The first change that would cost its key a plan or rows. An invalid change is reported before it.
+    loss: Option<Problem>,
+}
+
+/// Compares `changes` with the settings that their keys have. With `fields`, the keys keep their other settings.
+fn review_all(api: &Api, name: &str, changes: &mut [KeyChange], fields: Option<&[&str]>) -> Result<Reviewed, Problem> {
+    let limits = api.driver.limits();
+    let limit = find_limit(&limits, name)?;
+    let mut all = Reviewed::default();
+
+    for (index, change) in changes.iter_mut().enumerate() {
+        let known = known(api, name, &change.key);
+        let spelled = review::spell_out_rate(limit, &mut change.settings);
+
+        if let Some(fields) = fields {
+            let was_empty = change.is_empty();
+            let named = known.patch_from_list(change, fields.iter().copied());
+            let differs = change.settings != known.settings || change.expires_at != known.ends;
+            all.trimmed += usize::from(was_empty && !change.is_empty() && differs);
+            all.named.insert(change.key.clone(), named);
+        }
+
+        let others = review::warnings(api, limit, &known, change);
+        for warning in spelled.into_iter().chain(others).chain(review::dropped_calendar(limit, &known, change)) {
+            Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut all.warnings);
+        }
+        if all.loss.is_none() {
+            all.loss = review::reject_loss(limit, &known, change, false).err().map(|loss| loss.of_item("keys", index));
+        }
+    }
+    Ok(all)
 }
 
 /// Logs warnings without their keys, which may be secrets.
@@ -356,6 +331,14 @@ pub(super) fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
     merged.map(|()| is_persistent).map_err(|error| invalid(error.to_string()))
 }
 
+fn find_limit<'l>(limits: &'l Limits, name: &str) -> Result<&'l Limit, Problem> {
+    limits.find(name).ok_or_else(|| Problem::unknown_limit(name, limits))
+}
+
+fn known(api: &Api, limit: &str, key: &str) -> Known {
+    find(api, limit, key).as_ref().map(Known::of).unwrap_or_default()
+}
+
 fn find(api: &Api, limit: &str, key: &str) -> Option<records::Value> {
     api.driver.node().records().get(Subject { kind: RecordKind::Settings, limit, key }, api.driver.now())
 }
@@ -386,12 +369,10 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> H
     if find(&api, &limit, &key).is_none() {
         api.reject_unknown(&limit)?;
     }
-    let warning = shorter_history(&api, &limit, &key, None);
 
     // also without settings here, because a peer that is cut off may have some
     let record = key_changes::removal(api.driver.node().records(), &limit, &key, api.driver.now());
     run_blocking(move || apply(&api, vec![record])).await??;
-    log(&limit, warning.as_slice());
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -41,7 +41,7 @@ pub enum KeyCommand {
     Delete(OneKey),
     /// Show the keys that have settings.
     List(ListArgs),
-    /// Replace the settings of the keys in a CSV file. If it has an error, nothing is changed.
+    /// Set the columns of a CSV file for its keys. Their other settings stay. If it has an error, nothing is changed.
     Import(ImportArgs),
     /// Write the settings of all keys as CSV.
     Export(ExportArgs),
@@ -66,16 +66,16 @@ pub struct OneKey {
 #[command(override_usage = "spillgate key set [OPTIONS] <LIMIT> <KEY>")]
 #[command(group = ArgGroup::new("settings").args(SETTINGS).args(["length", "unset"]).required(true).multiple(true))]
 pub struct SetArgs {
-    /// One of the limit's plans. Replaces the key's own rate, burst and concurrency.
+    /// One of the limit's plans. Replaces the key's own rate, burst and concurrency, and ends its expiry.
     #[arg(long, value_name = "NAME")]
     pub plan: Option<String>,
-    /// Tokens per period, like 100/s. Replaces the key's plan and burst.
+    /// Tokens per period, like 100/s. Replaces the key's plan and burst, and ends its expiry.
     #[arg(long)]
     pub rate: Option<String>,
     /// Capacity of a full bucket.
     #[arg(long, value_name = "TOKENS", value_parser = tokens)]
     pub burst: Option<u64>,
-    /// Tokens that may be held at once, under a limit on concurrency. Replaces the key's plan.
+    /// Tokens that may be held at once, under a limit on concurrency. Replaces the key's plan, and ends its expiry.
     #[arg(long, value_name = "TOKENS", value_parser = tokens)]
     pub concurrency: Option<u64>,
     /// Time zone of the key's calendar, like Europe/Berlin.

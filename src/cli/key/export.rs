@@ -1,25 +1,18 @@
 //! `spillgate key export`: writes the settings of all keys as CSV.
 
 use super::args::ExportArgs;
+use super::each_key;
 use super::settings::{SETTINGS, values};
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::cli::paging::{PAGE_MAX, PageArgs, escape};
 use crate::cli::sheet::{self, write_cell};
-use crate::responses::{KeySettings, KeysPage};
+use crate::responses::KeySettings;
 
 /// Writes nothing until it has all keys, so that an error leaves no part of a file that looks whole.
 pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
     let mut csv = format!("key,{}\n", SETTINGS.join(","));
-    let mut wanted = PageArgs { n: PAGE_MAX.into(), after: None };
-    loop {
-        let page: KeysPage =
-            client.read(&format!("/v1/limits/{}/keys?{}", escape(&args.limit), wanted.query())).await?;
-        page.keys.iter().for_each(|key| write_row(key, &mut csv));
-        let Some(next) = page.next else { break };
-        wanted.after = Some(next);
-    }
+    each_key(client, &args.limit, |key| write_row(&key, &mut csv)).await?;
     sheet::write(csv, args.file.as_deref(), output)?;
     Ok(Exit::Ok)
 }

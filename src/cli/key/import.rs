@@ -1,16 +1,19 @@
 //! `spillgate key import`: reads a whole file, has the daemon check all of it, and only then sets the keys.
 
+use std::collections::HashMap;
+
 use anyhow::{anyhow, ensure};
 use serde_json::json;
 use spillgate_core::limit::{Zone, format_instant};
 
 use super::args::ImportArgs;
+use super::each_key;
 use super::settings::SETTINGS;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn_if_in_memory, warning};
 use crate::cli::paging::escape;
-use crate::cli::sheet::{Batches, Layout, Progress, Row, UNCHANGED, plan_in, zone_of};
+use crate::cli::sheet::{Batches, Layout, Progress, Row, Table, UNCHANGED, plan_in, zone_of};
 use crate::cli::terminal_text::{counted, printable};
 use crate::responses::{KeySettings, KeysSet, Limit, Warning};
 
@@ -19,8 +22,9 @@ const LAYOUT: Layout = Layout { columns: &SETTINGS, dates: &["starts", "expires_
 pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
     let path = format!("/v1/limits/{}/keys", escape(&args.limit));
     let sheet = &args.sheet;
-    let (batches, empty) = read(args, &client.limit(&args.limit).await?)?;
-    let fields = |dry_run: bool| format!(r#""dry_run":{dry_run},"remove_empty":true,"keys":"#);
+    let File { batches, empty, missing } = read(client, args).await?;
+    let keep = if missing.is_empty() { String::new() } else { format!(r#""keep":{},"#, json!(missing)) };
+    let fields = |dry_run: bool| format!(r#""dry_run":{dry_run},"remove_empty":true,{keep}"keys":"#);
     let total = batches.len();
 
     let mut progress = Progress::new("keys checked", Some(total));
@@ -76,12 +80,27 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     Ok(Exit::Ok)
 }
 
-/// Reads all keys, and counts those without settings. A key may be repeated only with the same settings.
-fn read(args: &ImportArgs, limit: &Limit) -> anyhow::Result<(Batches<String>, usize)> {
+/// What a file says.
+struct File {
+    batches: Batches<String>,
+    /// How many keys have only empty cells.
+    empty: usize,
+    /// The settings for which the file has no column.
+    missing: Vec<&'static str>,
+}
+
+/// Reads all keys. A key may be repeated only with the same settings.
+async fn read(client: &Client, args: &ImportArgs) -> anyhow::Result<File> {
+    let limit = client.limit(&args.limit).await?;
+    let text = args.sheet.text()?;
+    let table = args.sheet.open(&text, &LAYOUT)?;
+    let missing = SETTINGS.into_iter().filter(|column| !table.has(column)).collect();
+    let zones = kept_zones(client, &limit, &table).await?;
+
     let mut batches = Batches::default();
     let mut empty = 0;
-    args.sheet.read(&LAYOUT, |row| {
-        let settings = settings_in(row, limit)?;
+    args.sheet.read_rows(table, |row| {
+        let settings = settings_in(row, &limit, zones.get(row.key).map(String::as_str))?;
         let before = batches.len();
         let key = || printable(row.key);
         if !SETTINGS.iter().any(|column| row.reaches(column)) {
@@ -96,17 +115,28 @@ fn read(args: &ImportArgs, limit: &Limit) -> anyhow::Result<(Batches<String>, us
         empty += usize::from(is_empty && batches.len() > before);
         Ok(())
     })?;
-    Ok((batches, empty))
+    Ok(File { batches, empty, missing })
 }
 
-fn settings_in(row: &Row<'_>, limit: &Limit) -> Result<KeySettings, String> {
+/// The time zones that keys have, if the file has times and leaves the zones as they are.
+async fn kept_zones(client: &Client, limit: &Limit, table: &Table<'_>) -> anyhow::Result<HashMap<String, String>> {
+    let mut zones = HashMap::new();
+    let has_times = LAYOUT.dates.iter().any(|column| table.has(column));
+
+    if has_times && !table.has("timezone") && limit.timezone.is_some() {
+        each_key(client, &limit.name, |key| zones.extend(key.timezone.map(|zone| (key.key, zone)))).await?;
+    }
+    Ok(zones)
+}
+
+fn settings_in(row: &Row<'_>, limit: &Limit, kept_zone: Option<&str>) -> Result<KeySettings, String> {
     let text = |column| row.text(column).map(str::to_owned);
     // billing systems write the last day of the year 9999 for no end
     let is_endless = row.text("expires_at").is_some_and(|text| text.starts_with("9999-") || text.contains("/9999"));
     let starts = row.time("starts")?;
     let expires_at = if is_endless { None } else { row.time("expires_at")? };
     let has_times = starts.is_some() || expires_at.is_some();
-    let zone = if has_times { zone_of(row.text("timezone"), limit)? } else { Zone::default() };
+    let zone = if has_times { zone_of(row.text("timezone").or(kept_zone), limit)? } else { Zone::default() };
     Ok(KeySettings {
         key: row.key.to_owned(),
         plan: plan_in(row, limit).map(str::to_owned),

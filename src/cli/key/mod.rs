@@ -16,11 +16,11 @@ use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::settings::SETTINGS;
 use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, note, warn, warn_if_in_memory};
-use crate::cli::paging::{escape, more};
+use crate::cli::output::{Output, warn, warn_if_in_memory};
+use crate::cli::paging::{PAGE_MAX, PageArgs, escape, more};
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
 use crate::cli::terminal_text::{printable, table};
-use crate::responses::{KeySettings, KeysPage, KeysSet, Warning};
+use crate::responses::{KeySettings, KeysPage, Warning};
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -58,14 +58,6 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
         return print_deleted(&args.which, output);
     }
     output.print(&response, settings_text)?;
-    let is_new_grant = args.plan.is_some() || args.rate.is_some() || args.concurrency.is_some();
-    if is_new_grant
-        && args.expires_at.is_none()
-        && args.length.is_none()
-        && let Some(end) = settings.expires_at
-    {
-        note(&format!("the key keeps its expires_at, so this ends at {end}; to make it last, add --unset expires_at"));
-    }
     warn(&settings.warnings);
     warn_if_in_memory(settings.persistent);
     Ok(Exit::Ok)
@@ -101,23 +93,10 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     warn_if_other_key(client, &which.limit, &which.key).await;
-    let warnings = removal_warnings(client, which).await;
     client.delete(&with_user(&path(which))).await?;
 
-    warn(&warnings);
     warn_if_unshared(client, Warning::unshared()).await;
     print_deleted(which, output)
-}
-
-/// Asks by a dry run whether removing the key's settings shortens its history, because a `DELETE` returns no body.
-async fn removal_warnings(client: &Client, which: &OneKey) -> Vec<Warning> {
-    let path = format!("/v1/limits/{}/keys", escape(&which.limit));
-    let body = json!({"dry_run": true, "remove_empty": true, "keys": [{"key": which.key}]});
-
-    // if this fails, the deletion reports the cause
-    let checked: KeysSet =
-        client.ask(Method::POST, &path, body.to_string().into(), Duration::ZERO).await.unwrap_or_default();
-    checked.warnings.into_iter().filter(Warning::is_shorter_history).collect()
 }
 
 fn print_deleted(which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
@@ -129,6 +108,18 @@ async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> Resu
     let page = client.get(&format!("/v1/limits/{}/keys?{}", escape(&args.limit), args.page.query())).await?;
     output.print(&page, |page: &KeysPage| keys_text(&page.keys) + &more(page.next.as_deref()))?;
     Ok(Exit::Ok)
+}
+
+/// Passes the settings of all keys of `limit` to `each`.
+async fn each_key(client: &Client, limit: &str, mut each: impl FnMut(KeySettings)) -> Result<(), ClientError> {
+    let mut wanted = PageArgs { n: PAGE_MAX.into(), after: None };
+    loop {
+        let page: KeysPage = client.read(&format!("/v1/limits/{}/keys?{}", escape(limit), wanted.query())).await?;
+        page.keys.into_iter().for_each(&mut each);
+
+        let Some(next) = page.next else { return Ok(()) };
+        wanted.after = Some(next);
+    }
 }
 
 fn settings_text(settings: &KeySettings) -> String {

@@ -2,8 +2,7 @@
 
 use crate::responses::KeySettings;
 
-/// The names of a key's settings: in JSON, as columns, and in the order of the export.
-pub(super) const SETTINGS: [&str; 7] = ["plan", "rate", "burst", "concurrency", "timezone", "starts", "expires_at"];
+pub(super) const SETTINGS: [&str; 7] = KeySettings::NAMES;
 
 /// Returns the values of a key's settings in the order of [`SETTINGS`]. `format` is applied to those that are text.
 pub(super) fn values(settings: &KeySettings, format: impl Fn(&str) -> String) -> [Option<String>; 7] {

@@ -74,6 +74,10 @@ pub struct SetArgs {
     /// What a node does while peers are silent [default: unchanged, the cluster's for a new limit].
     #[arg(long, value_name = "CHOICE", value_parser = on_partition(), ignore_case = true)]
     pub on_partition: Option<OnPartition>,
+    /// How many ended periods are kept for billing. A change that keeps usage for a shorter time needs this flag
+    /// [default: unchanged].
+    #[arg(long, value_name = "PERIODS")]
+    pub history: Option<u64>,
     /// Who changes the limit, and on which node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -102,7 +106,8 @@ pub struct CommonArgs {
 
 pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
     match &args.command {
-        LimitCommand::Set(SetArgs { name, rate, concurrency, burst, accuracy, algorithm, on_partition, common }) => {
+        LimitCommand::Set(args) => {
+            let SetArgs { name, rate, concurrency, burst, accuracy, algorithm, on_partition, history, common } = args;
             let rate = concurrency.map(|tokens| format!("{tokens} at once")).or(rate.clone()).unwrap_or_default();
             let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
             anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
@@ -111,7 +116,7 @@ pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
             let algorithm = algorithm.as_deref();
             let on_partition = on_partition.map(OnPartition::as_str);
             let burst = burst.as_deref().or(said);
-            let change = super::LimitChange { name, rate, burst, accuracy, algorithm, on_partition };
+            let change = super::LimitChange { name, rate, burst, accuracy, algorithm, on_partition, history: *history };
             common
                 .client
                 .change(async |client, output| super::set_limit(client, change, common.by.as_deref(), output).await)

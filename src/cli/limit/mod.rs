@@ -29,6 +29,8 @@ pub struct LimitChange<'a> {
     pub algorithm: Option<&'a str>,
     /// The new `on_partition`; `None` keeps the current one.
     pub on_partition: Option<&'a str>,
+    /// The new `history`; `None` keeps the current one.
+    pub history: Option<u64>,
 }
 
 /// Sets a limit on all nodes. Settings that `change` does not contain stay as they are. Exits with 0.
@@ -156,6 +158,11 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
     if let Some(choice) = change.on_partition {
         limit.insert("on_partition".to_owned(), choice.into());
         limit.remove("inherited_on_partition");
+    }
+    if let Some(history) = change.history {
+        limit.insert("history".to_owned(), history.into());
+        // with this field, the daemon takes an unchanged history for one that was only sent back
+        limit.remove("source");
     }
 
     let calendar = Algorithm::CalendarWindow.as_str();

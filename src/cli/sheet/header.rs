@@ -96,9 +96,7 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         }
     }
     if layout.required.is_none() && !unknown.is_empty() && absent().any(|known| known == "plan") {
-        note(
-            "no column is named plan, so the keys of this file will have none; if a column has their plans, rename it",
-        );
+        note("no column is named plan, so this file sets no plans; if a column has their plans, rename it");
     }
 
     let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);

@@ -29,7 +29,7 @@ use self::decode::{LineError, decode};
 pub(super) use self::header::{Layout, plain};
 pub(super) use self::progress::Progress;
 pub(super) use self::rows::Rows;
-pub(super) use self::table::Row;
+pub(super) use self::table::{Row, Table};
 use crate::cli::client::ClientError;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::escaped;
@@ -45,10 +45,31 @@ impl SheetArgs {
     /// # Errors
     /// The first error, of the file or from `each`, with its line.
     pub(super) fn read(&self, layout: &Layout, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
-        let explain = |LineError { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
+        self.read_rows(self.open(&self.text()?, layout)?, each)
+    }
+
+    /// The first step of [`Self::read`]: the text of the whole file.
+    pub(super) fn text(&self) -> anyhow::Result<String> {
         let bytes = bytes_of(&self.file).with_context(|| format!("cannot read {}", self.name()))?;
-        let text = decode(&bytes, self.encoding).map_err(explain)?;
-        table::read(&text, layout, self, each).map_err(explain)
+        Ok(decode(&bytes, self.encoding).map_err(|error| self.explain(&error))?.into_owned())
+    }
+
+    /// The second step: reads the header.
+    pub(super) fn open<'t>(&self, text: &'t str, layout: &Layout) -> anyhow::Result<Table<'t>> {
+        table::open(text, layout, self).map_err(|error| self.explain(&error))
+    }
+
+    /// The last step: reads the rows.
+    pub(super) fn read_rows(
+        &self,
+        table: Table<'_>,
+        each: impl FnMut(&Row<'_>) -> Result<(), String>,
+    ) -> anyhow::Result<()> {
+        table.read(each).map_err(|error| self.explain(&error))
+    }
+
+    fn explain(&self, LineError { line, text }: &LineError) -> anyhow::Error {
+        anyhow!("{}: {text}\n{UNCHANGED}", self.place(*line))
     }
 
     fn name(&self) -> String {

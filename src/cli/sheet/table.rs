@@ -31,16 +31,16 @@ pub(in crate::cli) struct Row<'r> {
     format: &'r Format,
 }
 
-/// Calls `each` for every row that is not empty. An error of `each` is reported at that row's line.
-pub(super) fn read(
-    text: &str,
-    layout: &Layout,
-    args: &SheetArgs,
-    mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
-) -> Result<(), LineError> {
-    let (separator, mut rows) = header::find(text, layout, args)?;
+/// A file whose header has been read.
+pub(in crate::cli) struct Table<'t> {
+    rows: Rows<'t>,
+    format: Format,
+}
+
+/// Reads the header.
+pub(super) fn open<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Result<Table<'t>, LineError> {
+    let (separator, rows) = header::find(text, layout, args)?;
     let columns = header::columns(&rows, layout, args)?;
-    let header = rows.cells.clone();
 
     let known = columns.iter().enumerate().filter_map(|(place, column)| match column {
         Column::Known(name) => Some((place, *name)),
@@ -51,16 +51,30 @@ pub(super) fn read(
     let orders = known.iter().filter(|(_, name)| layout.dates.contains(name)).map(order).collect();
     let key = columns.iter().position(|column| *column == Column::Key).expect("the header was found by its key");
     let format = Format { columns, key, known, decimal_mark: if separator == b';' { ',' } else { '.' }, orders };
+    Ok(Table { rows, format })
+}
 
-    while rows.advance() {
-        // files that were joined repeat the header
-        if rows.cells.iter().map(cells::read).eq(header.iter().map(cells::read)) {
-            continue;
-        }
-        let row = format.row(&rows).and_then(|row| row.as_ref().map_or(Ok(()), &mut each));
-        row.map_err(|text| rows.error(text))?;
+impl Table<'_> {
+    /// Whether the file has that column, and it is not left out.
+    pub fn has(&self, column: &str) -> bool {
+        self.format.known.iter().any(|(_, name)| *name == column)
     }
-    Ok(())
+
+    /// Calls `each` for every row that is not empty. An error of `each` is reported at that row's line.
+    pub(super) fn read(self, mut each: impl FnMut(&Row<'_>) -> Result<(), String>) -> Result<(), LineError> {
+        let Self { mut rows, format } = self;
+        let header = rows.cells.clone();
+
+        while rows.advance() {
+            // files that were joined repeat the header
+            if rows.cells.iter().map(cells::read).eq(header.iter().map(cells::read)) {
+                continue;
+            }
+            let row = format.row(&rows).and_then(|row| row.as_ref().map_or(Ok(()), &mut each));
+            row.map_err(|text| rows.error(text))?;
+        }
+        Ok(())
+    }
 }
 
 /// Learns the order of day and month from the cells of the column at `place`, unless a flag gives it.

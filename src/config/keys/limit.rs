@@ -90,7 +90,7 @@ pub(super) static LIMIT: &[Key] = &[
         "protect_usage",
         Kind::Flag,
         "true: resets, and refunds outside a lease, need the administrator's access token. So the application can neither \
-         lower a bill nor lift a ban. It has no effect without admin_token_file.",
+         refund billed tokens nor lift an automatic ban. It has no effect without admin_token_file.",
     )
     .defaults_to("false"),
     key(
@@ -127,7 +127,8 @@ pub(super) static LIMIT: &[Key] = &[
         "history",
         Kind::Count { least: 0, most: HISTORY_MAX as u64 },
         "calendar-window and fixed-window: how many ended periods of each key are kept for billing. With 1 or more, the \
-         limit is metered, and its usage can be listed. Default: 1 for calendar-window, else 0.",
+         limit is metered, and its usage can be listed. A plan, an override or a key with a shorter period keeps more of \
+         them, up to 36. Default: 1 for calendar-window, else 0.",
     ),
     key("ban", Kind::Table(BAN), "Bans a key that is denied again and again. Default: never."),
     key(

@@ -43,7 +43,13 @@ impl Configuration for DaemonControl {
         self.config.has_limit_flag(name)
     }
 
-    fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
+    fn set_limit(
+        &self,
+        name: &str,
+        limit: &Map<String, Value>,
+        names_history: bool,
+        by: Option<&str>,
+    ) -> Result<bool, String> {
         let new = limit_of_json(name, limit)?;
         if matches!(self.store, Store::Redis(..)) && self.cluster.is_none() && new.rule().is_concurrency() {
             return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
@@ -51,11 +57,13 @@ impl Configuration for DaemonControl {
         if let Some(conflict) = self.gateways().conflict_with(&new) {
             return Err(conflict);
         }
+        self.records.limits.check_setting(&new, names_history)?;
 
         Ok(self.records.change_limit(name, Some(limit), by)? == Some(true))
     }
 
     fn delete_limit(&self, name: &str, by: Option<&str>) -> Result<bool, String> {
+        self.records.limits.check_deletion(name)?;
         Ok(self.records.change_limit(name, None, by)?.is_some())
     }
 

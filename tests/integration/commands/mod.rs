@@ -7,6 +7,7 @@ mod demo;
 mod doctor;
 mod key;
 mod key_files;
+mod losses;
 mod messages;
 mod replay;
 mod run;

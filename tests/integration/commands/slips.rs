@@ -15,74 +15,8 @@ fn types(response: &Value) -> Vec<&str> {
     response["warnings"].as_array().into_iter().flatten().map(|warning| warning["type"].as_str().unwrap()).collect()
 }
 
-fn kept(whose: &str, after: &str, before: &str) -> String {
-    format!("new usage of {whose} is now kept for only {after} after a period ends, instead of {before}:")
-}
-
 async fn logs(daemon: &Daemon, text: &str) {
     until(text, async || daemon.logged(text) > 0).await;
-}
-
-#[tokio::test]
-async fn each_command_that_shortens_a_keys_history_warns() {
-    let subject = Subject::with(MONTHLY).await;
-    for line in ["a --rate 0/s", "a --rate unlimited", "a --rate 5/month", "y --rate 5/year", "z --rate 5/year"] {
-        subject.line(&format!("key set m {line}")).await.good();
-    }
-
-    for (line, after, before) in [
-        ("key set m a --rate 50k/m", "1 minute", "1 month"),
-        ("key set m b --plan daily", "1 day", "1 month"),
-        ("key set m y --unset rate", "1 month", "12 months"),
-        ("key delete m z", "1 month", "12 months"),
-    ] {
-        let warning = format!("spillgate: warning: {}", kept("the key", after, before));
-        subject.line(line).await.assert_fails(0, &[&warning]);
-    }
-    until("the log has all four", async || subject.0.logged("new usage of the key") == 4).await;
-    subject.line("key set m a --timezone Asia/Tokyo").await.good();
-    subject.line("key delete m a").await.good();
-
-    let warning = format!("warning: k.csv:3: {}", kept("the key", "1 hour", "1 month"));
-    for flags in [&["--dry-run"][..], &[]] {
-        let imported = subject.import("m", "key,rate\nc,5/month\nd,5/h\ne,5/m\n", flags).await;
-        imported.assert_fails(0, &[&warning, "(and 1 more row)"]);
-    }
-    let replaced = subject.0.client().put("/v1/limits/m/keys/f", &json!({"rate": "5/m"})).await.unwrap();
-    assert_eq!(types(&replaced), ["shorter-history"]);
-}
-
-#[tokio::test]
-async fn setting_or_deleting_a_limit_warns_of_a_shorter_history() {
-    let subject = Subject::with(MONTHLY).await;
-    subject.line("limit set m 5/month").await.good();
-    let warning = format!("warning: {}", kept("limit \"m\"", "1 minute", "1 month"));
-    subject.line("limit set m 5000/m").await.assert_fails(0, &[&warning]);
-    logs(&subject.0, "is now kept for only 1 minute").await;
-
-    let client = subject.0.client();
-    let longer = client.put("/v1/limits/m", &json!({"rate": "5/month", "history": 6})).await.unwrap();
-    assert_eq!(types(&longer), [""; 0]);
-    let deleted = client.delete("/v1/limits/m").await.unwrap();
-    assert_eq!(types(&deleted), ["shorter-history"]);
-}
-
-#[tokio::test]
-async fn a_reload_warns_of_a_shorter_history_unless_the_api_has_set_the_limit() {
-    let both = format!("{MONTHLY}{}", MONTHLY.replace("'m'", "'set'"));
-    let subject = Subject::with(&both).await;
-    subject.line("limit set set 5/month").await.good();
-
-    let daemon = subject.0;
-    let file = daemon.setup.config().replace("'100/month'", "'100/m'\nalgorithm = 'calendar-window'");
-    std::fs::write(daemon.directory.path().join("a.toml"), file).unwrap();
-    logs(&daemon, "is now kept for only 1 minute").await;
-
-    // the node has already read the file by itself
-    let response = daemon.post("/v1/reload", json!({})).await.unwrap();
-    let changes = response["changes"].as_str().unwrap();
-    assert!(changes.contains(&kept("limit \"m\"", "1 minute", "1 month")), "{changes}");
-    assert_eq!(changes.matches("is now kept").count(), 1, "{changes}");
 }
 
 #[tokio::test]

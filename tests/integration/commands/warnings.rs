@@ -23,47 +23,39 @@ async fn is_reported(daemon: &Daemon, text: &str) {
 }
 
 #[tokio::test]
-async fn a_lost_plan_and_a_deleted_limit_are_reported_at_every_node() {
+async fn a_deleted_limit_is_reported_at_every_node() {
     let daemons = start_cluster(2, "").await;
     let client = daemons[0].client();
-    let plans = json!({"rate": "9/s", "plans": [{"name": "Gold", "rate": "99/s"}, {"name": "unused"}]});
-    assert_eq!(client.put("/v1/limits/api", &plans).await.unwrap().get("warnings"), None);
-    let keys = json!([{"key": "a", "plan": "gold"}, {"key": "b", "plan": "gold"}, {"key": "c", "rate": "5/s"}]);
+    let limit = json!({"rate": "9/s", "plans": [{"name": "unused"}]});
+    assert_eq!(client.put("/v1/limits/api", &limit).await.unwrap().get("warnings"), None);
+    let keys = json!([{"key": "b", "burst": 20}, {"key": "c", "rate": "5/s"}]);
     daemons[0].post("/v1/limits/api/keys", json!({ "keys": keys })).await.unwrap();
     until("the peer has the settings", async || daemons[1].client().get("/v1/limits/api/keys/c").await.is_ok()).await;
 
-    let text = "the limit api has no plan Gold, but 2 keys have it: the limit's own rate applies instead";
-    let response = client.put("/v1/limits/api", &json!({"rate": "9/s"})).await.unwrap();
-    assert_eq!(response["warnings"], json!([{"type": "orphaned-keys", "detail": text}]));
-    for daemon in &daemons {
-        is_reported(daemon, text).await;
-    }
-    client.delete("/v1/limits/api/keys/a").await.unwrap();
     let text = "the limit api does not exist, but 2 keys have settings under it";
     run(&["limit", "delete", "api", "--addr", &daemons[0].http.to_string()]).await.assert_fails(0, &[text]);
     for daemon in &daemons {
         is_reported(daemon, text).await;
     }
-    client.put("/v1/limits/api", &plans).await.unwrap();
+    client.put("/v1/limits/api", &limit).await.unwrap();
     assert_eq!(daemons[0].get("/v1/cluster").await["health"]["orphans"], json!([]));
 }
 
 #[tokio::test]
-async fn removed_plans_and_limits_still_in_use_are_reported_after_a_reload_and_a_restart() {
+async fn a_node_that_starts_without_plans_and_limits_in_use_serves_and_reports_their_keys() {
     let subject = Subject::start().await;
     for line in ["key set api a --plan gold", "key set bucket a --plan gold", "check api a", "check api b"] {
         subject.line(line).await.good();
     }
+
     let mut daemon = subject.0;
+    daemon.stop().await;
     daemon.setup.limits = WITHOUT_PLANS.to_owned();
-    std::fs::write(daemon.directory.path().join("a.toml"), daemon.setup.config()).unwrap();
-    let changes = daemon.post("/v1/reload", json!({})).await.unwrap()["changes"].to_string();
-    for text in
-        ["the limit api has no plan gold, but 1 key has it", "the limit bucket does not exist, but 1 key has settings"]
-    {
-        assert!(changes.contains(text), "{changes}");
-        is_reported(&daemon, text).await;
-    }
+    let mut daemon = daemon.restart().await;
+    is_reported(&daemon, "the limit api has no plan gold, but 1 key has it").await;
+    is_reported(&daemon, "the limit bucket does not exist, but 1 key has settings").await;
+    assert_eq!(daemon.check("a", 1).await["capacity"], 100);
+
     daemon.stop().await;
     daemon.setup.limits = WITHOUT_PLANS.replace("api", "renamed");
     let daemon = daemon.restart().await;
@@ -76,9 +68,6 @@ async fn key_commands_warn_about_settings_that_expire_or_have_expired() {
     let subject = Subject::start().await;
     subject.line("key set api k --plan gold --expires-at 2100-01-01T00:00:00Z").await.good();
     subject.line("key set api k --timezone UTC").await.good();
-    let kept = subject.line("key set api k --plan gold").await;
-    kept.assert_fails(0, &["this ends at 2100-01-01T00:00:00Z", "--unset expires_at"]);
-    subject.line("key set api k --plan gold --unset expires_at").await.good();
 
     let text = "expires_at 2020-01-01T00:00:00Z has passed, so the key has no settings now";
     subject.line("key set api k --expires-at 2020-01-01T00:00:00Z").await.assert_fails(0, &[text]);
@@ -123,22 +112,4 @@ async fn a_configuration_with_a_capital_m_starts_with_a_warning() {
     assert_eq!((daemon.logged("is read as"), daemon.logged("--limit: rate")), (3, 1), "{}", daemon.log());
     let checked = run_in(daemon.directory.path(), &["config", "check", "a.toml"]).await.good();
     assert!(checked.contains("warning  a.toml:10: rate \"500/M\" is read as \"500/month\""), "{checked}");
-}
-
-#[tokio::test]
-async fn a_removed_plan_that_requests_name_and_the_end_of_metering_are_reported() {
-    let daemons = start_cluster(1, "").await;
-    let client = daemons[0].client();
-    client.put("/v1/limits/api", &json!({"rate": "9/month", "plans": [{"name": "gold"}]})).await.unwrap();
-    for body in [json!({"limit": "api", "key": "a", "plan": "gold"}), json!({"limit": "api", "key": "b"})] {
-        daemons[0].post("/v1/check", body).await.unwrap();
-    }
-    for (rate, text) in [
-        ("9/month", "the limit api has no plan gold, but 1 key has it"),
-        ("9/h", "the limit api is no longer metered, but 2 keys have usage under it"),
-    ] {
-        let response = client.put("/v1/limits/api", &json!({ "rate": rate })).await.unwrap();
-        assert!(response["warnings"].to_string().contains(text), "{response}");
-        is_reported(&daemons[0], text).await;
-    }
 }

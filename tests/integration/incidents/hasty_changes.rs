@@ -78,10 +78,10 @@ async fn an_edit_that_a_set_limit_hides_is_a_finding_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_temporary_rate_warns_that_the_plan_ends_with_it() {
+async fn a_temporary_rate_does_not_cut_a_plan_short() {
     let daemon = start("data_dir = 'data'", &format!("{SHOP}plan = [{{ name = 'gold', rate = '900/h' }}]")).await;
     assert!(daemon.command("key set shop acme --plan gold --for 14d").await.good().contains("expires_at"));
-    daemon.command("key set shop acme --rate unlimited --for 2h").await.assert_fails(0, &["plan gold will not apply"]);
+    daemon.command("key set shop acme --rate unlimited --for 2h").await.assert_fails(2, &["plan gold lasts beyond"]);
 }
 
 #[tokio::test]

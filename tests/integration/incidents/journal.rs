@@ -100,7 +100,11 @@ async fn a_rules_deny_is_in_the_journal_and_the_charts_but_not_in_the_log() {
 #[tokio::test]
 async fn changes_have_their_values_and_survive_the_resets_of_applications() {
     let daemons = start_cluster(2, &format!("{API}{WEB}")).await;
-    reconfigure(&daemons[0], &format!("{}{WEB}deny = ['192.0.2.0/24']", API.replace("3/100 years", "4/h"))).await;
+    reconfigure(
+        &daemons[0],
+        &format!("{}{WEB}deny = ['192.0.2.0/24']", API.replace("3/100 years'", "4/h'\nhistory = 0")),
+    )
+    .await;
     daemons[0].check("acme", 1).await;
     for command in ["reset api acme", "limit set api 17/h --by alice", "key set api acme --rate 9/h", "limit off api"] {
         daemons[0].command(command).await.assert_fails(0, &[]);
@@ -154,11 +158,14 @@ async fn no_denials_of_a_key_come_with_a_hint_at_its_address() {
 async fn a_reload_shows_the_override_that_it_has_changed() {
     let config =
         |rate: &str| format!("{API}secret = true\noverride = [{{ key = 'sk_live_0123456789', rate = '{rate}' }}]");
-    let daemon = start("", &config("9/h")).await;
-    reconfigure(&daemon, &config("90/h")).await;
+    let daemon = start("", &config("9/600months")).await;
+    reconfigure(&daemon, &config("90/600months")).await;
 
     let printed = daemon.command("changes").await.good();
-    assert!(printed.contains("override …6789 9/h") && printed.contains("override …6789 90/h"), "{printed}");
+    assert!(
+        printed.contains("override …6789 9/600months") && printed.contains("override …6789 90/600months"),
+        "{printed}"
+    );
 }
 
 #[tokio::test]

@@ -7,11 +7,11 @@ use super::{API, WEB, allowed_of_five, reconfigure, start, visit};
 
 #[tokio::test]
 async fn a_limit_that_is_off_denies_only_what_an_administrator_has_banned() {
-    let more = "ban = { after = 1, for = '1h' }\nplan = [{ name = 'gold', rate = '4/h' }]\noverride = [{ key = 'trial:*', rate = '0/s' }]\n";
+    let more = "ban = { after = 1, for = '1h' }\nplan = [{ name = 'gold', rate = '4/50 years' }]\noverride = [{ key = 'trial:*', rate = '0/s' }]\n";
     let mut daemon = start("data_dir = 'data'", &format!("{API}{more}{WEB}")).await;
     let check = |key: &str| json!({"limit": "api", "key": key});
     assert_eq!(allowed_of_five(&daemon, &check("abuser")).await, 3);
-    daemon.command("key set api own --rate 1/h").await.assert_fails(0, &["is now kept for only 1 hour"]);
+    daemon.command("key set api own --rate 1/50years").await.good();
     for command in ["ban set api mallory --for 1h", "ban set api 192.0.2.0/24 --for 1h", "limit off api"] {
         daemon.command(command).await.good();
     }
@@ -27,8 +27,12 @@ async fn a_limit_that_is_off_denies_only_what_an_administrator_has_banned() {
     assert_eq!(daemon.get("/v1/denials?key=own").await["denials"][0]["dry_run"], true);
 
     // a change while it is off must not keep it off
-    let set = daemon.command("limit set api 2/h").await;
-    assert!(set.out.contains("plan gold 4/h, override trial:* 0/s") && set.err.contains("switched off"), "{}", set.out);
+    let set = daemon.command("limit set api 2/100years").await;
+    assert!(
+        set.out.contains("plan gold 4/600months, override trial:* 0/s") && set.err.contains("switched off"),
+        "{}",
+        set.out
+    );
     daemon.command("limit on api").await.good();
     assert_eq!([allowed_of_five(&daemon, &check("new")).await, allowed_of_five(&daemon, &check("own")).await], [2, 0]);
 }

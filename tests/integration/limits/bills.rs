@@ -13,7 +13,8 @@ async fn a_patch_keeps_the_billing_day_and_a_put_warns_that_it_drops_it() {
     let daemon = start_cluster(1, QUOTA).await.remove(0);
     let settings = async |method, body: Value| daemon.send(method, SETTINGS, body).await.json();
     let starts = settings("PUT", json!({"starts": "2026-03-17", "rate": "7/100 years"})).await["starts"].take();
-    settings("PATCH", json!({"plan": "gold", "expires_at": "2040-01-01T00:00:00Z"})).await;
+    settings("PATCH", json!({"plan": "gold"})).await;
+    settings("PATCH", json!({"expires_at": "2040-01-01T00:00:00Z"})).await;
     settings("PATCH", json!({"expires_at": null})).await;
     let done = run(&["key", "set", "api", "k", "--timezone", "Asia/Tokyo", "--addr", &daemon.http.to_string()]).await;
     assert_eq!(done.code, 0, "{}", done.err);

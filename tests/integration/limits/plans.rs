@@ -116,8 +116,8 @@ async fn leases_follow_plans_settings_and_bans() {
 async fn settings_are_set_read_and_removed() {
     let (daemon, path) = (single().await, "/v1/limits/api/keys/a%2Fb");
     daemon.check("a/b", 4).await;
-    let body = json!({"rate": "1k per year", "timezone": "asia/tokyo", "starts": "2026-01-31", "expires_at": "2400-01-01T09:00:00+09:00"});
-    let shown = json!({"key": "a/b", "rate": "1000/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00", "expires_at": "2400-01-01T00:00:00Z"});
+    let body = json!({"rate": "1k per 3 years", "timezone": "asia/tokyo", "starts": "2026-01-31", "expires_at": "2400-01-01T09:00:00+09:00"});
+    let shown = json!({"key": "a/b", "rate": "1000/36months", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00", "expires_at": "2400-01-01T00:00:00Z"});
     assert_eq!(daemon.send("PUT", path, body).await.json()["persistent"], false);
     assert_eq!((daemon.get(path).await, all_settings(&daemon,).await), (shown.clone(), vec![shown]));
     assert_eq!(daemon.check("a/b", 0).await["remaining"], 1000, "a shorter period begins at zero");
@@ -147,7 +147,7 @@ async fn a_list_with_an_error_names_it_and_changes_nothing() {
         ("bucket", json!({"key": "b", "timezone": "UTC"}), "no meaning for token-bucket"),
     ] {
         let path = format!("/v1/limits/{limit}/keys");
-        let response = daemon.send("POST", &path, json!({"keys": [{"key": "a", "rate": "5/d"}, wrong]})).await;
+        let response = daemon.send("POST", &path, json!({"keys": [{"key": "a", "rate": "unlimited"}, wrong]})).await;
         response.assert_problem(422, "invalid-value", &["keys[1]", part]);
         assert_eq!((&response.json()["index"], &daemon.get(&path).await["keys"]), (&json!(1), &json!([])));
     }
@@ -213,7 +213,7 @@ async fn changes_on_both_sides_of_a_partition_merge_and_the_later_wins() {
     until("each is alone", async || daemons[0].logged("peer is dead") > 0 && daemons[1].logged("peer is dead") > 0)
         .await;
     for (side, key, tokens) in [(0, "both", 20), (0, "a", 30), (1, "b", 40), (1, "both", 50)] {
-        let body = json!({"rate": format!("{tokens}/year")});
+        let body = json!({"rate": format!("{tokens}/50 years")});
         assert_eq!(daemons[side].send("PUT", &format!("/v1/limits/api/keys/{key}"), body).await.status, 200);
     }
     assert_eq!((capacity(&daemons[0], "both").await, capacity(&daemons[1], "a").await), (20, 10));

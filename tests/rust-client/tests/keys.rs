@@ -15,7 +15,9 @@ async fn an_update_keeps_the_other_settings() {
     let (client, ends) = (daemon.client(), Some("2040-01-01T00:00:00Z".to_owned()));
     let own = KeySettings { rate: Some("7/h".into()), expires_at: ends, ..KeySettings::new("k") };
     client.set_key("tokens", &own).await.unwrap();
-    assert!(client.update_key("tokens", &gold("k"), &[]).await.unwrap().expires_at.is_some());
+    let later = KeySettings { expires_at: Some("2041-01-01T00:00:00Z".to_owned()), ..KeySettings::new("k") };
+    assert_eq!(client.update_key("tokens", &later, &[]).await.unwrap().rate, own.rate);
+    client.update_key("tokens", &KeySettings { plan: gold("k").plan, ..later }, &[]).await.unwrap();
     assert_eq!(client.update_key("tokens", &KeySettings::new("k"), &["expires_at"]).await.unwrap(), gold("k"));
 }
 

@@ -24,7 +24,9 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    fn is_empty(&self) -> bool {
+    /// Whether the change sets nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.settings == KeySettings::default() && self.expires_at.is_none()
     }
 }

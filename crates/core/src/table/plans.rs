@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{EntryIndex, Flag, Shard, Table};
+use super::{Cursor, EntryIndex, Flag, Shard, Table};
 use crate::model::amount::Amount;
 use crate::model::decision::LimitRef;
 use crate::model::key::{KeyHash, KeyId};
@@ -17,6 +17,8 @@ use crate::model::time::{Instant, Nanos, Now};
 const PEEK_REMEMBERED: Nanos = Nanos::from_secs(3600);
 /// How often the plans of old peeks are dropped.
 const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
+/// A walk through the table locks a shard for this many entries at a time.
+const WALKED_PER_LOCK: usize = 2048;
 
 /// The plan that the last peek (a check of cost 0) has named, by key.
 ///
@@ -80,6 +82,27 @@ impl Shard {
 }
 
 impl Table {
+    /// For each plan that requests name under `limit`, how many keys have used tokens that still count. This reads the
+    /// whole table.
+    #[must_use]
+    pub fn keys_by_asked_plan(&self, limit: &str, now: Now) -> BTreeMap<Arc<str>, usize> {
+        let mut all = BTreeMap::new();
+        let mut cursor = Cursor::START;
+
+        while let Some(shard) = self.lock_shard(cursor.shard()) {
+            for entry in cursor.advance(shard.len(), WALKED_PER_LOCK).map(|index| &shard.entries[index]) {
+                if let Some(plan) = entry.rule().asked_plan()
+                    && entry.rule().limit() == limit
+                    && !entry.has(Flag::Superseded)
+                    && entry.missing(now) > Amount::ZERO
+                {
+                    *all.entry(Arc::clone(plan)).or_default() += 1;
+                }
+            }
+        }
+        all
+    }
+
     /// The plan that the last check of a key has named, if `limit` names none and the limit still has that plan. With
     /// `counts_peeks`, the last check may be a peek at this node.
     pub(crate) fn last_plan(&self, limit: LimitRef<'_>, key: &str, counts_peeks: bool, now: Now) -> Option<Arc<str>> {

@@ -158,3 +158,26 @@ fn an_import_does_not_pin_a_plan_after_it_is_removed_from_the_key_settings() {
     charge(cluster, 0, 1);
     assert_eq!(plans(cluster), [("gold".into(), 500, 0), ("-".into(), 1, 0)]);
 }
+
+#[test]
+fn a_shorter_plan_keeps_its_rows_as_long_as_the_limits_period_around_them() {
+    let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "1000/20s", Accuracy::Strict), &[]).unwrap();
+    api.add_plan(&PlanSpec { name: "short".into(), rate: "100/2s".parse().ok(), burst: None }).unwrap();
+
+    for nodes in [1, 3] {
+        let cluster = &mut Cluster::formed(nodes, Limits::new([api.clone()]).unwrap());
+        let billed = |cluster: &Cluster| rows(cluster, "k").iter().map(|(_, used, _)| used).sum::<u64>();
+        set_plan(cluster, Some("short"), None);
+        for n in 0..10 {
+            charge(cluster, n % nodes, 7);
+            cluster.run(1400 * MS);
+        }
+
+        // the key leaves the plan before the invoice is written
+        set_plan(cluster, None, None);
+        cluster.run(15 * SECOND);
+        assert_eq!(billed(cluster), 70);
+        cluster.run(80 * SECOND);
+        assert_eq!(billed(cluster), 0);
+    }
+}

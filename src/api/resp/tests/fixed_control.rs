@@ -84,7 +84,7 @@ impl Configuration for FixedControl {
         false
     }
 
-    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
+    fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _: bool, _by: Option<&str>) -> Result<bool, String> {
         Err("this node's limits are fixed".to_owned())
     }
 

@@ -14,6 +14,7 @@ mod catalog;
 mod describe;
 mod error;
 mod fill;
+mod history;
 mod limits;
 mod period;
 pub mod rate;

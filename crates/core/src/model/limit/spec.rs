@@ -265,12 +265,13 @@ impl RuleSpec {
     }
 
     /// Returns these settings with the rate and burst of an override, a plan or a key. If only the rate is given, the
-    /// burst is the number of tokens in that rate.
+    /// burst is the number of tokens in that rate. A shorter period gets a longer history.
     #[must_use]
     pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
         let burst = if rate.is_some() { burst } else { burst.or(self.burst) };
         let rate = rate.unwrap_or(self.rate);
-        Self { rate, burst, replaced_rate: rate.is_fixed().then(|| self.periods()), ..self.clone() }
+        let replaced_rate = rate.is_fixed().then(|| self.periods());
+        Self { rate, burst, history: self.history_for(rate), replaced_rate, ..self.clone() }
     }
 
     /// Returns a rate whose period is the one in which usage is counted.

@@ -9,8 +9,7 @@ impl RuleSpec {
     /// The number of ended periods that a rule of this origin keeps.
     pub(super) fn valid_history(&self, origin: Origin) -> Result<u8, LimitError> {
         let has_periods = matches!(self.algorithm, Algorithm::FixedWindow | Algorithm::CalendarWindow);
-        let default = if self.algorithm == Algorithm::CalendarWindow { 1 } else { 0 };
-        let history = self.history.unwrap_or(default);
+        let history = self.history_or_default();
         if history > HISTORY_MAX {
             return Err(LimitError::History(history.into()));
         }

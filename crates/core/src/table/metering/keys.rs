@@ -188,21 +188,20 @@ impl Table {
         }
     }
 
-    /// The number of keys with metered usage, for each limit and each plan that their requests name. A limit that has
-    /// been removed is included for as long as its usage is kept. This call reads the whole table.
+    /// The number of keys with metered usage, for each limit. A limit that has been removed is included for as long as its
+    /// usage is kept. This call reads the whole table.
     #[must_use]
-    pub fn metered_keys(&self) -> BTreeMap<String, BTreeMap<Option<Arc<str>>, usize>> {
-        let mut all = BTreeMap::<String, BTreeMap<_, _>>::new();
+    pub fn metered_keys(&self) -> BTreeMap<String, usize> {
+        let mut all = BTreeMap::new();
         let mut cursor = Cursor::START;
         while let Some(shard) = self.lock_shard(cursor.shard()) {
             for entry in cursor.advance(shard.len(), WALKED_PER_LOCK).map(|index| &shard.entries[index]) {
                 if billed_tokens(entry).ceil() == 0 {
                     continue;
                 }
-                let plan = entry.rule().asked_plan().cloned();
                 match all.get_mut(entry.rule().limit()) {
-                    Some(keys) => *keys.entry(plan).or_default() += 1,
-                    None => _ = all.insert(entry.rule().limit().to_owned(), [(plan, 1)].into()),
+                    Some(keys) => *keys += 1,
+                    None => _ = all.insert(entry.rule().limit().to_owned(), 1),
                 }
             }
         }
