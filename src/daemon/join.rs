@@ -80,6 +80,10 @@ impl Join {
                 self.control.began_alone.store(false, Relaxed);
             }
 
+            if self.cluster.others() <= SeedReach::Connected && !self.cluster.may_gain_peers() {
+                self.driver.node().metering().note_all_seeds(self.driver.now());
+            }
+
             // if another process has this node's id, this node must not grant anything beside it
             let is_rejected = self.cluster.is_refused();
             if std::mem::replace(&mut was_rejected, is_rejected) != is_rejected {

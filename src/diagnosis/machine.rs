@@ -286,8 +286,8 @@ fn memory(health: &Health) -> Check {
     });
     let forgotten = health.forgotten_tokens.iter().map(|(limit, tokens)| {
         Finding::new(
-            format!("{tokens} tokens are missing from the usage of limit {}, because the table was full", printable(limit)),
-            "Raise `max_keys` in [node]. `spillgate usage import` restores the usage from an export or from another node.",
+            format!("{tokens} tokens are missing from the usage of limit {}, because a table was full", printable(limit)),
+            "Raise `max_keys` in [node]. Exports of those periods need `--allow-incomplete`. Another node may have more of the usage.",
         )
     });
     Check::new("keys", "none in use was forgotten", finding.into_iter().chain(forgotten))

@@ -45,7 +45,7 @@ pub struct Health {
     pub open_files_max: Option<u64>,
     /// Keys that were removed because the table was full, although some of their tokens were used.
     pub keys_evicted: u64,
-    /// For each limit, the metered tokens that are missing from its usage because the table was full.
+    /// For each limit, the metered tokens that are missing from its usage because a node's table was full.
     pub forgotten_tokens: BTreeMap<String, u64>,
     /// Idempotency keys that were forgotten before their time, because the node had reached `max_idempotency_keys`.
     pub idempotency_keys_forgotten: u64,

@@ -21,6 +21,18 @@ pub struct Fleet {
 impl Fleet {
     /// Starts the cluster `released` when the wall clock shows `time`. With only one name, it starts a single node.
     pub async fn start(directory: TempDir, names: &[&str], limits: &str, program: &Path, time: &str) -> Self {
+        Self::start_late(directory, names, limits, program, time, None).await
+    }
+
+    /// Like [`Self::start`], but the node `late` starts only when those before it are ready.
+    pub async fn start_late(
+        directory: TempDir,
+        names: &[&str],
+        limits: &str,
+        program: &Path,
+        time: &str,
+        late: Option<&str>,
+    ) -> Self {
         let mut fleet = Self { daemons: Vec::new(), world: World::new(), relay: Relay::new(0) };
         fleet.world.set_time(time);
         let setups = match names {
@@ -29,6 +41,9 @@ impl Fleet {
         };
         let directory = Arc::new(directory);
         for setup in setups {
+            if late == Some(&setup.name) {
+                meet(&fleet.daemons).await;
+            }
             let node = format!("data_dir = {:?}", data_dir(&directory, &setup.name));
             let setup = fleet.world.of(Setup { node, cluster_name: "released".to_owned(), ..setup });
             fleet.daemons.push(fleet.launch(&directory, setup, program).await);

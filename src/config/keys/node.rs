@@ -18,8 +18,9 @@ pub(super) static NODE: &[Key] = &[
     key(
         "max_keys",
         Kind::Count { least: MAX_KEYS_LEAST, most: MAX_KEYS_MOST },
-        "How many keys are kept at the same time. This bounds the memory: a key takes a few hundred bytes. When the \
-         table is full, the node forgets the keys that have the most tokens left.",
+        "How many keys are kept at the same time. This bounds the memory: a key takes a few hundred bytes, and one \
+         of more than 64 bytes counts for its size. When the table is full, the node forgets the keys that have the most \
+         tokens left.",
     )
     .defaults_to("1_000_000"),
     key(

@@ -205,12 +205,12 @@ impl Sample {
     }
 
     /// Starts the nodes on a copy of their files, and again after they have added to these files.
-    async fn open(&self, nodes: &[&str], used_by_bob: i64) {
+    async fn open(&self, nodes: &[&str], used_by_bob: i64, late: Option<&str>) {
         // The other parts of the configuration have fixed ports.
         let config = fs::read_to_string(self.path().join(format!("{}.toml", nodes[0]))).unwrap();
         let limits = &config[config.find("[[limit]]").unwrap()..];
         let program = Path::new(program());
-        let mut fleet = Fleet::start(self.copy(nodes), nodes, limits, program, self.time).await;
+        let mut fleet = Fleet::start_late(self.copy(nodes), nodes, limits, program, self.time, late).await;
         let mut facts = (self.holds)(used_by_bob);
         facts.push(Fact::no_file_is_set_aside());
         all_report(&fleet.daemons, &facts, &format!("on the files of {}", self.folder)).await;
@@ -234,7 +234,14 @@ fn samples() -> &'static Path {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_cluster_has_all_that_each_release_has_stored() {
-    join_all(SAMPLES.iter().map(|sample| sample.open(&["a", "b", "c"], 250))).await;
+    join_all(SAMPLES.iter().map(|sample| sample.open(&["a", "b", "c"], 250, None))).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn stored_rows_are_final_although_a_node_starts_late() {
+    let samples = SAMPLES.iter().filter(|sample| ["0.4.0", "0.9.0"].contains(&sample.folder));
+    join_all(samples.map(|sample| sample.open(&["a", "b", "c"], 250, Some("c")))).await;
 }
 
 #[tokio::test]
@@ -242,7 +249,7 @@ async fn a_cluster_has_all_that_each_release_has_stored() {
 async fn a_single_node_has_all_that_each_release_has_stored() {
     assert_eq!(fs::read_dir(samples()).unwrap().count(), SAMPLES.len(), "each folder needs an entry in SAMPLES");
     for sample in &SAMPLES {
-        sample.open(&["single"], 1).await;
+        sample.open(&["single"], 1, None).await;
     }
 }
 

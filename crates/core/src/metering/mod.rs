@@ -37,8 +37,6 @@ mod periods;
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
-
 pub(crate) use self::ended::Ended;
 pub(crate) use self::periods::{Move, Numbered, Periods};
 use crate::model::decision::CheckError;
@@ -97,23 +95,6 @@ pub struct Import<'a> {
     pub plan: Option<&'a str>,
     /// The usage to which the running period is raised. A higher usage stays as it is.
     pub used: u64,
-}
-
-/// The content of the record of a top-up. New fields must be added at the end.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct TopUp {
-    pub tokens: u64,
-    /// The period that gets the tokens.
-    pub period: Period,
-    /// The plan that the key's requests name. `count_tag` is the [`Rule::count_tag`] of the count that gets the tokens.
-    pub plan: Option<String>,
-    pub count_tag: u64,
-}
-
-impl TopUp {
-    pub fn decode(content: &[u8]) -> Option<Self> {
-        crate::model::records::decode(content).ok()
-    }
 }
 
 /// Why usage can't be read or changed.

@@ -7,6 +7,7 @@ use super::startup::Startup;
 use super::suspension::Suspensions;
 use crate::cluster::clock::Clock;
 use crate::cluster::summary::{ClusterSummary, Knowledge};
+use crate::cluster::wire::Loss;
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
 use crate::model::time::{Instant, Nanos, Now, WallClock};
@@ -15,6 +16,16 @@ use crate::requests::leases::{Context, Leases, Outcomes};
 use crate::requests::queues::Queues;
 use crate::requests::{Limiter, Refunds, SmallLimits};
 use crate::table::{Sweeper, Table};
+
+/// What the last saved changes of metered usage have said about the whole table.
+#[derive(Debug, Default)]
+pub(super) struct SavedSummary {
+    pub losses: Vec<Loss>,
+    /// See [`crate::cluster::wire::usage::Counters::final_until`].
+    pub final_until: u64,
+    /// When `final_until` may be computed again.
+    pub final_due: Instant,
+}
 
 /// The parts of a node that checks don't need. Each part keeps its own fields private.
 #[derive(Debug)]
@@ -40,6 +51,7 @@ pub(super) struct Cluster {
     pub last_return: Instant,
     /// The names of the members in the last snapshot, whether this process has restored it or written it.
     pub saved_members: Vec<Arc<str>>,
+    pub saved_summary: SavedSummary,
     /// For how long the row of an ended period keeps its cells. Two clusters that meet can merge cells, but not totals.
     pub cells_kept: Nanos,
 }
@@ -65,6 +77,7 @@ impl Cluster {
             allowed_sleep: Nanos::ZERO,
             last_return: Instant::START,
             saved_members: Vec::new(),
+            saved_summary: SavedSummary::default(),
             cells_kept: Nanos::from_secs(86_400),
         }
     }

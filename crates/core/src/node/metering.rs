@@ -7,19 +7,17 @@ use std::sync::Arc;
 
 use super::Node;
 use crate::crdt::lease_state::State;
-use crate::metering::{Age, Import, Numbered, Row, TopUp, USAGE_MAX, UsageError};
+use crate::metering::{Age, Import, Numbered, Row, USAGE_MAX, UsageError};
 use crate::model::decision::{LimitRef, validate};
 use crate::model::key::KeyId;
 use crate::model::limit::{CAPACITY_MAX, Rule};
-use crate::model::records::{Kind, Record, Subject, encode};
-use crate::model::time::{Nanos, Now};
+use crate::model::records::{Record, TopUp};
+use crate::model::time::{Nanos, Now, WallNanos};
 use crate::store::limit_of;
 use crate::table::Entry;
 
 /// The cluster is locked for this many imported keys at a time.
 const IMPORTED_PER_LOCK: usize = 128;
-/// For how long after the end of its period the record of a top-up is kept, for nodes that have missed it.
-const TOP_UP_KEPT: Nanos = Nanos::from_secs(2 * 86_400);
 
 /// The metered usage at a node.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +62,7 @@ impl Metering<'_> {
         now: Now,
         mut visit: impl FnMut(KeyId, Option<&str>, Vec<Row>) -> bool,
     ) {
-        let finality = self.finality(limit, now);
+        let finality = self.finality(Some(limit), now);
         self.0.table().visit_metered(limit, after, now, |entry| {
             let mut rows = entry.rows(now);
             if let Some(key) = entry.text() {
@@ -81,7 +79,7 @@ impl Metering<'_> {
     pub fn rows(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
         // Finality is determined before the rows are read. Otherwise tokens that arrive in between could be missing
         // from a row that is marked as final.
-        let finality = self.finality(limit, now);
+        let finality = self.finality(Some(limit), now);
         let mut rows = self.0.table().rows_of(limit, key, now);
         for row in &mut rows {
             finality.mark(key, row);
@@ -90,15 +88,43 @@ impl Metering<'_> {
         rows
     }
 
+    /// Whether a member may have counts that this node lacks, for the periods of `limit` that have ended by the
+    /// wall-clock time `until`. Whole rows may then be missing. If so, the members are asked.
+    #[must_use]
+    pub fn awaits_counts(&self, limit: &str, until: WallNanos, now: Now) -> bool {
+        let until = until.min(now.wall);
+        let limits = self.0.limits();
+        let rules = limits.find(limit).into_iter().flat_map(|limit| limit.rules());
+        let ends = rules
+            .filter(|rule| rule.is_metered() && rule.has_periods())
+            .map(|rule| rule.part_start(rule.part_at(until)));
+        let last_end = ends.filter(|ends| *ends <= until).max().unwrap_or(0);
+
+        let replication = &mut self.0.lock().replication;
+        let is_awaited = self.0.limiter.is_clustered() && last_end > replication.final_until();
+        if is_awaited {
+            replication.ask_for_counts(last_end);
+        }
+        is_awaited
+    }
+
     /// Tells a joining node that some of its seeds have not responded. Those nodes may have newer saved usage.
     ///
     /// If this node begins a cluster, that cluster folds no cells for a day, so that the newer usage can still be
-    /// merged. And no period becomes final for `forget_after`.
+    /// merged. And no further period becomes final for `forget_after`, or until [`Self::note_all_seeds`].
     #[doc(hidden)]
     pub fn await_members(&self) {
         if self.0.limits().iter().any(|(_, limit)| limit.rule().is_metered()) {
             self.0.lock().replication.note_missing_seeds();
         }
+    }
+
+    /// Tells the node that it has heard of the nodes of all its seeds, through [`Node::peer_up`]. The caller should repeat
+    /// this call for as long as that is so.
+    #[doc(hidden)]
+    pub fn note_all_seeds(&self, now: Now) {
+        let cluster = &mut *self.0.lock();
+        cluster.replication.note_all_seeds(&cluster.peers, now.at);
     }
 
     /// Sets for how long the rows of ended periods keep their cells. The default is a day. A simulation needs less to
@@ -108,14 +134,24 @@ impl Metering<'_> {
         self.0.lock().cells_kept = time;
     }
 
-    fn finality(&self, limit: &str, now: Now) -> RowFinality {
+    /// The wall-clock time up to which the rows of all keys are final. This call reads all leases.
+    pub(super) fn all_final_until(&self, now: Now) -> WallNanos {
+        if !self.0.limiter.is_clustered() {
+            return 0;
+        }
+        let RowFinality { complete_until, open_since } = self.finality(None, now);
+        open_since.into_values().fold(complete_until, u64::min)
+    }
+
+    /// The finality of the rows under `limit`, or else under all limits.
+    fn finality(&self, limit: Option<&str>, now: Now) -> RowFinality {
         let complete_until =
-            if self.0.limiter.is_clustered() { self.0.lock().replication.complete_until() } else { now.wall };
+            if self.0.limiter.is_clustered() { self.0.lock().replication.final_until() } else { now.wall };
         let mut open_since = BTreeMap::<Arc<str>, u64>::new();
         self.0.visit_leases(|lease| {
             let is_booked = lease.unbooked(now.at) == Default::default() && lease.corrected_at <= complete_until;
             let is_open = lease.state(now.at) == State::Held || !is_booked;
-            if is_open && lease.rule.is_metered() && lease.rule.limit() == limit {
+            if is_open && lease.rule.is_metered() && limit.is_none_or(|limit| lease.rule.limit() == limit) {
                 // A node that has not heard of a move may grant a lease whose tokens belong to a row that has already
                 // ended. The grant time is clamped to that row, so that the lease keeps the row from becoming final.
                 let stay = Numbered { rule: &lease.rule, part: lease.record.part };
@@ -269,8 +305,7 @@ impl Metering<'_> {
         let plan = rule.asked_plan().map(|plan| plan.to_string());
         let count_tag = rule.count_tag();
         let period = rule.period(rule.part_at(now.wall));
-        let content = encode(&TopUp { tokens, period, plan, count_tag });
-        let ends = Nanos(period.ends).plus(TOP_UP_KEPT).as_millis_ceil();
-        Ok(self.0.records.make(Subject { kind: Kind::TopUp, limit, key }, content, Some(ends), now))
+        let top_up = TopUp { tokens, starts: period.starts, ends: period.ends, plan, count_tag };
+        Ok(self.0.records.make_top_up(limit, key, &top_up, now))
     }
 }

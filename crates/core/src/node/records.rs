@@ -2,10 +2,9 @@
 
 use super::{Node, Outbox};
 use crate::cluster::view::{KeyUsage, ReplicaId};
-use crate::metering::TopUp;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::model::limit::{BanGrowth, Limits, Origin};
-use crate::model::records::{Author, Kind, Merged, Record, Records, Source, Subject};
+use crate::model::records::{Author, Kind, Merged, Record, Records, Source, Subject, TopUp};
 use crate::model::time::{Nanos, Now};
 use crate::requests::bans::{self, DenialCounter, denials_of};
 
@@ -87,9 +86,10 @@ impl Node {
                 if has_new_settings { Nanos::from_millis(value.changed_at(now.wall_millis())).0 } else { now.wall };
             let hash = self.table().hash(limit, origin, key);
             let mut shard = self.table().lock(hash.main_count());
-            let has_new_top_up = are_updates && kind == Kind::TopUp;
-            if has_new_top_up && let Some(top_up) = TopUp::decode(&value.content) {
-                shard.metered().add_for_top_up(hash, limit, key, &top_up, now);
+            if are_updates && kind == Kind::TopUp {
+                for (_, top_up) in TopUp::all_in(&value).iter().filter(|(_, top_up)| top_up.ends > now.wall) {
+                    shard.metered().add_for_top_up(hash, limit, key, top_up, now);
+                }
             }
             shard.renew_key(hash, limit, key, since, now, |entry| self.limiter.cover_debt(entry, now));
         }

@@ -13,8 +13,11 @@ use crate::cluster::wire::usage::{UsageBuilder, decode_usage};
 use crate::crdt::lease_state::LeaseId;
 use crate::crdt::{Counted, Progress};
 use crate::model::key::KeyId;
-use crate::model::time::Now;
+use crate::model::time::{Nanos, Now, WallNanos};
 use crate::table::{Cursor, Entry, Urgency};
+
+/// How often a running node may read all leases, to save how far its rows are final.
+const FINAL_SAVED_EVERY: Nanos = Nanos::SECOND;
 
 /// How far [`Metering::save`] has come.
 #[derive(Clone, Debug)]
@@ -22,15 +25,15 @@ pub struct UsageCursor {
     table: Cursor,
     /// The keys that the cursor `table` has passed, and that have yet to be saved.
     keys: Vec<KeyId>,
-    /// The node's digest of reports from before the first part was saved.
-    digest: Option<Vec<Progress>>,
+    /// The node's digest of reports from before the first part was saved, and how far its rows were final then.
+    before: Option<(Vec<Progress>, WallNanos)>,
     /// The last lease that was looked at. `Some(None)` before the first lease, and `None` when there are no more.
     leases: Option<Option<LeaseId>>,
 }
 
 impl Default for UsageCursor {
     fn default() -> Self {
-        Self { table: Cursor::START, keys: Vec::new(), digest: None, leases: Some(None) }
+        Self { table: Cursor::START, keys: Vec::new(), before: None, leases: Some(None) }
     }
 }
 
@@ -48,8 +51,8 @@ impl Metering<'_> {
     pub fn take_changes(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
         let mut builder = UsageBuilder::new(now.wall);
         let digest = self.digest(now);
+        let (final_until, mut has_changes) = self.take_final_until(now);
 
-        let mut has_changes = false;
         for (mut keys, gone) in self.0.table().each_shard().map(|mut shard| shard.metered().take_unsaved()) {
             has_changes |= !keys.is_empty() || !gone.is_empty();
             for key in gone {
@@ -61,8 +64,11 @@ impl Metering<'_> {
                 self.add_keys(&mut keys, true, &mut builder, now);
             }
         }
+
+        let losses = self.0.table().losses(now);
+        has_changes |= std::mem::replace(&mut self.0.lock().saved_summary.losses, losses.clone()) != losses;
         if has_changes {
-            self.add_summary(&digest, &mut builder, now);
+            self.add_summary(&digest, final_until, &mut builder, now);
         }
         if let Some(bytes) = builder.finish() {
             save(bytes);
@@ -88,7 +94,7 @@ impl Metering<'_> {
     /// The next part of all metered keys and leases, for [`Self::restore`]. `None` at the end.
     #[must_use]
     pub fn save(&self, cursor: &mut UsageCursor, now: Now) -> Option<Vec<u8>> {
-        let digest = cursor.digest.get_or_insert_with(|| self.digest(now));
+        let (digest, final_until) = cursor.before.get_or_insert_with(|| (self.digest(now), self.all_final_until(now)));
         loop {
             let mut builder = UsageBuilder::new(now.wall);
             if !cursor.keys.is_empty() {
@@ -105,7 +111,7 @@ impl Metering<'_> {
                     }
                 }
                 if after.is_none() {
-                    self.add_summary(digest, &mut builder, now);
+                    self.add_summary(digest, *final_until, &mut builder, now);
                 }
             }
 
@@ -117,6 +123,22 @@ impl Metering<'_> {
 
     fn digest(&self, now: Now) -> Vec<Progress> {
         self.0.lock().replication.runs().progress(now.at).collect()
+    }
+
+    /// Returns up to which wall-clock time the rows are final, and whether that has changed since the last call.
+    fn take_final_until(&self, now: Now) -> (WallNanos, bool) {
+        let mut cluster = self.0.lock();
+        let saved = cluster.saved_summary.final_until;
+        let is_due = cluster.is_leaving || now.at >= cluster.saved_summary.final_due;
+        if saved == cluster.replication.final_until() || !is_due {
+            return (saved, false);
+        }
+        cluster.saved_summary.final_due = now.at.plus(FINAL_SAVED_EVERY);
+        drop(cluster);
+
+        let final_until = self.all_final_until(now);
+        self.0.lock().saved_summary.final_until = final_until;
+        (final_until, final_until != saved)
     }
 
     /// Moves keys from the end of `keys` into the part in `builder`, until the part is full.
@@ -145,10 +167,13 @@ impl Metering<'_> {
         }
     }
 
-    /// Adds the data that follows the last key: the evicted usage and the digest. `digest` was taken before the first
-    /// key was saved.
-    fn add_summary(&self, digest: &[Progress], builder: &mut UsageBuilder, now: Now) {
+    /// Adds the data that follows the last key: the evicted usage, the digest, and how far the rows are final. `digest`
+    /// and `final_until` were taken before the first key was saved.
+    fn add_summary(&self, digest: &[Progress], final_until: WallNanos, builder: &mut UsageBuilder, now: Now) {
         builder.part.forgotten = self.0.table().forgotten(now);
+        builder.counters.losses = self.0.table().losses(now);
+        builder.counters.final_until = final_until;
+
         let cluster = self.0.lock();
         let saved = cluster.replication.digest_to_save(&cluster.peers, digest, now);
         // A member saves a digest even if it is empty, because the digest marks the disk as one with cells. If the node
@@ -173,6 +198,7 @@ impl Metering<'_> {
         if !part.keys.is_empty() {
             cluster.replication.note_saved_usage();
         }
+        cluster.replication.restore_final_until(counters.final_until, now);
         cluster.replication.restore_cells(&mut counters, part.wall, now);
         self.0.restore_leases(cluster, std::mem::take(&mut part.leases), &rules, part.wall, now);
         Ok(self.0.table().restore_usage(&part, &counters, &rules, now))

@@ -2,10 +2,17 @@
 
 use std::ops;
 
+use arcstr::ArcStr;
+
 use super::entry::Entry;
 use super::index::Index;
 use crate::model::key::KeyId;
 use crate::model::time::{Instant, Nanos};
+
+/// The memory that `max_keys` assumes for a key, in bytes.
+pub(super) const ENTRY_BYTES: usize = 256;
+/// That includes a text of up to so many bytes.
+const SHORT_TEXT_BYTES: usize = 64;
 
 /// The position of an entry in its shard. It is valid until an entry is added or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +28,13 @@ pub(super) struct Entries {
     due: Vec<u32>,
     /// No entry is due before this second, apart from those that a sweep under way has yet to look at.
     first_due: u32,
+    /// The sum of the entries' sizes, see [`size_of_entry`].
+    bytes: usize,
+}
+
+/// The bytes for which an entry counts toward `max_keys`.
+fn size_of_entry(entry: &Entry) -> usize {
+    ENTRY_BYTES + entry.text().map_or(0, str::len).saturating_sub(SHORT_TEXT_BYTES)
 }
 
 const fn second(at: Instant) -> u32 {
@@ -34,11 +48,26 @@ const fn hash_of(key: KeyId) -> u64 {
 
 impl Entries {
     pub(super) fn new() -> Self {
-        Self { index: Index::new(), entries: Vec::new(), due: Vec::new(), first_due: u32::MAX }
+        Self { index: Index::new(), entries: Vec::new(), due: Vec::new(), first_due: u32::MAX, bytes: 0 }
     }
 
     pub(super) fn all(&self) -> &[Entry] {
         &self.entries
+    }
+
+    /// The bytes for which all entries count toward `max_keys`.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Stores a key's text, unless its entry has it. Returns whether the text is new.
+    pub(super) fn learn_text(&mut self, EntryIndex(position): EntryIndex, text: impl Into<ArcStr>) -> bool {
+        let entry = &mut self.entries[position];
+        let is_new = entry.learn_text(text);
+        if is_new {
+            self.bytes += size_of_entry(entry) - ENTRY_BYTES;
+        }
+        is_new
     }
 
     /// The index of a key's entry.
@@ -59,6 +88,7 @@ impl Entries {
         }
         let entries = &self.entries;
         self.index.insert(hash_of(entry.key()), position, |position| hash_of(entries[position].key()));
+        self.bytes += size_of_entry(&entry);
         self.entries.push(entry);
         self.due.push(0);
         self.first_due = 0;
@@ -69,7 +99,7 @@ impl Entries {
     pub(super) fn remove(&mut self, EntryIndex(position): EntryIndex) {
         let entries = &self.entries;
         self.index.remove(hash_of(entries[position].key()), position, |position| hash_of(entries[position].key()));
-        self.entries.swap_remove(position);
+        self.bytes -= size_of_entry(&self.entries.swap_remove(position));
         self.due.swap_remove(position);
         if let Some(moved) = self.entries.get(position) {
             self.index.moved(hash_of(moved.key()), self.entries.len(), position);
@@ -143,7 +173,7 @@ impl ops::Index<EntryIndex> for Entries {
     }
 }
 
-/// Callers must not change an entry's key.
+/// Callers must not change an entry's key or its text.
 impl ops::IndexMut<EntryIndex> for Entries {
     #[inline(always)]
     fn index_mut(&mut self, EntryIndex(position): EntryIndex) -> &mut Entry {

@@ -5,10 +5,14 @@
 //! costs the other limits nothing. Candidates are found by random sampling.
 //!
 //! Metered keys are only evicted when the other keys are down to a tenth of the shard. Then the key with the least
-//! usage goes, and keys with settings or a top-up go last.
+//! usage goes.
+//!
+//! A *customer* is a metered key that has settings, a plan or a top-up, or that had one in a row that is still kept. It is
+//! only chosen if the shard has no other key.
 
 use std::collections::BTreeMap;
 
+use super::EntryIndex;
 use super::entry::Entry;
 use super::queued::QueuedTokens;
 use crate::metering::Ended;
@@ -31,6 +35,35 @@ const MOVED_BYTES_PER_KEY: usize = 4;
 /// The number of bits that a key sets in [`Eviction::moved`].
 const MOVED_HASHES: usize = 8;
 
+/// What the rules of a metered key say about it. The lowest is evicted first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Standing {
+    /// Anybody may have made the key up.
+    Unknown,
+    /// Its requests name a plan.
+    Plan,
+    /// An administrator has given it settings or a top-up.
+    Settings,
+}
+
+impl Standing {
+    pub fn under(rule: &Rule) -> Self {
+        if rule.source().settings.is_some() || rule.extra() > 0 {
+            Self::Settings
+        } else if rule.asked_plan().or(rule.plan()).is_some() {
+            Self::Plan
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// The highest standing in the entry's running stay and its ended ones.
+    pub fn of(entry: &Entry) -> Self {
+        let ended = entry.periods().ended().iter().map(|ended| Self::under(ended.rule()));
+        ended.fold(Self::under(entry.rule()), Self::max)
+    }
+}
+
 /// What a shard needs to evict entries.
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
@@ -38,6 +71,8 @@ pub(super) struct Eviction {
     keys: BTreeMap<LimitId, usize>,
     /// The number of metered keys.
     metered: usize,
+    /// So many entries at the start of the shard are known to be customers, so that a search for another key skips them.
+    customers: usize,
     /// The state of the random number generator.
     dice: u64,
     /// A Bloom filter of the evicted keys that had lent or borrowed a share. Empty if there are no such keys.
@@ -58,9 +93,22 @@ impl Eviction {
     /// Notes that a key gets another rule of its limit.
     pub fn note_changed(&mut self, before: &Rule, rule: &Rule) {
         self.metered = (self.metered + usize::from(rule.is_metered())).saturating_sub(before.is_metered().into());
+        if Standing::under(rule) < Standing::under(before) {
+            self.forget_customers();
+        }
     }
 
-    pub fn note_removed(&mut self, rule: &Rule) {
+    /// Makes the next search look at all entries again, because some may have ceased to be customers.
+    pub const fn forget_customers(&mut self) {
+        self.customers = 0;
+    }
+
+    /// Notes that the entry at `index` is about to be removed. The last entry then takes its place.
+    pub fn note_removed(&mut self, entries: &[Entry], EntryIndex(index): EntryIndex) {
+        let are_all_customers = self.customers == entries.len();
+        self.customers = if are_all_customers { self.customers - 1 } else { self.customers.min(index) };
+
+        let rule = entries[index].rule();
         let limit = rule.limit_id();
         self.metered = self.metered.saturating_sub(rule.is_metered().into());
         match self.keys.get_mut(&limit) {
@@ -69,22 +117,47 @@ impl Eviction {
         }
     }
 
-    /// Returns the index of the entry to drop. `entries` must not be empty.
+    /// Returns the index of the entry to drop, and whether it is a customer's. `entries` must not be empty.
     ///
     /// `is_usual` says whether an entry still has the share that the last recount gave it, that is, has neither lent
-    /// nor borrowed.
+    /// nor borrowed. For `is_awaited`, see [`awaits_peers`].
     pub fn choose(
         &mut self,
         entries: &[Entry],
-        queued: &QueuedTokens,
         is_usual: impl Fn(&Entry) -> bool,
+        is_awaited: impl Fn(&Entry) -> bool,
+        is_customer: impl Fn(&Entry) -> bool,
         now: Now,
-    ) -> usize {
+    ) -> (usize, bool) {
         debug_assert!(!entries.is_empty(), "an empty shard has nothing to evict");
         let others = entries.len().saturating_sub(self.metered);
-        if others * 10 <= entries.len() {
-            return self.choose_metered(entries);
+        let sampled = if others * 10 <= entries.len() {
+            self.choose_metered(entries)
+        } else {
+            self.choose_unmetered(entries, &is_usual, &is_awaited, now)
+        };
+        if !is_customer(&entries[sampled]) {
+            return (sampled, false);
         }
+
+        // a sample can miss the few keys that are no customers
+        self.customers += entries[self.customers..].iter().take_while(|entry| is_customer(entry)).count();
+        if self.customers == entries.len() {
+            return (sampled, true);
+        }
+        let unmetered = (others > 0).then(|| self.choose_unmetered(entries, is_usual, is_awaited, now));
+        (unmetered.filter(|at| !is_customer(&entries[*at])).unwrap_or(self.customers), false)
+    }
+
+    /// Returns the index of the entry to drop among those that are not metered, or 0 if the sample has none.
+    fn choose_unmetered(
+        &mut self,
+        entries: &[Entry],
+        is_usual: impl Fn(&Entry) -> bool,
+        is_awaited: impl Fn(&Entry) -> bool,
+        now: Now,
+    ) -> usize {
+        let others = entries.len().saturating_sub(self.metered);
 
         // The entry with the highest rank is evicted. Ranks compare the number of keys of the entry's limit first, then
         // whether no request waits for it, whether it has its usual share, and then how full it is.
@@ -106,7 +179,7 @@ impl Eviction {
             let keys = self.keys.get(&entry.rule().limit_id()).copied().unwrap_or(0);
             let keys = if entry.is_billed() { 0 } else { keys };
             let fullness = entry.levels(now).total.as_f64() / entry.rule().whole().as_f64();
-            let rank = (keys, !awaits_peers(entry, queued, now), is_usual(entry), fullness);
+            let rank = (keys, !is_awaited(entry), is_usual(entry), fullness);
             if rank > best {
                 best = rank;
                 index = at;
@@ -128,9 +201,7 @@ impl Eviction {
         let last = entries.len() - 1;
         let newest = entries[last].rule().is_metered().then_some(last);
         let drawn = (0..SAMPLES_MAX).filter_map(|_| self.draw(entries, true)).chain(newest);
-        let rank = |entry: &Entry| {
-            (entry.rule().source().settings.is_some() || entry.rule().extra() > 0, billed_tokens(entry))
-        };
+        let rank = |entry: &Entry| (Standing::of(entry), billed_tokens(entry));
         drawn.min_by_key(|at| rank(&entries[*at])).unwrap_or(0)
     }
 
@@ -167,7 +238,7 @@ impl Eviction {
 }
 
 /// Whether a request may be waiting for peers. An eviction would lose its search, and the pieces that it has got.
-fn awaits_peers(entry: &Entry, queued: &QueuedTokens, now: Now) -> bool {
+pub(super) fn awaits_peers(entry: &Entry, queued: &QueuedTokens, now: Now) -> bool {
     // a piece can arrive before the request's thread has begun to wait
     let has_open_first_request = entry.granted() == 0 && entry.slice().demand.recent(now.at) > 0.0;
     has_open_first_request || !entry.search().is_idle() || queued.is_awaited(entry.key())

@@ -27,6 +27,7 @@ mod metering;
 mod outcomes;
 mod plans;
 mod queued;
+mod room;
 mod rules;
 mod shards;
 mod snapshot;
@@ -36,6 +37,8 @@ mod upkeep;
 mod usage;
 
 use std::sync::Arc;
+
+use arcstr::ArcStr;
 
 use self::clock_jumps::LeftPeriods;
 pub use self::cursor::{Cursor, ShardIndex};
@@ -205,11 +208,6 @@ impl Shard {
         std::mem::take(&mut self.has_merged)
     }
 
-    /// Whether adding a key would evict another key.
-    pub fn is_full(&self) -> bool {
-        self.len() >= self.entries_max
-    }
-
     /// The share of each key under `rule` that the last recount or takeover has given this node.
     #[inline]
     pub fn portion(&self, rule: &Rule) -> &Arc<Portion> {
@@ -268,6 +266,11 @@ impl Shard {
         self.index_of(key).map(|index| &mut self.entries[index])
     }
 
+    /// Stores the key's text in the entry at `index`, unless the entry has it. Returns whether the text is new.
+    pub fn learn_text(&mut self, index: EntryIndex, text: impl Into<ArcStr>) -> bool {
+        self.entries.learn_text(index, text)
+    }
+
     /// Builds the entry that a key without one would get, with all its tokens. The entry is not inserted.
     ///
     /// The entry has this node's usual share. It has no share if the key may have been evicted after lending or
@@ -293,9 +296,7 @@ impl Shard {
     }
 
     fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> EntryIndex {
-        if self.is_full() {
-            self.evict(now);
-        }
+        self.make_room(&rule, now);
         self.eviction.note_added(&rule);
         let mut entry = self.absent(key, rule, now);
         if self.clustered {
@@ -321,34 +322,8 @@ impl Shard {
     }
 
     fn remove(&mut self, index: EntryIndex) {
-        self.eviction.note_removed(self.entries[index].rule());
+        self.eviction.note_removed(self.entries.all(), index);
         self.entries.remove(index);
-    }
-
-    fn evict(&mut self, now: Now) {
-        let steps = &self.steps;
-        let usual_share = |entry: &Entry| steps.division_for(entry.rule()).0.portion.share(entry.key(), entry.rule());
-        let is_usual = |entry: &Entry| entry.slice().share() == usual_share(entry);
-        let index = EntryIndex(self.eviction.choose(self.entries.all(), &self.queued, is_usual, now));
-
-        let entry = &mut self.entries[index];
-        entry.touch(steps, now);
-        let key = entry.key();
-        let has_moved = !is_usual(entry);
-        let (_, division) = steps.division_for(entry.rule());
-        let has_billed_history = entry.is_billed() && entry.has_history();
-        if !entry.is_full(now) || has_billed_history {
-            self.evictions += 1;
-            if let Some(evicted) = &mut self.evicted {
-                evicted.push(key);
-            }
-        }
-        self.metered().note_forgotten(index, now);
-        if has_moved {
-            self.eviction.note_moved(key, division, self.entries_max);
-            self.needs_recount = true;
-        }
-        self.remove_for_good(index);
     }
 
     /// Applies a grant of `cost` tokens to the entry at `index`, and lists the key to be reported to peers.

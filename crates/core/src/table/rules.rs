@@ -121,9 +121,8 @@ impl Shard {
         debug_assert!(rule.has_counts());
         let id = self.name_counts(id, &rule, key, now);
         let index = self.find_or_begin(id, &rule, now);
-        let entry = self.at(index, now);
-        entry.learn_text(key);
-        let is_new_plan = entry.rule().asked_plan() != rule.asked_plan();
+        self.learn_text(index, key);
+        let is_new_plan = self.at(index, now).rule().asked_plan() != rule.asked_plan();
         let index = self.apply(index, rule, now.wall, now);
         let must_tell_peers = is_new_plan && self.entries[index].rule().is_metered() && self.clustered;
         if must_tell_peers {
@@ -146,9 +145,8 @@ impl Shard {
             return self.locate(id, limit, key, now);
         }
         let index = self.find_or_begin(id, rule, now);
-        let entry = self.at(index, now);
-        entry.learn_text(key);
-        entry.set(Flag::Stale, true);
+        self.learn_text(index, key);
+        self.at(index, now).set(Flag::Stale, true);
         self.note_changed(index);
         Ok(index)
     }
@@ -184,8 +182,8 @@ impl Shard {
         };
         for count in self.counts_of(hash, rule.limit()) {
             let Some(index) = self.index_of(count) else { continue };
-            let entry = self.at(index, now);
-            if entry.learn_text(key) {
+            if self.learn_text(index, key) {
+                let entry = self.at(index, now);
                 entry.set(Flag::Stale, true);
                 if entry.is_billed() && self.clustered {
                     self.announce_name(index);
@@ -259,7 +257,7 @@ impl Shard {
             let needs_lookup = own.is_none() || text.is_some();
             self.entries[index].set(Flag::Stale, needs_lookup && of.origin() == Origin::Configured);
             if let Some(text) = text {
-                self.entries[index].learn_text(text);
+                self.learn_text(index, text);
             }
             self.metered().begin_count(index, now);
             index
@@ -372,8 +370,8 @@ impl Shard {
                 entry.replace_inline_rule(entry.rule().with_ban(None));
                 continue;
             }
-            if entry.learn_text(key) {
-                if entry.is_billed() && self.clustered {
+            if self.learn_text(index, key) {
+                if self.entries[index].is_billed() && self.clustered {
                     self.announce_name(index);
                 }
                 self.note_changed(index);
@@ -435,7 +433,7 @@ impl Shard {
         }
         self.metered().gather_rows(index, now);
         self.metered().leave_ended_row(index, now);
-        self.metered().apply_top_up(index, now);
+        self.metered().apply_top_ups(index, now);
         if self.entries[index].has(Flag::NameDue) {
             self.dirty.add(self.entries[index].key(), Urgency::Urgent);
         }
@@ -452,6 +450,9 @@ impl Shard {
         self.needs_recount |= other.slice().share() != self.usual_share(other.key(), rule);
         self.remove_for_good(index);
         let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
+        if let Some(text) = other.shared_text() {
+            self.learn_text(index, text);
+        }
         self.at(index, now);
         let entry = &mut self.entries[index];
         self.eviction.note_changed(entry.rule(), rule);

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::hasher::Hasher;
+use super::metering::KnownLosses;
 use super::{Entry, Shard, ShardIndex, Tally, Urgency};
 use crate::cluster::view::{TopBy, TopKey};
 use crate::model::decision::LimitRef;
@@ -41,6 +42,8 @@ pub struct Table {
     /// The wall-clock time at which the newest restored part of the log of metered usage was saved. A snapshot that is
     /// no newer does not override that usage.
     pub(super) usage_saved: AtomicU64,
+    /// Must not be locked while a shard is.
+    pub(super) known_losses: Mutex<KnownLosses>,
 }
 
 impl Table {
@@ -66,6 +69,7 @@ impl Table {
             shards,
             catalog: RwLock::new(catalog),
             usage_saved: AtomicU64::new(0),
+            known_losses: Mutex::default(),
         }
     }
 

@@ -85,6 +85,7 @@ impl Shard {
     fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
         self.left_periods.expire(sweep.now.at);
         self.peeks.expire(sweep.now.at);
+        self.evict_excess(sweep.now);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
         if self.must_fold {
             self.entries.wake_all();

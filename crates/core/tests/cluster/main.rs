@@ -21,6 +21,8 @@ mod expiring;
 mod fairness;
 mod faults;
 mod few;
+mod finality;
+mod full_bills;
 mod full_tables;
 mod holders;
 mod idempotency;

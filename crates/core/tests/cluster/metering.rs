@@ -1,6 +1,7 @@
 //! Metered usage when changes, counts and clocks come late, and when the table is full.
 
 use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::internals::records::Source;
 use spillgate_core::lease::Change;
 use spillgate_core::limit::{Accuracy, Algorithm, Anchor, Limit, Limits, OverrideSpec, PlanSpec, RuleSpec};
 use spillgate_core::metering::Age;
@@ -444,4 +445,28 @@ fn a_top_up_is_gone_at_the_first_read_after_its_period() {
         cluster.node(0).usage(LimitRef::Named("api"), "k", now).unwrap().rule.capacity()
     };
     assert_eq!([0, 31].map(capacity), [1500, 1000]);
+}
+
+#[test]
+fn a_top_up_replaces_none_of_the_previous_period_that_a_node_has_missed() {
+    for second_at in [0, 1] {
+        let cluster = &mut Cluster::formed(2, limits(monthly(23)));
+        assert!(cluster.check(0, "k", 10).allowed);
+        cluster.run(100 * MS);
+        cluster.isolate(1);
+        for (i, tokens) in [(0, 500), (second_at, 70)] {
+            cluster.call(i, |node, now, _| {
+                let top_up = node.metering().prepare_top_up("api", "k", None, tokens, now);
+                node.merge(vec![top_up.unwrap()], Source::Copy, now)
+            });
+            cluster.run(2 * SECOND);
+        }
+        cluster.heal();
+        cluster.run(2 * SECOND);
+
+        for i in [0, 1] {
+            let rows = cluster.node(i).metering().rows("api", "k", cluster.present(i));
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| row.extra)), [70, 500], "at node {i}");
+        }
+    }
 }

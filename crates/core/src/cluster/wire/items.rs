@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Cancellation, Copied, CopiedPeriod, Forgotten, Name, Revision};
+use super::{Cancellation, Copied, CopiedPeriod, Forgotten, Loss, Name, Revision};
 use crate::cluster::membership::{Hearing, Listing, Status};
 use crate::crdt::lease_state::{LeaseState, Want};
 use crate::crdt::{CellUpdate, Lineage, Progress, RunId, RunIndex};
@@ -55,7 +55,7 @@ pub enum Item {
     Source(WireSource),
     /// The sender has sent all its counts of the periods that have ended by this wall-clock time.
     CountedUntil(u64),
-    /// Metered usage that the sender has evicted from its full table. The item is a part of a copy of the table.
+    /// Like `Loss`, without the periods. The item is a part of a copy of the table.
     Forgotten(Forgotten),
     /// The stay of the rule in the next [`Item::Rule`]. The item is left out for the first stay.
     Stay(StayNumber),
@@ -67,6 +67,8 @@ pub enum Item {
     LeasesSent,
     /// The `on_partition` of the rule in the next [`Item::Rule`]. The item is left out unless a request has named one.
     OnPartition(OnPartition),
+    /// Metered usage that a full table has evicted, at the sender or at one of its peers.
+    Loss(Loss),
 }
 
 /// What a copy of the table contains besides its keys.

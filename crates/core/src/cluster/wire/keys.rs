@@ -72,7 +72,29 @@ pub struct MovedPeriod {
     pub into: Period,
 }
 
-/// The metered usage that a full table has evicted under one limit.
+/// Metered usage that a full table has evicted from the rows of some periods. All times are wall-clock times.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Loss {
+    /// The limit's name.
+    pub limit: String,
+    /// The dropped tokens. A row with only a top-up counts as one.
+    pub tokens: u64,
+    /// The ends of the periods.
+    pub ends: std::ops::RangeInclusive<u64>,
+    /// Until when one of the rows would have been its key's previous one.
+    pub previous_until: u64,
+    /// Until when one of the rows would have been kept.
+    pub kept_until: u64,
+}
+
+impl From<&Forgotten> for Loss {
+    /// A total names no period, so it may be missing from any.
+    fn from(Forgotten { limit, tokens, until }: &Forgotten) -> Self {
+        Self { limit: limit.clone(), tokens: *tokens, ends: 0..=*until, previous_until: *until, kept_until: *until }
+    }
+}
+
+/// The total of the [losses](Loss) under one limit.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Forgotten {
     /// The limit's name.

@@ -22,7 +22,7 @@ use bincode::{Decode, Encode};
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
 pub(crate) use self::keys::in_items;
 pub use self::keys::{
-    CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Forgotten, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
+    CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Forgotten, Loss, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
 };
 use crate::cluster::membership::{Listing, Status};
 pub use crate::cluster::protocol::{Outdated, Revision, VERSION};
@@ -236,7 +236,9 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         }
         Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
         Item::Source(source) => validate_source(source),
-        Item::Forgotten(forgotten) => within("a limit's name", forgotten.limit.len() <= NAME_BYTES_MAX),
+        Item::Forgotten(Forgotten { limit, .. }) | Item::Loss(Loss { limit, .. }) => {
+            within("a limit's name", limit.len() <= NAME_BYTES_MAX)
+        }
         Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
         Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent => Ok(()),
         Item::OnPartition(_) => Ok(()),

@@ -11,7 +11,7 @@ use bincode::{Decode, Encode};
 
 use super::saved::{KEYS_MAX, PERIODS_MAX, SavedLease, decode_exactly};
 use super::{
-    COUNT_MAX, Cancellation, DecodeError, Forgotten, Name, RUNS_MAX, at_most, is_cell, validate_cancellations,
+    COUNT_MAX, Cancellation, DecodeError, Forgotten, Loss, Name, RUNS_MAX, at_most, is_cell, validate_cancellations,
     validate_digest, validate_lease, validate_name, validate_source, within,
 };
 use crate::crdt::{Cell, Counter, Progress, RunId, RunIndex, Runs};
@@ -39,7 +39,7 @@ pub struct UsagePart {
     pub keys: Vec<SavedUsage>,
     /// The leases.
     pub leases: Vec<SavedLease>,
-    /// The usage that the table has evicted.
+    /// The totals of [`Counters::losses`]. A part may have only these.
     pub forgotten: Vec<Forgotten>,
 }
 
@@ -110,6 +110,10 @@ pub struct Counters {
     pub stays: Vec<(u16, StayNumber)>,
     /// The cancelled stays of the keys that have any, by the keys' indices.
     pub cancellations: BTreeMap<u32, Vec<Cancellation>>,
+    /// The usage that full tables have evicted.
+    pub losses: Vec<Loss>,
+    /// The rows that have ended by this wall-clock time are final, as this part and the earlier ones have them.
+    pub final_until: u64,
 }
 
 /// The further fields of a [`SavedUsage`].

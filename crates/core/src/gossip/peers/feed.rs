@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::cluster::wire::Loss;
 use crate::crdt::RunIndex;
 use crate::table::Cursor;
 
@@ -73,6 +74,8 @@ pub struct Feed {
     /// the last one from the peer.
     pub told_moved_until: u64,
     pub moved_until: u64,
+    /// The losses that the peer has been told of.
+    pub told_losses: Vec<Loss>,
     /// The pending walks through the table. The first walk is under way.
     walks: VecDeque<(Wanted, Cursor)>,
 }

@@ -44,9 +44,7 @@ impl Replication {
         let lineage = self.lineage.clone();
         let head = CopyHead { attempt, hash_key, lineage, digest: self.runs.progress(now.at).collect() };
         peers[peer].queue(&Item::BeginCopy(Box::new(head)));
-        for forgotten in table.forgotten(now) {
-            peers[peer].queue(&Item::Forgotten(forgotten));
-        }
+        metering::send_losses(&mut peers[peer], &table.losses(now));
         peers[peer].feed_mut().begin_copy();
     }
 

@@ -33,7 +33,7 @@ impl Replication {
         };
         self.report(peers, table, urgency, now);
         if urgency >= Urgency::Regular && peers.membership().table().is_some() {
-            self.tell_counted_until(peers, now);
+            self.tell_counted_until(peers, table, now);
         }
         self.note_confirmed(peers, now.at);
     }

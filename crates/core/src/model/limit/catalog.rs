@@ -133,6 +133,11 @@ impl Catalog {
         self.records.changed_at(Subject { kind: Kind::Settings, limit, key }, now)
     }
 
+    /// Whether a key has settings.
+    pub(crate) fn has_settings(&self, limit: &str, key: &str, now: Now) -> bool {
+        self.content(limit, key, now).is_some()
+    }
+
     /// The encoded settings of a key.
     fn content(&self, limit: &str, key: &str, now: Now) -> Option<Vec<u8>> {
         if self.records.counts().settings == 0 {

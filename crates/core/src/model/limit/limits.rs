@@ -239,7 +239,7 @@ impl Limit {
     }
 
     /// The limit's own rule, then those of its plans, then those of its overrides.
-    pub(super) fn rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
         [&self.rule].into_iter().chain(self.plans().map(|(_, rule)| rule)).chain(self.patterns.values())
     }
 

@@ -92,13 +92,16 @@ impl RecordBucket {
         decode(&record.value).ok().map(|value| (record, value))
     }
 
-    /// Returns a record that has the latest settings of `record` and of the known one, if neither has them all.
+    /// Returns a record that has the latest settings or top-ups of `record` and of the known one, if neither has them all.
     pub fn combine(&self, record: &Record, value: &Value) -> Option<Record> {
         let (known, known_value) = self.record(&record.name)?;
         let mut both = [(record, value), (&known, &known_value)];
         both.sort_by_key(|(record, value)| (value.version, &record.value));
         let [(earlier, earlier_value), (later, later_value)] = both;
-        patches::merge(earlier, earlier_value, later, later_value)
+        match record.subject()?.kind {
+            Kind::TopUp => super::top_ups::merge(earlier_value, later, later_value),
+            _ => patches::merge(earlier, earlier_value, later, later_value),
+        }
     }
 
     /// Stores the record unless a later one is known. Returns whether the bucket has changed. `value` is the record's

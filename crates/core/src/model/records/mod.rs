@@ -3,7 +3,7 @@
 //! Each of these is a [`Record`], and every node has all records. The store is a last-writer-wins map: of two records
 //! with the same name, the later one wins, in whatever order they arrive. A removal is a record too (a tombstone),
 //! until it is forgotten. `exchange.rs` brings records to all nodes, and the node's driver writes them to disk.
-//! Only the settings of a key are merged one by one, see `patches.rs`.
+//! Only the settings and the top-ups of a key are merged one by one, see `patches.rs` and `top_ups.rs`.
 //!
 //! The records of keys are spread over hash buckets, so that work on the records does not hold up checks. Each bucket
 //! has its own lock, and a *digest*, which is a hash of its records. The limits have one further bucket. No other lock
@@ -24,6 +24,7 @@ mod record;
 mod switches;
 #[cfg(test)]
 mod tests;
+mod top_ups;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -43,6 +44,7 @@ pub use self::patches::Setting;
 use self::record::REMOVAL_REMEMBERED;
 pub use self::record::{Author, Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
 pub use self::switches::SwitchedOff;
+pub(crate) use self::top_ups::TopUp;
 use crate::model::time::{Nanos, Now};
 
 /// The most keys that can have settings.

@@ -89,10 +89,13 @@ impl Leases {
         let tally = shard.catalog().tally(rule);
         count(&mut shard, tally, &decision, Attempt::First, rule.spec().enforce);
         let is_decided_by_slots = !rule.rate().is_fixed() && rule.banned_until().is_none();
+        if let Some(index) = shard.index_of(key).filter(|_| is_decided_by_slots) {
+            shard.learn_text(index, check.key);
+        }
         if let Some(entry) = shard.find(key, now)
             && is_decided_by_slots
         {
-            note_decision(entry, check.key, &decision, now);
+            note_decision(entry, &decision, now);
         }
         drop(shard);
         if decision.allowed {
@@ -138,9 +141,8 @@ impl Leases {
     }
 }
 
-/// Counts the final decision on a request for a lease in the key's entry. `key` is the key's text.
-fn note_decision(entry: &mut Entry, key: &str, decision: &Decision, now: Now) {
-    entry.learn_text(key);
+/// Counts the final decision on a request for a lease in the key's entry.
+fn note_decision(entry: &mut Entry, decision: &Decision, now: Now) {
     entry.add_demand(now.at, decision.cost);
     entry.note_decision(decision, None, now.at);
     if decision.reason.is_none() {

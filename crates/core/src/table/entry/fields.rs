@@ -51,8 +51,8 @@ impl Entry {
         self.text.clone()
     }
 
-    /// Stores the key's text, unless the entry has it. Returns whether the text is new.
-    pub fn learn_text(&mut self, text: impl Into<ArcStr>) -> bool {
+    /// Only for `Entries::learn_text`, which counts the text's size.
+    pub(in crate::table) fn learn_text(&mut self, text: impl Into<ArcStr>) -> bool {
         let is_new = self.text.is_none();
         self.text.get_or_insert_with(|| text.into());
         is_new

@@ -1,4 +1,4 @@
-//! The metered keys of a shard: their names, top-ups and rows, and the usage that evictions have forgotten.
+//! The metered keys of a shard: their names, top-ups and rows.
 //!
 //! A key's *name* (`Name`) is the message that tells peers its text, and when its plan was chosen. Other messages have
 //! only the key's hash. [`crate::metering`] defines *top-up* and *row*.
@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::MeteredKeys;
-use crate::cluster::wire::{Forgotten, Name};
-use crate::metering::{Row, TopUp};
+use crate::cluster::wire::Name;
+use crate::metering::Row;
 use crate::model::amount::Amount;
 use crate::model::decision::LimitRef;
 use crate::model::key::{KeyHash, KeyId};
-use crate::model::limit::{Origin, Rule};
-use crate::model::records::{Kind, Subject};
+use crate::model::limit::{Origin, Period, Rule};
+use crate::model::records::{Kind, Subject, TopUp};
 use crate::model::time::{Nanos, Now};
 use crate::table::eviction::billed_tokens;
 use crate::table::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
@@ -52,7 +52,7 @@ impl MeteredKeys<'_> {
         }
 
         let mut index = self.shard.index_for(key, of, now);
-        let entry = &mut self.shard.entries[index];
+        let entry = &self.shard.entries[index];
         // The plan that was chosen later wins. In a tie, as when two nodes get a key's first requests, the plan whose
         // name sorts last wins. This node's plan only takes part in a tie if the key has used tokens.
         let own_plan = entry.rule().asked_plan();
@@ -60,8 +60,8 @@ impl MeteredKeys<'_> {
         let theirs = (name.named_at, of.asked_plan());
         let is_later = theirs >= (entry.named_at(), plan_in_tie) && theirs != (entry.named_at(), own_plan);
 
-        if entry.learn_text(&name.text) {
-            entry.set(Flag::Stale, true);
+        if self.shard.learn_text(index, &name.text) {
+            self.shard.entries[index].set(Flag::Stale, true);
         }
         if is_later && let Some(rule) = self.shard.rule_for_peer(of, Some(&name.text), now) {
             self.shard.entries[index].metered().set_named_at(name.named_at);
@@ -97,29 +97,35 @@ impl MeteredKeys<'_> {
     /// nothing if the key has no entry.
     pub fn install_name(&mut self, key: KeyId, of: &Rule, name: &Name) {
         if self.shard.is_named(key, of, name)
-            && let Some(entry) = self.shard.find_untouched(key)
+            && let Some(index) = self.shard.index_of(key)
         {
-            entry.learn_text(&name.text);
-            entry.metered().set_named_at(name.named_at);
+            self.shard.learn_text(index, &name.text);
+            self.shard.entries[index].metered().set_named_at(name.named_at);
         }
     }
 
-    /// Gives the entry at `index` the top-up that its key has, if there is one.
-    pub(crate) fn apply_top_up(&mut self, index: EntryIndex, now: Now) {
+    /// Gives each row of the entry at `index` the latest top-up that its key has for that row.
+    pub(crate) fn apply_top_ups(&mut self, index: EntryIndex, now: Now) {
         let entry = &mut self.shard.entries[index];
         if !entry.is_billed() {
             return;
         }
         let Some(key) = entry.text() else { return };
-        let record =
-            self.shard.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule().limit(), key }, now);
-        let Some((top_up, made)) =
-            record.and_then(|value| Some((TopUp::decode(&value.content)?, value.changed_at(now.wall_millis()))))
-        else {
-            return;
-        };
-        let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
-        if top_up.count_tag == entry.rule().count_tag() && entry.metered().top_up(top_up.tokens, period, now) {
+        let subject = Subject { kind: Kind::TopUp, limit: entry.rule().limit(), key };
+        let Some(record) = self.shard.catalog.records.get(subject, now) else { return };
+
+        let mut rows = Vec::new();
+        let mut has_changed = false;
+        for (made, TopUp { tokens, starts, ends, count_tag, .. }) in TopUp::all_in(&record) {
+            let made = Nanos::from_millis(made.saturating_add(1)).0;
+            let row = entry.periods().row_at(entry.running(), Period { starts, ends }, made);
+            if !rows.contains(&row) && count_tag == entry.rule().count_tag() {
+                has_changed |= entry.metered().top_up(tokens, row, now);
+            }
+            rows.push(row);
+        }
+
+        if has_changed {
             // a peer that gets the record only after the period learns of the row from this report
             entry.metered().announce_name();
             self.shard.note_urgent(self.shard.entries[index].key());
@@ -137,57 +143,9 @@ impl MeteredKeys<'_> {
             self.begin_count(index, now);
         }
     }
-
-    /// Adds the metered usage of the entry at `index` to the shard's total of lost usage, because the entry is about to
-    /// be evicted.
-    pub(crate) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
-        let entry = &self.shard.entries[index];
-        let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
-        if tokens > 0 {
-            let limit = entry.rule().limit().to_owned();
-            let until = entry.periods().all_kept_until(entry.running());
-            add(&mut self.shard.metering.forgotten, &Forgotten { limit, tokens, until });
-        }
-    }
-}
-
-fn add(all: &mut Vec<Forgotten>, more: &Forgotten) {
-    match all.iter_mut().find(|known| known.limit == more.limit) {
-        Some(known) => {
-            known.tokens = known.tokens.saturating_add(more.tokens);
-            known.until = known.until.max(more.until);
-        }
-        None => all.push(more.clone()),
-    }
 }
 
 impl Table {
-    /// The metered usage that this table has dropped for lack of room, and that would still be kept otherwise.
-    #[must_use]
-    pub fn forgotten(&self, now: Now) -> Vec<Forgotten> {
-        let mut all = Vec::new();
-        for mut shard in self.each_shard() {
-            shard.metering.forgotten.retain(|of| of.until > now.wall);
-            for forgotten in &shard.metering.forgotten {
-                add(&mut all, forgotten);
-            }
-        }
-        all.sort_by(|a, b| a.limit.cmp(&b.limit));
-        all
-    }
-
-    /// Takes over the total of evicted usage from an earlier table, such as the one on this node's disk. The higher of
-    /// the two totals is kept.
-    pub(crate) fn restore_forgotten(&self, earlier: &Forgotten, now: Now) {
-        let known = self.forgotten(now).into_iter().find(|known| known.limit == earlier.limit);
-        let tokens = earlier.tokens.saturating_sub(known.map_or(0, |known| known.tokens));
-        if tokens > 0
-            && let Some(mut shard) = self.each_shard().next()
-        {
-            add(&mut shard.metering.forgotten, &Forgotten { tokens, ..earlier.clone() });
-        }
-    }
-
     /// The number of keys with metered usage, for each limit. A limit that has been removed is included for as long as its
     /// usage is kept. This call reads the whole table.
     #[must_use]

@@ -53,9 +53,10 @@ impl Table {
         for key in part.gone.iter().copied().map(KeyId::from_bytes) {
             self.lock(key).metered().discard(key);
         }
-        for forgotten in &part.forgotten {
-            self.restore_forgotten(forgotten, now);
+        if counters.losses.is_empty() {
+            part.forgotten.iter().for_each(|total| self.restore_loss(total.into()));
         }
+        counters.losses.iter().for_each(|loss| self.restore_loss(loss.clone()));
 
         (0..part.keys.len()).filter_map(|index| self.restore_metered_key(part, counters, index, rules, now)).count()
     }

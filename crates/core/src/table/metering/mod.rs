@@ -3,20 +3,22 @@
 mod cancel;
 mod keys;
 mod log;
+mod losses;
 mod rows;
 mod unsaved;
 
+pub(super) use self::losses::KnownLosses;
+use self::losses::Losses;
 use self::unsaved::Unsaved;
 use super::Shard;
-use crate::cluster::wire::Forgotten;
 use crate::model::time::{Now, WallNanos};
 
 /// What a shard keeps about its metered keys. Only this module reads it.
 #[derive(Debug, Default)]
 pub(super) struct MeteringState {
     unsaved: Unsaved,
-    /// The usage that evictions have dropped, by limit.
-    forgotten: Vec<Forgotten>,
+    /// The usage that evictions have dropped since [`super::Table::losses`] has last collected it.
+    losses: Losses,
     /// When the node last began to copy a member's table, or 0.
     copied_at: WallNanos,
 }
@@ -25,7 +27,6 @@ impl MeteringState {
     /// Notes that the copy of a member's table replaces all entries.
     pub fn begin_copy(&mut self, now: Now) {
         self.copied_at = now.wall;
-        self.forgotten = Vec::new();
         self.unsaved.clear();
     }
 }

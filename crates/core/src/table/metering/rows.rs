@@ -280,11 +280,11 @@ impl MeteredKeys<'_> {
         let stays =
             self.shard.entries[source].metered().edit_periods(now, |periods, _| periods.take(|row, _| row == period));
         self.shard.entries[source].metered().follow_carried(before, now);
+        if let Some(text) = text {
+            self.shard.learn_text(target, text);
+        }
         let entry = &mut self.shard.entries[target];
         let before = entry.missing(now);
-        if let Some(text) = text {
-            entry.learn_text(text);
-        }
         entry.metered().edit_periods(now, |periods, running| {
             for stay in &stays {
                 periods.add(running, stay);

@@ -145,10 +145,8 @@ impl Replication {
             return None;
         };
 
-        if joining.misses_seeds {
-            self.await_members(usize::MAX, peers, now);
-        } else if joining.saved < self.lineage.cluster {
-            self.await_members(joining.last_members.len(), peers, now);
+        if joining.misses_seeds || joining.saved < self.lineage.cluster {
+            self.await_members(joining.last_members.len(), joining.misses_seeds, peers, now);
         }
         if let Some(runs) = joining.metered.and_then(|metered| metered.comparable) {
             self.await_runs(runs.into_iter(), peers, now);

@@ -7,14 +7,17 @@
 //!    each member sends [`Item::MovedUntil`] once it has the first message from all members, and with that all their
 //!    moves.
 //!
+//! A node saves how far its rows are final. So they stay final after all nodes have stopped, whoever is missing then.
+//!
 //! Nothing is sent while no period ends. For *row*, *stay* and *move*, see the terms in `internals.rs`.
 
+use super::send_losses;
 use crate::cluster::wire::Item;
 use crate::gossip::peers::{Flow, PeerIndex, Peers};
 use crate::gossip::replication::Replication;
 use crate::model::algorithm::CLOCK_TOLERANCE;
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
-use crate::table::Entry;
+use crate::table::{Entry, Table};
 
 /// How far the two rounds have come. The times are wall-clock times, and cover the periods that have ended by then.
 #[derive(Debug, Default)]
@@ -27,11 +30,14 @@ pub(crate) struct Finality {
     moved: u64,
     /// This node has the counts of all members up to this time.
     complete: u64,
+    /// The rows on this node's disk were final up to this time.
+    restored: u64,
     /// In a new cluster, the instant until which this node waits for nodes that have not started yet. They may have more
     /// counts on their disks.
     awaits_members_until: Instant,
-    /// That wait ends sooner once this many members have brought a disk.
+    /// That wait ends sooner once this many members have brought a disk, and no seed is missing.
     awaited_disks: usize,
+    misses_seeds: bool,
 }
 
 impl Replication {
@@ -52,10 +58,22 @@ impl Replication {
         }
     }
 
-    /// Notes that this node has its cluster's table. No period becomes final until that many `disks` are back, or the
-    /// cluster is as old as `forget_after`.
-    pub(in crate::gossip::replication) fn await_members(&mut self, disks: usize, peers: &Peers, now: Now) {
+    /// Notes that the nodes of all seeds have come up. The wait for them goes on until they are members.
+    pub fn note_all_seeds(&mut self, peers: &Peers, now: Instant) {
+        self.finality.misses_seeds &= peers.awaits_a_list(now);
+    }
+
+    /// Notes that this node has its cluster's table. No period becomes final until that many `disks` and the missing
+    /// seeds are back, or the cluster is as old as `forget_after`.
+    pub(in crate::gossip::replication) fn await_members(
+        &mut self,
+        disks: usize,
+        misses_seeds: bool,
+        peers: &Peers,
+        now: Now,
+    ) {
         self.finality.awaited_disks = disks;
+        self.finality.misses_seeds = misses_seeds;
 
         let age = Nanos(now.wall).since(Nanos(self.lineage.cluster));
         self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after.since(age));
@@ -80,10 +98,20 @@ impl Replication {
     }
 
     /// Advances both rounds, and tells the peers of any progress. All counts must just have been reported.
-    pub(crate) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
-        let Finality { wanted, reported, moved, complete, awaits_members_until, awaited_disks } = &mut self.finality;
+    pub(crate) fn tell_counted_until(&mut self, peers: &mut Peers, table: &Table, now: Now) {
+        // a peer must know of a loss before it calls the period final
+        let losses = table.losses(now);
+        for peer in peers.all() {
+            if peers[peer].feed().flow() != Flow::Stopped {
+                send_losses(&mut peers[peer], &losses);
+            }
+        }
+
+        let Finality { wanted, reported, moved, complete, restored, awaits_members_until, awaited_disks, misses_seeds } =
+            &mut self.finality;
+        *restored = now.wall.min(*restored);
         let disks = || 1 + peers.live_members(now.at).filter(|(_, member)| member.status.saved > 0).count();
-        let awaits_members = now.at < *awaits_members_until && disks() < *awaited_disks;
+        let awaits_members = now.at < *awaits_members_until && (*misses_seeds || disks() < *awaited_disks);
         // A node that has stepped out still counts charges, and reports them only when it is a member again.
         let may_lack_counts =
             awaits_members || peers.membership().may_be_smaller_side(now.at) || peers.hears_node_outside(now.at);
@@ -126,5 +154,23 @@ impl Replication {
     /// The wall-clock time up to which all members have reported their counts of ended periods.
     pub const fn complete_until(&self) -> u64 {
         self.finality.complete
+    }
+
+    /// Like [`Self::complete_until`], but the members of the cluster on this node's disk count too.
+    pub fn final_until(&self) -> WallNanos {
+        self.finality.complete.max(self.finality.restored)
+    }
+
+    /// Notes that the rows on this node's disk were final up to the wall-clock time `until`.
+    pub fn restore_final_until(&mut self, until: WallNanos, now: Now) {
+        self.finality.restored = self.finality.restored.max(until).min(now.wall);
+    }
+
+    /// Asks the members to confirm their counts of the periods that have ended by the wall-clock time `ends`.
+    pub fn ask_for_counts(&mut self, ends: WallNanos) {
+        if ends > self.finality.wanted {
+            self.note_period_end(ends);
+            self.report_all_soon();
+        }
     }
 }

@@ -9,4 +9,4 @@ mod send;
 
 pub use self::hidden::HiddenUsage;
 pub use self::receive::{after_merge, before_adding_piece, is_spared_by_reset, place_of};
-pub use self::send::{after_copy, before_ask, before_piece, before_report, ended_counts, send_name};
+pub use self::send::{after_copy, before_ask, before_piece, before_report, ended_counts, send_losses, send_name};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::wire::{Copied, CopiedPeriod, KeyItem, in_items};
+use crate::cluster::wire::{Copied, CopiedPeriod, Item, KeyItem, Loss, in_items};
 use crate::crdt::{Cell, CellUpdate, Reporter, RunIndex, Runs};
 use crate::gossip::peers::Link;
 use crate::metering::Numbered;
@@ -99,6 +99,14 @@ pub fn send_name(link: &mut Link, entry: &Entry) {
     link.queue_for_key(entry.key(), entry.rule(), KeyItem::Name(Box::new(name)));
     for one in entry.periods().moves() {
         link.queue_for_key(entry.key(), one.target().rule, one.item());
+    }
+}
+
+/// Queues those of the `losses` that the peer has not been told of.
+pub fn send_losses(link: &mut Link, losses: &[Loss]) {
+    let told = std::mem::replace(&mut link.feed_mut().told_losses, losses.to_vec());
+    for loss in losses.iter().filter(|loss| !told.contains(loss)) {
+        link.queue(&Item::Loss(loss.clone()));
     }
 }
 

@@ -53,7 +53,6 @@ impl Entry {
         self.metered().set_named_at(named_at);
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);
-        self.text = self.text.take().or(other.text.take());
 
         let total = self.missing(now).ceil();
         let own_tag = self.rule.count_tag();
