@@ -37,8 +37,11 @@ pub struct UsagePage {
     /// How many keys are missing from this page because the node knows only their hash. With `sort`, how many are
     /// missing from all pages.
     pub unnamed_keys: u64,
-    /// The tokens that are missing from the limit's usage because the node's table was full.
+    /// The tokens that may be missing from the selected periods because a node's table was full.
     pub forgotten_tokens: u64,
+    /// Whether the usage of ended periods can still change: a row of this page is not final, or a node has yet to send its
+    /// counts. Whole rows may then be missing. Ask for the page again in a moment.
+    pub pending: bool,
 }
 
 /// The periods of one key, the newest first.

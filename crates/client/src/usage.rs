@@ -39,7 +39,7 @@ pub struct UsagePage {
     pub next: Option<String>,
     /// Keys that are missing from the page, because the node lacks their text.
     pub unnamed_keys: u64,
-    /// The tokens of the whole limit that a full table has forgotten.
+    /// The tokens of the selected periods that a full table has forgotten.
     pub forgotten_tokens: u64,
 }
 

@@ -7,6 +7,7 @@ use axum::http::Uri;
 use serde::Deserialize;
 use spillgate_core::internals::key::KeyId;
 use spillgate_core::internals::records::{decode, encode};
+use spillgate_core::internals::wire::Loss;
 use spillgate_core::limit::{Origin, parse_instant};
 use spillgate_core::metering::{Age, Row};
 use spillgate_core::time::Nanos;
@@ -134,16 +135,30 @@ impl Selection {
         position.ok_or_else(|| invalid("after must be the `next` of the page before, with the same sort"))
     }
 
-    fn includes(&self, row: &Row) -> bool {
+    /// Whether the row's period is selected.
+    fn has_period_of(&self, row: &Row) -> bool {
         let is_period =
             matches!((self.period, row.age), ("all", _) | ("current", Age::Current) | ("previous", Age::Previous));
         let is_ended =
             |(after, before)| row.age != Age::Current && after < row.period.ends && row.period.ends <= before;
+        is_period && self.ended.is_none_or(is_ended)
+    }
+
+    fn includes(&self, row: &Row) -> bool {
         // no division, so that exactly 80 % is not rounded down
         let is_high = |least: f64| row.used as f64 * 100.0 >= least * tokens_of(row);
-        is_period
-            && self.ended.is_none_or(is_ended)
-            && self.min_percent.is_none_or(|least| least == 0.0 || is_high(least))
+        self.has_period_of(row) && self.min_percent.is_none_or(|least| least == 0.0 || is_high(least))
+    }
+
+    /// Whether the selection would have one of the lost rows, when the wall clock shows `wall`.
+    fn lacks(&self, loss: &Loss, wall: u64) -> bool {
+        let (first, last) = (*loss.ends.start(), *loss.ends.end());
+        let is_period = match self.period {
+            "current" => wall < last,
+            "previous" => (first..loss.previous_until).contains(&wall),
+            _ => true,
+        };
+        is_period && self.ended.is_none_or(|(after, before)| after < last && first <= before.min(wall))
     }
 
     fn position(&self, id: KeyId, key: &str, row: &Row) -> Position {
@@ -197,6 +212,9 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
     let now = api.driver.now();
     let Selection { after, sort, n, .. } = selection;
 
+    let ended_before = selection.ended.map_or(u64::MAX, |(_, before)| before);
+    let mut pending = selection.period != "current" && node.metering().awaits_counts(limit, ended_before, now);
+
     // one row more than the page tells whether there is a next page
     let mut rows = BTreeMap::new();
     let mut unnamed = Vec::new();
@@ -207,6 +225,10 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
     };
     node.metering().list(limit, start, now, |id, key, all| {
         has_keys = true;
+        // a row that is not final may still reach `min_percent`
+        let may_change = |row: &Row| row.age != Age::Current && !row.is_final && selection.has_period_of(row);
+        pending |= key.is_some() && all.iter().any(may_change);
+
         for row in all.into_iter().filter(|row| selection.includes(row)) {
             let Some(key) = key else {
                 unnamed.push(id.0);
@@ -226,11 +248,13 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
 
     let last = if rows.len() > *n { rows.keys().nth(n - 1) } else { None };
     let is_in_page = |id: &&u128| sort.is_some() || last.is_none_or(|(_, _, last, _)| *id < last);
-    let forgotten = node.table().forgotten(now).into_iter().find(|forgotten| forgotten.limit == limit);
+    let losses =
+        node.table().losses(now).into_iter().filter(|loss| loss.limit == limit && selection.lacks(loss, now.wall));
     let page = UsagePage {
         next: last.map(|position| api.seal(encode(&(sort, position)))),
         unnamed_keys: unnamed.iter().filter(is_in_page).count() as u64,
-        forgotten_tokens: forgotten.map_or(0, |forgotten| forgotten.tokens),
+        forgotten_tokens: losses.fold(0, |sum, loss| sum.saturating_add(loss.tokens)),
+        pending,
         usage: rows.into_values().take(*n).map(|(key, row)| UsageRow::new(key, &row)).collect(),
     };
     (page, has_keys)

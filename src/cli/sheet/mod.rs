@@ -8,6 +8,7 @@ mod dates;
 mod decode;
 mod header;
 mod progress;
+mod replace;
 mod rows;
 mod table;
 
@@ -130,7 +131,7 @@ pub(super) fn mark_as_utf8(csv: &mut String) {
 pub(super) fn write(mut csv: String, file: Option<&Path>, output: &mut Output<'_>) -> anyhow::Result<()> {
     mark_as_utf8(&mut csv);
     match file.filter(|file| *file != "-") {
-        Some(file) => std::fs::write(file, csv).with_context(|| format!("cannot write {}", file.display())),
+        Some(file) => replace::write(file, csv.as_bytes()).with_context(|| format!("cannot write {}", file.display())),
         None => Ok(output.to.write_all(csv.as_bytes()).and_then(|()| output.to.flush())?),
     }
 }

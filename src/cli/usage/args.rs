@@ -33,7 +33,7 @@ pub enum UsageCommand {
     List(ListArgs),
     /// Show the periods of one key, the newest first.
     Get(OneKey),
-    /// Write the usage of all keys as CSV.
+    /// Write the usage of all keys as CSV. It fails if usage is missing, or if an ended period is not final.
     Export(ExportArgs),
     /// Raise the usage of the running period to the numbers in a CSV file. It is safe to repeat.
     Import(ImportArgs),
@@ -87,6 +87,9 @@ pub struct ExportArgs {
     pub selection: Selection,
     /// The file to write [default: standard output].
     pub file: Option<PathBuf>,
+    /// Write the rows that the node has, even if usage is missing or not final.
+    #[arg(long)]
+    pub allow_incomplete: bool,
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,

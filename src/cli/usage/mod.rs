@@ -11,7 +11,7 @@ use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
 use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::OneKey;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, note};
 use crate::cli::paging::more;
 use crate::cli::reach::warn_if_other_key;
 use crate::cli::terminal_text::{printable, printable_or_dash, table};
@@ -35,7 +35,7 @@ async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> anyh
     let response = client.get(&format!("{path}&sort={sort}&{}", args.page.query())).await?;
     let page: UsagePage = parse(&response)?;
     output.print_text(&response, &(rows_text(&page.usage) + &more(page.next.as_deref())))?;
-    query::warn_of_gaps(page.unnamed_keys, page.forgotten_tokens);
+    query::Gaps::default().with(&page).missing().iter().for_each(|gap| note(gap));
     Ok(Exit::Ok)
 }
 

@@ -9,6 +9,7 @@ use crate::cli::client::Client;
 use crate::cli::output::note;
 use crate::cli::paging::escape;
 use crate::cli::sheet::zone_of;
+use crate::responses::UsagePage;
 
 /// The path of the usage under a limit.
 pub(super) fn path(limit: &str) -> String {
@@ -48,17 +49,45 @@ impl Selection {
     }
 }
 
-/// Warns of usage that a list can't show.
-pub(super) fn warn_of_gaps(unnamed_keys: u64, forgotten_tokens: u64) {
-    if unnamed_keys > 0 {
-        note(&format!(
-            "keys that are missing here because the node lacks their text: {unnamed_keys}; they were counted by an older \
-             version, and each appears with its next request or setting"
-        ));
+/// Why a list of rows is not all that has to be billed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Gaps {
+    unnamed_keys: u64,
+    forgotten_tokens: u64,
+    pending: bool,
+}
+
+impl Gaps {
+    /// Adds the gaps of a further page.
+    pub(super) fn with(self, page: &UsagePage) -> Self {
+        Self {
+            unnamed_keys: self.unnamed_keys + page.unnamed_keys,
+            forgotten_tokens: self.forgotten_tokens.max(page.forgotten_tokens),
+            pending: self.pending || page.pending,
+        }
     }
-    if forgotten_tokens > 0 {
-        note(&format!(
+
+    /// Describes the usage that waiting does not bring back.
+    pub(super) fn missing(self) -> Vec<String> {
+        let Self { unnamed_keys, forgotten_tokens, .. } = self;
+        let unnamed = format!(
+            "keys that are missing here because the node lacks their text: {unnamed_keys}; each appears with its next \
+             request or setting, and another node may have them"
+        );
+        let forgotten = format!(
             "tokens that are missing here because a full table has forgotten them: {forgotten_tokens}; raise max_keys in [node]"
-        ));
+        );
+        [(unnamed_keys, unnamed), (forgotten_tokens, forgotten)]
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(_, text)| text)
+            .collect()
+    }
+
+    /// Describes all gaps.
+    pub(super) fn all(self) -> Vec<String> {
+        let pending = "the usage of an ended period is not final: a node has not sent its counts, or a lease is still held; \
+            `spillgate status` shows the nodes; export again later";
+        self.missing().into_iter().chain(self.pending.then(|| pending.to_owned())).collect()
     }
 }

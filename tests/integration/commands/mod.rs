@@ -5,6 +5,7 @@ mod billing_files;
 mod config;
 mod demo;
 mod doctor;
+mod exports;
 mod key;
 mod key_files;
 mod losses;

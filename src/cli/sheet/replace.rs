@@ -1,0 +1,49 @@
+//! Writes a file whole or not at all.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// The most symbolic links in a row that are followed, as in Linux.
+const LINKS_MAX: usize = 40;
+
+/// Gives the file at `path` these `bytes`. After an error, an earlier file is as it was.
+///
+/// Only this user can read a new file. One that replaces another gets its permissions.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let Some(path) = replaceable(path) else { return fs::write(path, bytes) };
+    let directory = path.parent().filter(|parent| *parent != "").unwrap_or(Path::new("."));
+
+    // a file that is protected against writing is not replaced either
+    let earlier = match File::options().write(true).open(&path) {
+        Ok(file) => Some(file.metadata()?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+
+    let mut new = tempfile::Builder::new().prefix(".spillgate-").tempfile_in(directory)?;
+    new.as_file_mut().write_all(bytes)?;
+    if let Some(earlier) = earlier {
+        // only root may give a file away, and some file systems have no owners or permissions
+        _ = std::os::unix::fs::fchown(new.as_file(), None, Some(earlier.gid()));
+        _ = std::os::unix::fs::fchown(new.as_file(), Some(earlier.uid()), None);
+        _ = new.as_file().set_permissions(earlier.permissions());
+    }
+    new.as_file().sync_all()?;
+    new.persist(&path).map(drop).map_err(|failed| failed.error)
+}
+
+/// The path behind all symbolic links. `None` for what can only be written in place, such as a pipe or `/dev/stdout`.
+fn replaceable(path: &Path) -> Option<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let is_descriptor = path.starts_with("/proc") || path.starts_with("/dev/fd");
+        if is_descriptor || path.metadata().is_ok_and(|found| !found.is_file()) {
+            return None;
+        }
+        let Ok(target) = path.read_link() else { return Some(path) };
+        path = path.parent()?.join(target);
+    }
+    None
+}
