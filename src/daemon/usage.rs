@@ -1,4 +1,4 @@
-//! Writes the changes of metered usage to disk, several times a second.
+//! Writes the changes of metered usage and of leases to disk, several times a second.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -24,6 +24,8 @@ pub(super) struct UsageWriter {
     cursor: UsageCursor,
     /// When the changes were last taken from the node.
     taken_at: Instant,
+    /// Whether there has been a lease to write. A node then needs the log even without a metered limit.
+    has_leases: bool,
     /// The number of writes that had changes.
     pub(super) version: u64,
 }
@@ -38,7 +40,14 @@ impl UsageWriter {
     /// Must be called before anything is restored.
     pub(super) fn new(log: UsageLog, driver: &Driver) -> Self {
         driver.node().metering().track_changes();
-        Self { log, table: None, cursor: UsageCursor::default(), taken_at: Instant::now(), version: 0 }
+        Self {
+            log,
+            table: None,
+            cursor: UsageCursor::default(),
+            taken_at: Instant::now(),
+            has_leases: false,
+            version: 0,
+        }
     }
 
     /// Restores the usage that the node `own` can use, and returns the head of its file.
@@ -83,8 +92,9 @@ impl UsageWriter {
             self.table = table;
         }
 
+        self.has_leases = self.has_leases || driver.node().metering().has_changed_leases();
         // a cluster that begins at a node without a log can't merge the cells in the logs of the others
-        let is_needed = self.log.exists() || driver.node().limiter().is_clustered();
+        let is_needed = self.has_leases || self.log.exists() || driver.node().limiter().is_clustered();
         let table = self.table.clone().filter(|(_, metered)| is_needed || !metered.is_empty());
         let Some((origin, _)) = table else { return Ok(()) };
         let head = || own.with_origin(&origin, driver.now().wall, keyring);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
-use spillgate_harness::data_dir::keeping;
+use spillgate_harness::data_dir::{data_dir, keeping};
 use spillgate_harness::http1::{Response, request};
 use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
@@ -192,4 +192,34 @@ async fn a_single_node_that_stops_gracefully_keeps_its_leases() {
     assert_eq!((remaining(&daemon, "jobs", "k").await, renew(&daemon, &job).await.status), (json!(1), 200));
     settle(&daemon, &estimate, 150).await;
     assert_eq!(remaining(&daemon, "api", "k").await, 850);
+}
+
+#[tokio::test]
+async fn a_single_node_that_crashes_keeps_its_locks_without_a_snapshot() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let data = data_dir(&directory, "a");
+    let node = format!("data_dir = {data:?}\nsnapshot_interval = '1h'");
+    let mut daemon = Daemon::start(&directory, Setup { node, ..Setup::single(JOBS) }).await;
+    let is_saved = |holder: &str| {
+        let log = std::fs::read(data.join("spillgate.usage")).unwrap_or_default();
+        String::from_utf8_lossy(&log).contains(holder)
+    };
+
+    // the first round begins the log, and the second appends to it
+    let mut earlier = None;
+    for holder in ["first holder", "second holder"] {
+        if let Some(earlier) = &earlier {
+            assert_eq!(release(&daemon, earlier).await.status, 200);
+        }
+        let lock = take(&daemon, json!({"limit": "jobs", "key": "k", "cost": 2, "holder": holder})).await;
+        until("the lock is saved", async || is_saved(holder)).await;
+
+        daemon.kill().await;
+        daemon = daemon.restart().await;
+        until("it is ready", async || daemon.ready().await).await;
+        assert_eq!(take(&daemon, json!({"limit": "jobs", "key": "k"})).await["allowed"], false);
+        assert_eq!(daemon.get("/v1/leases").await["total"], 1);
+        assert_eq!(renew(&daemon, &lock).await.status, 200);
+        earlier = Some(lock);
+    }
 }

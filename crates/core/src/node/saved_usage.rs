@@ -1,4 +1,4 @@
-//! The calls that save metered usage and restore it.
+//! The calls that save and restore metered usage, and the leases of metered limits and concurrency limits.
 //!
 //! The usage is saved in parts, each with a limited number of keys or leases. [`crate::cluster::wire::usage`] has their
 //! format.
@@ -14,6 +14,7 @@ use crate::crdt::lease_state::LeaseId;
 use crate::crdt::{Counted, Progress};
 use crate::model::key::KeyId;
 use crate::model::time::{Nanos, Now, WallNanos};
+use crate::requests::leases::is_saved_at_once;
 use crate::table::{Cursor, Entry, Urgency};
 
 /// How often a running node may read all leases, to save how far its rows are final.
@@ -44,7 +45,13 @@ impl Metering<'_> {
         self.0.lock().leases.take_unsaved();
     }
 
-    /// Passes the metered keys and leases that have changed since the last call to `save`, as parts for
+    /// Whether [`Self::take_changes`] would pass on a lease.
+    #[must_use]
+    pub fn has_changed_leases(&self) -> bool {
+        self.0.lock().leases.has_unsaved()
+    }
+
+    /// Passes the metered keys and the leases that have changed since the last call to `save`, as parts for
     /// [`Self::restore`].
     ///
     /// The size of the parts depends on the number of changes, and not on the size of the table.
@@ -91,7 +98,7 @@ impl Metering<'_> {
         }
     }
 
-    /// The next part of all metered keys and leases, for [`Self::restore`]. `None` at the end.
+    /// The next part of all metered keys and the leases, for [`Self::restore`]. `None` at the end.
     #[must_use]
     pub fn save(&self, cursor: &mut UsageCursor, now: Now) -> Option<Vec<u8>> {
         let (digest, final_until) = cursor.before.get_or_insert_with(|| (self.digest(now), self.all_final_until(now)));
@@ -105,7 +112,7 @@ impl Metering<'_> {
                 let after = cursor.leases.take()?;
                 for lease in self.0.lock().leases.after(after).take(KEYS_MAX) {
                     cursor.leases = Some(Some(lease.record.id));
-                    if lease.rule.is_metered() {
+                    if is_saved_at_once(&lease.rule) {
                         let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
                         builder.part.leases.push(saved);
                     }
@@ -201,6 +208,8 @@ impl Metering<'_> {
         cluster.replication.restore_final_until(counters.final_until, now);
         cluster.replication.restore_cells(&mut counters, part.wall, now);
         self.0.restore_leases(cluster, std::mem::take(&mut part.leases), &rules, part.wall, now);
+        // these leases are saved already
+        cluster.leases.take_unsaved();
         Ok(self.0.table().restore_usage(&part, &counters, &rules, now))
     }
 }

@@ -75,8 +75,6 @@ pub struct Leases {
     at_store: BTreeMap<LeaseId, Option<Settlement>>,
     /// The leases of which two nodes have refunded the same tokens, by their keys.
     booked_twice: BTreeSet<(KeyId, LeaseId)>,
-    /// The leases under metered limits that may have changed since they were last saved. `None` if none are saved.
-    unsaved: Option<BTreeSet<LeaseId>>,
     /// Whether leases have been restored since the last tick. Later states of them may follow, so nothing is booked
     /// yet.
     is_restoring: bool,
@@ -225,10 +223,15 @@ impl Leases {
         self.registry.take_changed()
     }
 
-    /// Returns the leases under metered limits that may have changed since the last call. The first call returns none,
-    /// and begins to track them.
+    /// Returns the leases that are [saved at once](is_saved_at_once), and may have changed since the last call. The
+    /// first call returns none, and begins to track them.
     pub fn take_unsaved(&mut self) -> BTreeSet<LeaseId> {
-        self.unsaved.replace(BTreeSet::new()).unwrap_or_default()
+        self.registry.unsaved.replace(BTreeSet::new()).unwrap_or_default()
+    }
+
+    /// Whether [`Self::take_unsaved`] would return a lease.
+    pub fn has_unsaved(&self) -> bool {
+        self.registry.unsaved.as_ref().is_some_and(|unsaved| !unsaved.is_empty())
     }
 
     pub fn take_outcomes(&mut self) -> Outcomes {
@@ -245,6 +248,7 @@ impl Leases {
     pub fn forget_outdated(&mut self, brings_counts: bool, now: Now) {
         let known = std::mem::take(&mut self.registry);
         self.registry.idempotency_keys = known.idempotency_keys;
+        self.registry.unsaved = known.unsaved.as_ref().map(|_| BTreeSet::new());
         for Lease { record, key, rule, until, .. } in
             known.after(None).filter(|lease| is_kept(lease, brings_counts, now))
         {
@@ -283,6 +287,11 @@ impl Leases {
             self.review(cx, id, now);
         }
     }
+}
+
+/// Whether the leases under `rule` are saved with the metered usage. Others wait for a snapshot, as their counts do.
+pub const fn is_saved_at_once(rule: &Rule) -> bool {
+    rule.is_metered() || rule.is_concurrency()
 }
 
 /// Whether `forget_outdated` keeps the lease.

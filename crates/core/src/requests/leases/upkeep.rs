@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
 use super::sending::BACKLOG_MAX;
+use super::{Leases, is_saved_at_once};
 use crate::crdt::RunId;
-use crate::crdt::lease_state::{LEASES_MAX, LeaseId, LeaseState, REMEMBERED, State};
+use crate::crdt::lease_state::{LeaseId, LeaseState, REMEMBERED, State};
 use crate::escrow::share::WHOLE;
 use crate::gossip::peers::PeerIndex;
 use crate::model::amount::Amount;
@@ -43,9 +43,8 @@ impl Leases {
             self.booked_twice.remove(&(lease.key, id));
         }
 
-        if lease.rule.is_metered()
-            && let Some(unsaved) = &mut self.unsaved
-            && unsaved.len() < 4 * LEASES_MAX
+        if is_saved_at_once(&lease.rule)
+            && let Some(unsaved) = &mut self.registry.unsaved
         {
             unsaved.insert(id);
         }

@@ -66,6 +66,8 @@ pub struct Registry {
     taken: BTreeMap<KeyId, Taken>,
     /// Whether a lease has changed since the last call of `take_changed`.
     has_changed: bool,
+    /// The leases that are saved at once, and may have changed since they were last saved. `None` if none are saved.
+    pub unsaved: Option<BTreeSet<LeaseId>>,
 }
 
 impl Registry {
@@ -315,6 +317,9 @@ impl Registry {
             && let Some(lease) = self.leases.remove(&id)
         {
             self.log.remove(&lease.logged);
+            if let Some(unsaved) = &mut self.unsaved {
+                unsaved.remove(&id);
+            }
             self.done.remove(&(lease.record.granted, id));
             if let Some(due) = lease.due {
                 self.due.remove(&(due, id));
