@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { BACKGROUND_TIMEOUT } from './connection.js';
 import { hasStatus, isUnavailable, LeaseLost, Refused, SpillgateError } from './errors.js';
 import { body } from './keys.js';
+import { Settlement } from './settlement.js';
 import type { Reply, Transport } from './transport.js';
 import type { Check, Decision, LeaseOptions } from './types.js';
 
@@ -173,7 +174,7 @@ export class Lease implements AsyncDisposable {
     this.#ended.abort();
     clearTimeout(this.#expiry);
 
-    const attempt = this.#report(cost, wasOpen).then((wasHeld) => wasHeld ? undefined : this.#chargeRest(cost));
+    const attempt = this.#report(new Settlement(this.#transport, this.decision, cost, this.#kept), wasOpen);
     this.#ending = Promise.all([this.#ending, attempt.catch(() => undefined)]).then(() => this.#transport.leases.delete(this));
     try {
       await attempt;
@@ -182,30 +183,44 @@ export class Lease implements AsyncDisposable {
     }
   }
 
-  /** Returns whether the daemon still had the lease, or may have booked its end. */
-  async #report(cost: number, isOpen: boolean): Promise<boolean> {
-    if (this.id === undefined || !isOpen) return false;
+  async #report(settlement: Settlement, isOpen: boolean): Promise<void> {
+    if (this.id === undefined || !isOpen) return this.#chargeRest(settlement);
+
+    let wasHeld: boolean;
     try {
-      const wasHeld = await this.#close(cost, 0).catch((error: unknown) => {
+      wasHeld = await this.#close(settlement.cost, 0).catch((error: unknown) => {
         if (!this.#mayBeBooked) throw error;
         // the next node gets it at once, because the process may be about to exit
-        return this.#close(cost, 0);
+        return this.#close(settlement.cost, 0);
       });
-      if (!wasHeld) this.#tell('has ended', undefined);
-      return wasHeld || this.#mayBeBooked;
     } catch (error) {
-      if (isUnavailable(error)) this.#retry(cost).catch(() => undefined);
+      if (isUnavailable(error)) this.#retry(settlement).catch(() => undefined);
+      else settlement.giveUp(error);
       throw error;
+    }
+
+    if (!wasHeld) this.#tell('has ended', undefined);
+    await this.#conclude(settlement, wasHeld);
+  }
+
+  async #retry(settlement: Settlement): Promise<void> {
+    // a node that hangs must leave time for the next
+    const wait = this.#transport.hasSeveralNodes ? CONFIRM_WAIT : BACKGROUND_TIMEOUT;
+    await sleep(RETRY_PAUSE, undefined, { ref: false });
+    while (settlement.isOpen) {
+      const wasHeld = await this.#close(settlement.cost, wait).catch((error: unknown) => {
+        if (this.#left <= 0) settlement.giveUp(error);
+      });
+      if (typeof wasHeld === 'boolean') return this.#conclude(settlement, wasHeld);
+      await sleep(RETRY_PAUSE, undefined, { ref: false });
     }
   }
 
-  async #retry(cost: number): Promise<void> {
-    do {
-      await sleep(RETRY_PAUSE, undefined, { ref: false });
-      const wasHeld = await this.#close(cost, BACKGROUND_TIMEOUT).catch(() => undefined);
-      if (wasHeld === false && !this.#mayBeBooked) await this.#chargeRest(cost);
-      if (wasHeld !== undefined) return;
-    } while (this.#left > 0);
+  /** Acts on a node's response, which says whether it still had the lease. */
+  async #conclude(settlement: Settlement, wasHeld: boolean): Promise<void> {
+    if (wasHeld) settlement.close();
+    else if (this.#mayBeBooked) settlement.giveUp('the node of the lease has not responded, and no other knows it');
+    else if (settlement.isOpen) await this.#chargeRest(settlement);
   }
 
   async #close(cost: number, wait: number): Promise<boolean> {
@@ -224,9 +239,21 @@ export class Lease implements AsyncDisposable {
   }
 
   /** A charge is not safe to repeat, so it has one attempt. */
-  async #chargeRest(cost: number): Promise<void> {
+  async #chargeRest(settlement: Settlement): Promise<void> {
     const { limit, key, plan } = this.#request;
-    if (cost > this.#kept) await this.#transport.post('/v1/charge', body({ limit, key, plan, cost: cost - this.#kept }));
+    const cost = settlement.cost - settlement.kept;
+    if (cost <= 0) {
+      settlement.giveUp('the lease has ended');
+      return;
+    }
+
+    try {
+      await this.#transport.post('/v1/charge', body({ limit, key, plan, cost }));
+      settlement.close();
+    } catch (error) {
+      settlement.giveUp(error);
+      throw error;
+    }
   }
 
   #change(method: string, action: string, content: object | undefined, wait: number): Promise<unknown> {

@@ -1,6 +1,6 @@
 //! The client: its options, and how it sends a request.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -58,6 +58,8 @@ pub struct Client {
     pub(crate) places: Arc<Places>,
     pub(crate) prefix: Prefix,
     outages: Arc<Outages>,
+    /// When a lease whose runtime has shut down was last given up.
+    pub(crate) gave_up_lease: Arc<Mutex<Option<Instant>>>,
     on_unavailable: Option<Callback>,
     /// What each request has beside the usual headers.
     pub(crate) headers: HeaderMap,
@@ -114,6 +116,7 @@ impl Client {
             places: Arc::new(Places::new()),
             prefix: Prefix::default(),
             outages: Arc::default(),
+            gave_up_lease: Arc::default(),
             on_unavailable: None,
             headers: HeaderMap::new(),
             timeout: Duration::from_millis(100),

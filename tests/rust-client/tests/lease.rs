@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use futures_util::FutureExt as _;
 use spillgate_client::{Check, Client, Error, Lease, LeaseRequest, Leased, Unavailable};
-use spillgate_client_tests::{DEADLINE, Daemon, Relay, left, until, until_left};
+use spillgate_client_tests::{DEADLINE, Daemon, Log, Relay, TOKEN, left, until, until_left};
 use tokio::time::{sleep, timeout};
 
 fn job() -> LeaseRequest {
@@ -186,4 +186,52 @@ async fn without_a_daemon_a_lease_is_lost_and_new_leases_follow_the_unavailable_
     own.settle(1).await.unwrap();
     assert!(matches!(with(Unavailable::Deny).lease(job()).await, Ok(Leased::Denied(_))));
     assert!(matches!(with(Unavailable::Error).lease(job()).await, Err(Error::Unavailable(_))));
+}
+
+/// The costs of the settlements of `key` that were reported as given up.
+fn given_up(key: &str) -> Vec<String> {
+    let reports = Log::lines(&format!("a settlement is given up limit=\"tokens\" key=\"{key}\" "));
+    reports.iter().map(|line| line[line.find("cost=").unwrap()..line.find(" cause=").unwrap()].to_owned()).collect()
+}
+
+#[test]
+fn each_settlement_that_cannot_count_is_reported() {
+    Log::collect();
+    let mut daemon = Daemon::with_limits();
+    let client = daemon.client().unavailable(Unavailable::Allow);
+    let estimate = || LeaseRequest::from(Check::new("tokens", "acme").cost(100));
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let expired = granted(&client, estimate().ttl_ms(1)).await;
+        until("the lease has expired", async || daemon.ask("GET /v1/leases").contains(r#""total":0"#)).await;
+        expired.settle(10).await.unwrap_err();
+
+        let (short, long) = (granted(&client, estimate().ttl_ms(1000)).await, granted(&client, estimate()).await);
+        daemon.kill();
+        short.settle(20).await.unwrap_err();
+        until("the retries have ended", async || given_up("acme").len() == 2).await;
+
+        granted(&client, estimate()).await.settle(30).await.unwrap();
+        long.settle(40).await.unwrap_err();
+    });
+    let expected = [(10, 100), (20, 100), (30, 0), (40, 100)];
+    assert_eq!(given_up("acme"), expected.map(|(cost, kept)| format!("cost={cost} in_place_of={kept}")));
+}
+
+#[test]
+fn a_lease_whose_runtime_has_ended_goes_to_the_next_node_if_its_own_hangs() {
+    let runtime = || tokio::runtime::Runtime::new().unwrap();
+    let nodes = runtime().block_on(Daemon::cluster("jobs=2 at once"));
+    let client = Client::with_urls([&nodes[0].url, &nodes[1].url]).unwrap().token(TOKEN);
+    let client = client.timeout(Duration::from_secs(3)).unavailable(Unavailable::Error);
+    let is_held = || nodes[1].ask("GET /v1/leases").contains(r#""total":1"#);
+
+    let lease = runtime().block_on(async {
+        let lease = granted(&client, job()).await;
+        until("the peer has the lease", async || is_held()).await;
+        lease
+    });
+    nodes[0].hang();
+    drop(lease);
+    assert!(!is_held());
 }

@@ -1,7 +1,6 @@
 """The client for asyncio."""
 
 import asyncio
-import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import nullcontext
@@ -202,13 +201,10 @@ class AsyncClient(Base):
         """Hold a lease for the length of an `async with` block. Entering it raises `Refused` if there is none."""
         return AsyncLease(self, {**options, "limit": limit, "key": key}, on_lost)
 
-    def close(self) -> None:
-        """Close the idle connections; the client can still be used."""
-        if self._process == os.getpid():
-            for node in self._nodes:
-                node.breaker.end()
-                for pools in self._pools.copy().values():
-                    pools[node.index].idle.close()
+    def _close_connections(self) -> None:
+        for pools in self._pools.copy().values():
+            for pool in pools:
+                pool.idle.close()
 
     async def _list(self, field: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
         after, has_warned = "", False

@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Self
 
 from .aio_pool import start
 from .calls import Call
-from .holding import Holding, Steps
-from .outage import log
+from .holding import Holding
+from .retries import Steps
 from .types import LeaseRequest, SpillgateError
 
 if TYPE_CHECKING:
@@ -64,17 +64,8 @@ class AsyncLease(Holding):
         self._reports.append(start(self._run(steps)))
         await asyncio.shield(self._reports[-1])
 
-    def _in_background(self, steps: Steps) -> None:
-        async def run() -> None:
-            try:
-                await self._run(steps)
-            except SpillgateError as error:
-                log.warning("a lease was not ended: %s", error)
-
-        start(run())
-
     async def _run(self, steps: Steps) -> None:
-        with suppress(StopIteration):
+        with closing(steps), suppress(StopIteration):
             step = next(steps)
             while True:
                 try:

@@ -13,11 +13,14 @@ from . import cut_short, route
 from .addresses import endpoints
 from .calls import Call, key_text
 from .connection import Timeout
+from .failover import Failover
 from .local import Local
 from .nodes import Node
 from .outage import Outage
+from .pool import Pool
 from .prefix import prefix_text, prefixed, prefixed_idempotency_key, remove_prefix, with_prefix
 from .response import Response
+from .retries import CLOSING_WAIT, Retries
 from .types import Check, Counted, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
 DECIDING = {"/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases"}
@@ -76,15 +79,33 @@ class Base:
             self._local.lock = threading.RLock()  # Another thread may have held it during the fork.
         self._nodes = [Node(index, endpoint, self._timeout) for index, endpoint in enumerate(addresses)]
         self._forget_connections()
+        self._retries = Retries()
+        self._retry_pools = [Pool(node.endpoint, self._timeout, node.breaker) for node in self._nodes]
         self._process = os.getpid()
         self._test = test
 
     def _begin_if_outdated(self) -> None:
         if self._process != os.getpid() or self._test is not route.of_test:
-            self.close()
+            self._disconnect()
             self._begin()
 
     def close(self) -> None:
+        """Close the idle connections; the client can still be used.
+
+        If no node has confirmed the end of a lease, this blocks for up to two seconds while all addresses are tried.
+        Each settlement that is then given up is logged.
+        """
+        self._retries.finish(time.monotonic() + CLOSING_WAIT)
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        if self._process == os.getpid():
+            for node, pool in zip(self._nodes, self._retry_pools, strict=True):
+                node.breaker.end()
+                pool.idle.close()
+            self._close_connections()
+
+    def _close_connections(self) -> None:
         raise NotImplementedError
 
     def _forget_connections(self) -> None:
@@ -103,6 +124,14 @@ class Base:
         if idempotency_key is not None:
             idempotency_key = prefixed_idempotency_key(self._prefix, idempotency_key)
         return node.endpoint.request(call.method, path, content, idempotency_key, hold)
+
+    def _send_retry(self, call: Call) -> Any:
+        """Make a call from a thread of `Retries`, and return the JSON of its response."""
+
+        def send(node: Node, call: Call) -> Response:
+            return self._retry_pools[node.index].alone(self._request(node, call), call.timeout(self._timeout), None)
+
+        return self._read(call, Failover(self._nodes, call).run(send))
 
     def _repetition(self, node: Node, check: Call, called: float) -> bytes:
         """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""

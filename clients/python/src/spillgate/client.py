@@ -1,6 +1,5 @@
 """The client for threads."""
 
-import os
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
@@ -198,12 +197,9 @@ class Client(Base):
         """Hold a lease for the length of a `with` block. Entering it raises `Refused` if there is none."""
         return Lease(self, {**options, "limit": limit, "key": key}, on_lost)
 
-    def close(self) -> None:
-        """Close the idle connections; the client can still be used."""
-        if self._process == os.getpid():
-            for node, pool in zip(self._nodes, self._pools, strict=True):
-                node.breaker.end()
-                pool.idle.close()
+    def _close_connections(self) -> None:
+        for pool in self._pools:
+            pool.idle.close()
 
     def _list(self, field: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
         after, has_warned = "", False
@@ -242,13 +238,7 @@ class Client(Base):
     def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        failover = Failover(self._nodes, call)
-        while True:
-            try:
-                if response := failover.result(self._send(failover.node, call)):
-                    return response
-            except OSError as error:
-                failover.fail(error)
+        return Failover(self._nodes, call).run(self._send)
 
     def _send(self, node: Node, call: Call) -> Response:
         pool = self._pools[node.index]

@@ -1,5 +1,7 @@
 """Decides which node gets a call next, for both clients."""
 
+from collections.abc import Callable
+
 from .calls import Call
 from .connection import UnsentError
 from .nodes import Node, in_order
@@ -12,9 +14,19 @@ class Failover:
 
     def __init__(self, nodes: list[Node], call: Call) -> None:
         self.node, *self._others = in_order(nodes, call.node, call.avoided)
+        self._call = call
         self._has_choice = len(nodes) > 1
         self._rejection: Response | None = None
         """The response of a node that was skipped, because it rejects the token."""
+
+    def run(self, send: Callable[[Node, Call], Response]) -> Response:
+        """Send the call to one node after another, in a thread that may block."""
+        while True:
+            try:
+                if response := self.result(send(self.node, self._call)):
+                    return response
+            except OSError as error:
+                self.fail(error)
 
     def result(self, response: Response) -> Response | None:
         """Take the response of `node`. Return it, or None if there is a new `node` to ask."""

@@ -1,16 +1,19 @@
 """The life of a lease, for both clients. It is written as generators that yield calls to make and seconds to pause."""
 
+import json
 import os
 import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 from urllib.parse import quote
 
 from .base import Base
-from .calls import Call, body
+from .calls import Call, body, key_text
 from .outage import log
 from .response import Response
+from .retries import Retry, Steps
 from .sharing import Lane
 from .types import Decision, LeaseRequest, Refused, SpillgateError
 
@@ -20,8 +23,6 @@ CONFIRM_WAIT = 0.5
 BACKGROUND_TIMEOUT = 10
 """How long a request that nobody waits for may take."""
 RETRY_PAUSE = 0.25
-
-Steps = Generator[Call | float, Any, None]
 
 
 class Event(Protocol):
@@ -47,9 +48,6 @@ class Holding:
         """The node that has granted the lease. Without a cluster, no other knows it."""
         self._may_be_booked = False
         """Whether one of several nodes may have booked an attempt to end the lease, without a response."""
-
-    def _in_background(self, steps: Steps) -> None:
-        raise NotImplementedError
 
     @property
     def _is_inherited(self) -> bool:
@@ -91,7 +89,7 @@ class Holding:
             content = self._base._read(self._take, late)
             if lease := content.get("lease"):
                 expires = time.monotonic() + content.get("expires_in_ms", 0) / 1000
-                self._in_background(self._retrying(lease, 0, expires, pause=0))
+                self._retry(lease, 0, content.get("cost", 0), expires)
 
     def _renewing(self) -> Steps:
         # The lease may be as old as its request, because the application may have read the grant late.
@@ -162,27 +160,59 @@ class Holding:
             try:
                 if (yield from self._closing(lease, cost, 0)):
                     return
+            except GeneratorExit:  # The caller is interrupted, or its event loop ends.
+                self._retry(lease, cost, self._kept, self._expires)
+                raise
             except SpillgateError as error:
-                if error.unavailable:
-                    self._in_background(self._retrying(lease, cost, self._expires))
-                    if time.monotonic() >= self._expires:
-                        self._lose()
+                if not error.unavailable:
+                    self._give_up(cost, self._kept, error)
+                    raise
+                self._retry(lease, cost, self._kept, self._expires)
+                if time.monotonic() >= self._expires:
+                    self._lose()
                 raise
             self._lose()
-        yield from self._charging(cost)
 
-    def _retrying(self, lease: str, cost: int, expires: float, pause: float = RETRY_PAUSE) -> Steps:
+        try:
+            yield from self._charging(cost)
+        except (SpillgateError, GeneratorExit) as error:
+            self._give_up(cost, self._kept, str(error) or "the call was interrupted")
+            raise
+
+    def _retry(self, lease: str, cost: int, kept: int, expires: float) -> None:
+        steps = self._retrying(lease, cost, expires)
+        self._base._retries.add(Retry(steps, self._base._send_retry, partial(self._give_up, cost, kept)))
+
+    def _retrying(self, lease: str, cost: int, expires: float) -> Steps:
+        # A node that hangs must leave time for the next.
+        wait = CONFIRM_WAIT if len(self._base._nodes) > 1 else BACKGROUND_TIMEOUT
         while True:
-            yield pause
             try:
-                was_held = yield from self._closing(lease, cost, BACKGROUND_TIMEOUT)
+                was_held = yield from self._closing(lease, cost, wait)
                 break
             except SpillgateError:
                 if time.monotonic() >= expires:
                     raise
-                pause = RETRY_PAUSE
-        if not (was_held or self._may_be_booked):
+            yield RETRY_PAUSE
+
+        if was_held or cost == self._kept:
+            return
+        if self._may_be_booked:
+            self._give_up(cost, self._kept, "the node of the lease has not responded, and no other knows it")
+        else:
             yield from self._charging(cost)
+
+    def _give_up(self, cost: int, kept: int, cause: object) -> None:
+        """Report a lease that should count `cost`, and counts `kept` unless a node has heard of its end."""
+        limit = self._request["limit"]
+        name = limit if isinstance(limit, str) else limit["name"]
+        whose = f'limit "{name}", key {json.dumps(key_text(self._request["key"]), ensure_ascii=False)}'
+
+        # The log gets only the text, because a handler that keeps the error would keep the client too.
+        if cost == kept:
+            log.warning("a lease was not ended: %s; %s", whose, str(cause))
+        else:
+            log.warning("a settlement is given up: %s, cost %d in place of %d; %s", whose, cost, kept, str(cause))
 
     def _closing(self, lease: str, cost: int, wait: float) -> Generator[Call, Any, bool]:
         """Return whether the daemon still had the lease."""
@@ -200,7 +230,9 @@ class Holding:
 
     def _charging(self, cost: int) -> Steps:
         """Charge what an ended lease has not counted. That is not safe to repeat, so it has one attempt."""
-        if cost and cost > self._kept:
+        if cost < self._kept:
+            self._give_up(cost, self._kept, "the lease has ended")
+        elif cost > self._kept:
             target = {name: self._request.get(name) for name in ("limit", "key", "plan")}
             yield Call("POST", "/v1/charge", body({**target, "cost": cost - self._kept}))
 

@@ -3,12 +3,12 @@
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Self
 
 from .calls import Call
-from .holding import Holding, Steps
-from .outage import log
+from .holding import Holding
+from .retries import Steps
 from .types import LeaseRequest, SpillgateError
 
 if TYPE_CHECKING:
@@ -34,7 +34,8 @@ class Lease(Holding):
         except SpillgateError as error:
             self._do_without(error)
         if self.id is not None:
-            _start(self._run, self._renewing(), self._left.wait)
+            arguments = (self._renewing(), self._left.wait)
+            threading.Thread(target=self._run, args=arguments, name="spillgate lease", daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -56,17 +57,8 @@ class Lease(Holding):
         """Give all tokens back now: the slot, or the whole estimate."""
         self._run(self._finishing(0))
 
-    def _in_background(self, steps: Steps) -> None:
-        def run() -> None:
-            try:
-                self._run(steps)
-            except SpillgateError as error:
-                log.warning("a lease was not ended: %s", error)
-
-        _start(run)
-
     def _run(self, steps: Steps, pause: Callable[[float], object] = time.sleep) -> None:
-        with suppress(StopIteration):
+        with closing(steps), suppress(StopIteration):
             step = next(steps)
             while True:
                 try:
@@ -75,7 +67,3 @@ class Lease(Holding):
                     step = steps.throw(error)
                 else:
                     step = steps.send(result)
-
-
-def _start(function: Callable[..., None], *arguments: object) -> None:
-    threading.Thread(target=function, args=arguments, name="spillgate lease", daemon=True).start()

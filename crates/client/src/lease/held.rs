@@ -1,5 +1,6 @@
 //! Renews a lease until its guard is gone, and then ends it.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,12 +10,16 @@ use serde_json::json;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::runtime_gone;
 use crate::keys::escape;
 use crate::transport::Lane;
-use crate::{Client, Error};
+use crate::{Client, Decision, Error};
 
 /// The longest time between two attempts while no daemon responds.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// How long a lease whose runtime has shut down waits for a daemon, and the time between two attempts meanwhile.
+const CLOSING_WAIT: Duration = Duration::from_secs(2);
+const CLOSING_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Takes the result of the first attempt to end a lease.
 pub(super) type Reply = oneshot::Sender<Result<(), Error>>;
@@ -26,12 +31,33 @@ pub(super) enum Ending {
     Settle(u64),
 }
 
+impl Ending {
+    const fn cost(self) -> u64 {
+        match self {
+            Self::Release => 0,
+            Self::Settle(cost) => cost,
+        }
+    }
+}
+
+/// Logs that a lease does not get its `ending`, unless that costs the same as the tokens that are `kept` without it.
+pub(super) fn report_given_up(decision: &Decision, ending: Ending, kept: u64, cause: &Error) {
+    let Decision { limit, key, .. } = decision;
+    let cost = ending.cost();
+    if cost != kept {
+        tracing::warn!(limit, key, cost, in_place_of = kept, %cause, "a settlement is given up");
+    }
+}
+
 /// A lease at the daemon. Its guard and its task share it.
 #[derive(Debug)]
 pub(super) struct Held {
     client: Client,
     pub id: String,
     ttl: Duration,
+    decision: Decision,
+    /// What the daemon counts for the lease if it expires.
+    kept: AtomicU64,
     /// The ways to end the lease, the preferred one last. The one before applies if the daemon rejects it. Empty once
     /// the lease has ended.
     endings: Mutex<Vec<Ending>>,
@@ -39,12 +65,13 @@ pub(super) struct Held {
 
 impl Held {
     /// A lease that is released unless a caller accepts it.
-    pub fn new(client: Client, id: String, ttl: Duration) -> Self {
-        Self { client, id, ttl, endings: Mutex::new(vec![Ending::Release]) }
+    pub fn new(client: Client, id: String, ttl: Duration, decision: Decision) -> Self {
+        Self { client, id, ttl, kept: decision.cost.into(), decision, endings: Mutex::new(vec![Ending::Release]) }
     }
 
     /// Records that a caller has got the lease, and how it ends if the caller says nothing else.
     pub fn accept(&self, ending: Ending) {
+        self.kept.store(ending.cost(), Relaxed);
         *self.endings() = vec![ending];
     }
 
@@ -88,11 +115,37 @@ impl Held {
         if let Err(Err(error)) = reply.map_or(Err(Ok(())), |reply| reply.send(first)) {
             tracing::warn!(%error, "a lease was not ended as its holder asked");
         }
-        while !self.endings().is_empty() && Instant::now() < expired {
-            sleep(self.retry_interval()).await;
-            drop(self.end().await);
+        self.retry(expired, self.retry_interval()).await;
+    }
+
+    /// Repeats the attempt to end the lease, and gives up at `deadline`. Returns whether the lease has ended.
+    async fn retry(&self, deadline: Instant, interval: Duration) -> bool {
+        let mut failure = None;
+        while !self.endings().is_empty() && Instant::now() < deadline {
+            sleep(interval).await;
+            failure = self.end().await.err();
         }
-        self.endings().clear();
+
+        let Some(ending) = std::mem::take(&mut *self.endings()).pop() else { return true };
+        self.give_up(ending, &failure.unwrap_or_else(|| Error::Unavailable("no node has responded".into())));
+        false
+    }
+
+    /// Ends the lease after its runtime has shut down.
+    async fn end_at_shutdown(&self) {
+        let gave_up = || self.client.gave_up_lease.lock().unwrap_or_else(PoisonError::into_inner);
+        // a runtime drops its leases one after the other, so only the first waits for a node
+        let has_waited = gave_up().is_some_and(|at| at.elapsed() < CLOSING_WAIT);
+        drop(self.end().await);
+
+        let wait = if has_waited { Duration::ZERO } else { CLOSING_WAIT };
+        if !self.retry(Instant::now() + wait, CLOSING_RETRY_INTERVAL).await {
+            *gave_up() = Some(std::time::Instant::now());
+        }
+    }
+
+    fn give_up(&self, ending: Ending, cause: &Error) {
+        report_given_up(&self.decision, ending, self.kept.load(Relaxed), cause);
     }
 
     /// Renews the lease after each third of its life, and moves its `deadline`. Returns why that is no longer possible.
@@ -133,10 +186,13 @@ impl Held {
                 Ending::Settle(cost) => (Method::POST, format!("{path}/settle"), Some(json!({ "cost": cost }))),
             };
             match (self.client.send::<IgnoredAny>(method, &path, body.as_ref(), timing).await, ending) {
-                (Ok(_), _) | (Err(Error::Refused { status: StatusCode::GONE, .. }), Ending::Release) => {
+                (Ok(_), _) => self.endings().clear(),
+                (Err(ended @ Error::Refused { status: StatusCode::GONE, .. }), Ending::Release) => {
+                    self.give_up(ending, &ended);
                     self.endings().clear();
                 }
                 (Err(rejected @ Error::Refused { .. }), _) => {
+                    self.give_up(ending, &rejected);
                     self.endings().pop();
                     result = result.and(Err(rejected));
                 }
@@ -154,9 +210,14 @@ impl Drop for Held {
         }
         let end = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            drop(runtime.map(|runtime| runtime.block_on(self.end())));
+            drop(runtime.map(|runtime| runtime.block_on(self.end_at_shutdown())));
         };
         // a runtime can't be started on a thread of another
         std::thread::scope(|scope| drop(std::thread::Builder::new().spawn_scoped(scope, end)));
+
+        let left = self.endings().pop();
+        if let Some(ending) = left {
+            self.give_up(ending, &runtime_gone());
+        }
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use self::held::{Ending, Held, Reply};
+use self::held::{Ending, Held, Reply, report_given_up};
 pub use self::layer::{HoldLease, HoldingLease, LeasedBody};
 use crate::client::parse;
 use crate::nodes::Call;
@@ -187,7 +187,7 @@ impl Client {
         let mut client = self.clone();
         client.nodes.preferred = Some(node);
 
-        let held = Arc::new(Held::new(client, id, Duration::from_millis(expires_in_ms)));
+        let held = Arc::new(Held::new(client, id, Duration::from_millis(expires_in_ms), decision.clone()));
         let (end, ended) = oneshot::channel();
         let (renewed, deadline) = watch::channel(held.deadline(Instant::now()));
         tokio::spawn(held.clone().keep(asked, ended, renewed));
@@ -242,7 +242,11 @@ impl Lease {
 
     /// Returns the result of the first attempt. If no daemon responds, further attempts follow in the background.
     async fn end_as(self, ending: Option<Ending>) -> Result<(), Error> {
-        let Some(Keeper { held, end, .. }) = self.keeper else { return Ok(()) };
+        let Some(Keeper { held, end, .. }) = self.keeper else {
+            let cause = Error::Unavailable("no node has granted the lease".to_owned());
+            report_given_up(&self.decision, ending.unwrap_or(Ending::Release), 0, &cause);
+            return Ok(());
+        };
         ending.into_iter().for_each(|ending| held.choose(ending));
         let (reply, replied) = oneshot::channel();
         drop(end.send(reply));

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { describe, test } from 'node:test';
+import { Client } from 'spillgate';
+import { daemon, until } from './daemon.mjs';
+
+const givenUp = (cost, kept) => `a settlement is given up: limit "tokens", key "acme", cost ${cost} in place of ${kept}`;
+const reports = (log) => log.match(/a settlement is given up[^;]*/g) ?? [];
+
+const ENDINGS = {
+  'has nothing left to do': '',
+  'closes its client': 'client.close();',
+  'ends its leases and exits': 'await client.endLeases(); process.exit();',
+};
+
+/** Starts a program that holds a lease. The returned function lets it settle and end, and returns its reports. */
+async function holder(url, ending) {
+  const code = `
+    import { once } from 'node:events';
+    import { Client } from 'spillgate';
+    const client = new Client({ url: '${url}', timeout: 20_000 });
+    const lease = await client.lease('tokens', 'acme', { cost: 100 });
+    console.log();
+    await once(process.stdin.resume(), 'end');
+    await lease.settle(30);
+    ${ending}`;
+  const child = spawn(process.execPath, ['--input-type=module', '--eval', code], { cwd: new URL('.', import.meta.url) });
+  await once(child.stdout, 'data');
+  return async () => {
+    child.stdin.end();
+    return reports(await text(child.stderr));
+  };
+}
+
+describe('a program', { concurrency: true }, () => {
+  for (const [name, ending] of Object.entries({ ...ENDINGS, 'exits at once': 'process.exit();' })) {
+    test(`that ${name} without a node reports its settlement once`, async (t) => {
+      const spillgate = await daemon(t, '--limit', 'tokens=1000/year');
+      const end = await holder(spillgate.url, ending);
+      await spillgate.die();
+      assert.deepEqual(await end(), [givenUp(30, 100)]);
+    });
+  }
+
+  for (const [name, ending] of Object.entries(ENDINGS)) {
+    test(`that ${name} waits for a node that is unavailable for a moment`, async (t) => {
+      const statuses = [200, 503, 200];
+      const grant = { allowed: true, limit: 'tokens', key: 'acme', cost: 100, lease: 'id', expires_in_ms: 3_600_000 };
+      const node = createServer((_, response) => {
+        response.statusCode = statuses.shift();
+        response.end(JSON.stringify(grant));
+      }).listen(0, '127.0.0.1');
+      t.after(() => node.close().closeAllConnections());
+      await once(node, 'listening');
+
+      const end = await holder(`http://127.0.0.1:${node.address().port}`, ending);
+      assert.deepEqual([await end(), statuses], [[], []]);
+    });
+  }
+});
+
+test('each settlement that cannot count is reported', async (t) => {
+  let log = '';
+  const collect = ({ message }) => log += `${message}\n`;
+  process.on('warning', collect);
+  t.after(() => process.off('warning', collect));
+
+  const spillgate = await daemon(t, '--limit', 'tokens=1000/year');
+  const client = new Client({ url: spillgate.url, timeout: 20_000 });
+  const expired = await client.lease('tokens', 'acme', { cost: 100, ttl_ms: 1 });
+  await until('the lease has expired', async () => (await (await fetch(`${spillgate.url}/v1/leases`)).json()).total === 0);
+  await expired.settle(10);
+
+  const retried = await client.lease('tokens', 'acme', { cost: 100, ttl_ms: 1000 });
+  await spillgate.die();
+  await retried.settle(20);
+  await until('the retries have ended', () => reports(log).length === 2);
+
+  await (await client.lease('tokens', 'acme', { cost: 100 })).settle(30);
+  assert.deepEqual(reports(log), [givenUp(10, 100), givenUp(20, 100), givenUp(30, 0)]);
+});
