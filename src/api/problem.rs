@@ -55,6 +55,8 @@ pub enum Kind {
     NeverGranted,
     /// Another request has had the same idempotency key.
     IdempotencyKeyReused,
+    /// The node has no room for another idempotency key.
+    TooManyIdempotencyKeys,
     /// The lease has ended.
     LeaseEnded,
     /// The node keeps no more leases.
@@ -108,6 +110,11 @@ impl Kind {
             Self::IdempotencyKeyReused => {
                 ("urn:spillgate:problem:key-reused", "Key reused", StatusCode::UNPROCESSABLE_ENTITY)
             }
+            Self::TooManyIdempotencyKeys => (
+                "urn:spillgate:problem:too-many-idempotency-keys",
+                "Too many idempotency keys",
+                StatusCode::SERVICE_UNAVAILABLE,
+            ),
             Self::LeaseEnded => ("urn:spillgate:problem:lease-ended", "Lease ended", StatusCode::GONE),
             Self::TooManyLeases => {
                 ("urn:spillgate:problem:too-many-leases", "Too many leases", StatusCode::SERVICE_UNAVAILABLE)

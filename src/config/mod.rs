@@ -107,7 +107,7 @@ pub struct NodeConfig {
     pub id: String,
     /// How many keys the node keeps at the same time, at least 1000.
     pub max_keys: usize,
-    /// How many charges and refunds with an idempotency key are remembered.
+    /// How many idempotency keys the node has room for.
     pub max_idempotency_keys: usize,
     /// Whether the log gets the rows of the journal of denials.
     pub log_denials: bool,

@@ -296,12 +296,6 @@ fn memory(health: &Health) -> Check {
 /// What can make a bill too high or too low. `None` if nothing does, since most nodes bill nobody.
 fn bills(health: &Health) -> Option<Check> {
     let mut findings = Vec::new();
-    if let forgotten @ 1.. = health.idempotency_keys_forgotten {
-        findings.push(Finding::new(
-            format!("{forgotten} idempotency keys were forgotten early since the node started: a retry counts again"),
-            "Raise `max_idempotency_keys` in [node] to the charges and refunds that the cluster gets in ten minutes.",
-        ));
-    }
     for route in &health.idempotency_key_ignored_by {
         findings.push(Finding::new(
             format!("requests to {} have an Idempotency-Key, which has no effect there", printable(route)),

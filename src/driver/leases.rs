@@ -42,7 +42,7 @@ impl Driver {
     pub fn new_lease_id(&self) -> LeaseId {
         let serial = self.0.tickets.fetch_add(1, Relaxed);
         let [high, low] = [false, true].map(|half| u128::from(self.0.lease_key.hash_one((serial, half))));
-        LeaseId(high << 64 | low)
+        LeaseId::random(high << 64 | low)
     }
 
     /// Decides a request for a lease under a concurrency limit. The response is held until `gone`

@@ -47,8 +47,6 @@ pub struct Health {
     pub keys_evicted: u64,
     /// For each limit, the metered tokens that are missing from its usage because a node's table was full.
     pub forgotten_tokens: BTreeMap<String, u64>,
-    /// Idempotency keys that were forgotten before their time, because the node had reached `max_idempotency_keys`.
-    pub idempotency_keys_forgotten: u64,
     /// Routes that have got an `Idempotency-Key` in the last five minutes, although it has no effect there.
     pub idempotency_key_ignored_by: Vec<String>,
     /// Limits whose `protect_usage` has no effect: the node has no `admin_token_file`, or a limit that was set through

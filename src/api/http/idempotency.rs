@@ -40,11 +40,12 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
 
 impl From<IdempotencyError> for Problem {
     fn from(error: IdempotencyError) -> Self {
-        let kind = match error {
-            IdempotencyError::OtherRequest => Kind::IdempotencyKeyReused,
-            IdempotencyError::Unavailable => Kind::Unavailable,
-        };
-        Self::new(kind, error.to_string())
+        let detail = error.to_string();
+        match error {
+            IdempotencyError::OtherRequest => Self::new(Kind::IdempotencyKeyReused, detail),
+            IdempotencyError::Unavailable => Self::new(Kind::Unavailable, detail).untaken(),
+            IdempotencyError::TooMany(_) => Self::new(Kind::TooManyIdempotencyKeys, detail).untaken(),
+        }
     }
 }
 

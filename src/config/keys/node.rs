@@ -26,10 +26,10 @@ pub(super) static NODE: &[Key] = &[
     key(
         "max_idempotency_keys",
         Kind::Count { least: 1_000, most: 10_000_000 },
-        "How many charges and refunds with an Idempotency-Key the node remembers. It needs room for those of the whole \
-         cluster in ten minutes. Each takes about 700 bytes.",
+        "How many idempotency keys the node has room for. It remembers those of the whole cluster for ten minutes, and \
+         takes no request with a new one while it is full. Each takes about 250 bytes.",
     )
-    .defaults_to("50_000"),
+    .defaults_to("600_000"),
     key(
         "log_denials",
         Kind::Flag,

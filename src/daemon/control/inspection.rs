@@ -68,7 +68,6 @@ impl Inspection for DaemonControl {
             limits_off: self.driver.node().table().switched_off().len(),
             rejected_checks: self.access.rejected_checks(),
             rules_differing: self.differing_rules().len(),
-            forgotten_idempotency_keys: self.driver.node().forgotten_idempotency_keys(),
             evictions: self.driver.node().table().evictions(),
             forgotten: self.forgotten_tokens(),
             records: self.driver.node().records().counts(),
@@ -188,7 +187,6 @@ impl Inspection for DaemonControl {
         Health {
             missing_rule_limits,
             unprotected_limits: unprotected.map(|(name, _)| name.to_owned()).collect(),
-            idempotency_keys_forgotten: self.driver.node().forgotten_idempotency_keys(),
             idempotency_key_ignored_by: self.ignored_idempotency_keys.names(Instant::now()),
             began_alone: self.began_alone.load(Relaxed),
             hold: self.hold.lock().clone(),

@@ -68,8 +68,6 @@ fn limits(sample: &Sample<'_>) {
     }
 
     counter!("spillgate_evictions_total").absolute(sample.evictions);
-    describe_counter!("spillgate_idempotency_keys_forgotten_total", "Idempotency keys forgotten before their time");
-    counter!("spillgate_idempotency_keys_forgotten_total").absolute(sample.forgotten_idempotency_keys);
     describe_gauge!("spillgate_usage_forgotten_tokens", "Metered tokens that are missing because the table was full");
     for (limit, tokens) in &sample.forgotten {
         gauge!("spillgate_usage_forgotten_tokens", "limit" => limit.clone()).set(*tokens as f64);

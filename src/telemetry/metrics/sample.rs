@@ -42,8 +42,6 @@ pub struct Sample<'a> {
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.
     pub evictions: u64,
-    /// Idempotency keys that were forgotten before their time.
-    pub forgotten_idempotency_keys: u64,
     /// For each limit, the metered tokens that a full table has dropped.
     pub forgotten: BTreeMap<String, u64>,
     /// The keys that have settings or are banned.

@@ -1,12 +1,15 @@
 //! A bill stays right through retries and changes of settings.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use spillgate_harness::bills::{QUOTA, SETTINGS, send, tokens, with_id};
 use spillgate_harness::command::run;
-use spillgate_harness::daemon::{start_cluster, until};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use spillgate_harness::http1::request;
 use spillgate_harness::nodes::meet_behind;
 use spillgate_harness::relay::{Path, Relay};
+use tempfile::TempDir;
 
 #[tokio::test]
 async fn a_patch_keeps_the_billing_day_and_a_put_warns_that_it_drops_it() {
@@ -107,4 +110,27 @@ async fn protection_survives_a_new_rate_and_is_reported_if_it_has_no_effect() {
     assert_eq!((&kept["protect_usage"], &kept["warnings"][0]["type"]), (&json!(true), &json!("unprotected")));
     assert_eq!(daemon.get("/v1/cluster").await["health"]["unprotected_limits"], json!(["api"]));
     assert_eq!(put(json!({"rate": "2000/100 years", "protect_usage": false})).await["protect_usage"], Value::Null);
+}
+
+#[tokio::test]
+async fn a_request_with_an_idempotency_key_is_not_taken_by_a_full_node() {
+    let limits = "[[limit]]\nname = 'api'\nrate = '5000/100 years'";
+    let setup = Setup { node: "max_idempotency_keys = 1000".to_owned(), ..Setup::single(limits) };
+    let daemon = &Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
+    let mut connection = daemon.connect().await;
+    for id in 0..1000 {
+        connection.send(with_id("charge", &id.to_string(), 1)).await;
+        assert_eq!(connection.response().await.status, 200);
+    }
+
+    for route in ["charge", "refund", "leases"] {
+        let response = send(daemon, with_id(route, "new", 7)).await;
+        response.assert_problem(503, "too-many-idempotency-keys", &["1000", "max_idempotency_keys"]);
+        assert_eq!(response.json()["taken"], false);
+    }
+
+    let repeated = send(daemon, with_id("charge", "0", 1)).await;
+    assert_eq!((repeated.header("idempotent-replayed"), &repeated.json()["remaining"]), (Some("true"), &json!(4000)));
+    let lease = daemon.post("/v1/leases", json!({"limit": "api", "key": "k"})).await.unwrap();
+    assert!(lease["lease"].is_string(), "{lease}");
 }

@@ -121,17 +121,10 @@ impl Node {
         self.lock().leases.original(id)
     }
 
-    /// Sets how many charges and refunds with an idempotency key the node remembers.
+    /// Sets how many idempotency keys the node has room for.
     #[doc(hidden)]
     pub fn set_max_idempotency_keys(&self, max: usize) {
-        self.lock().leases.idempotency_keys().max = max;
-    }
-
-    /// How many idempotency keys the node has forgotten before their time, because it had too many.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn forgotten_idempotency_keys(&self) -> u64 {
-        self.lock().leases.idempotency_keys().forgotten
+        self.lock().leases.set_max_idempotency_keys(max);
     }
 
     /// Whether a refund that has arrived at `since` should wait, because a peer's report of its grant may be on the way.
@@ -211,7 +204,7 @@ impl Node {
         });
     }
 
-    /// Passes all leases to `visit`, held or ended.
+    /// Passes all leases to `visit` that are held or have yet to be booked, and some others.
     pub(super) fn visit_leases(&self, mut visit: impl FnMut(&Lease)) {
         let mut last = None;
         loop {

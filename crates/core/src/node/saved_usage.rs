@@ -88,7 +88,7 @@ impl Metering<'_> {
             let mut builder = UsageBuilder::new(now.wall);
             let cluster = self.0.lock();
             for lease in some.iter().filter_map(|id| cluster.leases.get(*id)) {
-                let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
+                let saved = saved_lease(&lease, builder.number_rule(&lease.rule), now);
                 builder.part.leases.push(saved);
             }
             drop(cluster);
@@ -110,13 +110,7 @@ impl Metering<'_> {
                 cursor.keys = keys;
             } else {
                 let after = cursor.leases.take()?;
-                for lease in self.0.lock().leases.after(after).take(KEYS_MAX) {
-                    cursor.leases = Some(Some(lease.record.id));
-                    if is_saved_at_once(&lease.rule) {
-                        let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
-                        builder.part.leases.push(saved);
-                    }
-                }
+                cursor.leases = self.add_leases(after, &mut builder, now).map(Some);
                 if after.is_none() {
                     self.add_summary(digest, *final_until, &mut builder, now);
                 }
@@ -126,6 +120,17 @@ impl Metering<'_> {
                 return Some(bytes);
             }
         }
+    }
+
+    /// Adds the next leases `after` that id to the part in `builder`. Returns the last id that it has looked at.
+    fn add_leases(&self, after: Option<LeaseId>, builder: &mut UsageBuilder, now: Now) -> Option<LeaseId> {
+        let leases = &self.0.lock().leases;
+        let ids = leases.ids_after(after, KEYS_MAX);
+        for lease in ids.iter().filter(|(_, rule)| is_saved_at_once(rule)).filter_map(|(id, _)| leases.get(*id)) {
+            let saved = saved_lease(&lease, builder.number_rule(&lease.rule), now);
+            builder.part.leases.push(saved);
+        }
+        ids.last().map(|(id, _)| *id)
     }
 
     fn digest(&self, now: Now) -> Vec<Progress> {

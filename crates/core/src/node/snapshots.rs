@@ -4,6 +4,7 @@
 //! parts, so that no lock is held for long. A single node continues from its snapshot, and so does a node that begins
 //! a cluster. A node that joins a cluster adds only what the cluster lacks, see [`crate::gossip::replication`].
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use super::Node;
@@ -50,8 +51,9 @@ pub struct SavedParts<'a> {
     with_metered: bool,
     /// Whether the process carries out no request after this snapshot.
     is_last: bool,
-    /// The last lease that was saved.
+    /// The last lease that was looked at, and the same in the search for pinned leases.
     lease: Option<LeaseId>,
+    pinned: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
     unsent: (Cursor, usize),
     /// How far the table has been searched for handovers to a central store.
@@ -82,7 +84,8 @@ impl SavedParts<'_> {
             let has_more = self.node.table().save(&mut self.cursor, &mut part, self.with_metered, now);
             if !has_more {
                 let next = self.next_leases(now).or_else(|| self.next_unsent(now));
-                return next.or_else(|| self.next_handovers(now)).or_else(|| self.next_members(now));
+                let next = next.or_else(|| self.next_handovers(now)).or_else(|| self.next_members(now));
+                return next.or_else(|| self.next_pinned(now));
             }
             if let Some(bytes) = part.with_keys(&self.node.replica) {
                 return Some(bytes);
@@ -90,18 +93,39 @@ impl SavedParts<'_> {
         }
     }
 
-    /// Returns the next part with leases.
+    /// Returns the next part with leases that are not pinned.
     ///
     /// Leases are saved after the keys. If a lease is refunded in between, the snapshot lacks that refund. In the other
     /// order, the refund could be made twice.
     fn next_leases(&mut self, now: Now) -> Option<Vec<u8>> {
-        let mut part = PartBuilder::new(now.wall);
-        let mut leases = Vec::new();
-        for lease in self.node.lock().leases.after(self.lease).take(KEYS_MAX) {
-            leases.push(saved_lease(lease, part.number_rule(&lease.rule), now));
+        loop {
+            let leases = &self.node.lock().leases;
+            let next = Vec::from_iter(leases.after(self.lease).take(KEYS_MAX));
+            self.lease = Some(next.last()?.record.id);
+
+            let wanted = next.into_iter().filter(|lease| !leases.is_pinned(lease.record.id));
+            if let Some(part) = part_with(wanted, now) {
+                return Some(part);
+            }
         }
-        self.lease = Some(leases.last()?.record.id);
-        Some(part.with_leases(&leases))
+    }
+
+    /// Returns the next part with the leases that stand for idempotency keys.
+    ///
+    /// These parts come last, so that they take no room from others in a file of bounded size. Leases under metered
+    /// limits are left out together with their keys.
+    fn next_pinned(&mut self, now: Now) -> Option<Vec<u8>> {
+        loop {
+            let leases = &self.node.lock().leases;
+            let next = leases.ids_after(self.pinned, KEYS_MAX);
+            self.pinned = Some(next.last()?.0);
+
+            let wanted = next.into_iter().filter(|(_, rule)| self.with_metered || !rule.is_metered());
+            let wanted = wanted.filter(|(id, _)| leases.is_pinned(*id)).filter_map(|(id, _)| leases.get(id));
+            if let Some(part) = part_with(wanted, now) {
+                return Some(part);
+            }
+        }
     }
 
     /// Returns the next part with counts that the cluster may lack. These parts follow the leases.
@@ -109,8 +133,8 @@ impl SavedParts<'_> {
         let node = self.node;
         let (cursor, restored) = &mut self.unsent;
         while node.limiter.is_clustered() {
-            let has_leases = *cursor == Cursor::START && self.lease.is_some() && node.summary().is_cut_off();
             let cluster = node.lock();
+            let has_leases = *cursor == Cursor::START && !cluster.leases.is_empty() && node.summary().is_cut_off();
             match cluster.replication.save_unsent(&cluster.peers, node.table(), cursor, has_leases, now) {
                 Some(bytes) if bytes.is_empty() => {}
                 Some(bytes) => return Some(bytes),
@@ -130,7 +154,7 @@ impl SavedParts<'_> {
         Some(PartBuilder::new(now.wall).with_handovers(&handovers))
     }
 
-    /// Returns the part with the names of the members, which is the last part.
+    /// Returns the part with the names of the members.
     fn next_members(&mut self, now: Now) -> Option<Vec<u8>> {
         if !self.lacks_members {
             return None;
@@ -191,6 +215,7 @@ impl Node {
             with_metered: true,
             is_last: false,
             lease: None,
+            pinned: None,
             unsent: (cursor, 0),
             handovers: cursor,
             lacks_members,
@@ -284,6 +309,17 @@ impl Node {
         }
         restored
     }
+}
+
+/// Encodes a part with these leases. `None` if there are none.
+fn part_with(leases: impl Iterator<Item = impl Borrow<Lease>>, now: Now) -> Option<Vec<u8>> {
+    let mut part = PartBuilder::new(now.wall);
+    let mut saved = Vec::new();
+    for lease in leases {
+        let lease = lease.borrow();
+        saved.push(saved_lease(lease, part.number_rule(&lease.rule), now));
+    }
+    (!saved.is_empty()).then(|| part.with_leases(&saved))
 }
 
 /// Converts a lease for saving. `rule` is the index of the lease's rule in the part that will hold it.

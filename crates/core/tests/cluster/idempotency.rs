@@ -1,9 +1,11 @@
 //! A charge or a refund with an idempotency key counts once, at whichever nodes and however often it arrives.
 
+use std::ops::Range;
+
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::lease::{
-    Acquired, Change, IDEMPOTENCY_KEYS_DEFAULT, IdempotencyError, IdempotentRequest, LeaseId, LeaseRequest, REMEMBERED,
-    Terms,
+    Acquired, Change, ENDED_MAX, IDEMPOTENCY_KEYS_DEFAULT, IdempotencyError, IdempotentRequest, LeaseId, LeaseRequest,
+    REMEMBERED, Terms,
 };
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::Attempt;
@@ -72,27 +74,122 @@ fn a_request_is_remembered_for_ten_minutes_also_by_a_node_that_restarts() {
     assert_eq!(send(cluster, 0, charge("job", 100)), Ok(None));
 }
 
-#[test]
-fn the_oldest_idempotency_keys_are_evicted_when_their_table_is_full() {
-    let cluster = &mut Cluster::formed(1, limits(monthly(10)));
-    let settled = lease(cluster, 0, "job", 5);
-    change(cluster, 0, settled, Change::Settle(1));
-    for oldest in ["0", "1"] {
-        assert_eq!(send(cluster, 0, charge(oldest, 1)), Ok(None));
-        cluster.run(SECOND);
+/// Charges one token for each of these idempotency keys, and expects that response.
+fn charge_all(cluster: &mut Cluster, i: usize, ids: Range<usize>, expected: Result<Option<u64>, IdempotencyError>) {
+    for id in ids {
+        assert_eq!(send(cluster, i, charge(&id.to_string(), 1)), expected, "{id} at node {i}");
     }
-    (2..=IDEMPOTENCY_KEYS_DEFAULT).for_each(|n| assert_eq!(send(cluster, 0, charge(&n.to_string(), 1)), Ok(None)));
-    assert_eq!(["1", "0"].map(|id| send(cluster, 0, charge(id, 1))), [Ok(Some(1)), Ok(None)]);
-    assert_eq!(cluster.node(0).forgotten_idempotency_keys(), 2);
-    // they don't push out leases
-    change(cluster, 0, settled, Change::Settle(1));
+}
+
+#[test]
+fn the_default_has_room_for_1000_idempotency_keys_a_second() {
+    assert_eq!(IDEMPOTENCY_KEYS_DEFAULT as u64, 1000 * REMEMBERED.0 / SECOND);
+}
+
+#[test]
+fn a_full_node_forgets_no_idempotency_key_and_takes_no_new_one() {
+    let full = Err(IdempotencyError::TooMany(10));
+    for size in [1, 3] {
+        let cluster = &mut Cluster::formed(size, limits(monthly(10)));
+        (0..size).for_each(|i| cluster.node(i).set_max_idempotency_keys(10));
+        let held = lease(cluster, 0, "held", 5);
+        charge_all(cluster, 0, 0..4, Ok(None));
+        cluster.run(10 * SECOND);
+        charge_all(cluster, size - 1, 4..10, Ok(None));
+        cluster.run(SECOND);
+
+        for i in 0..size {
+            charge_all(cluster, i, 0..10, Ok(Some(1)));
+            charge_all(cluster, i, 10..11, full);
+            assert_eq!(send(cluster, i, refund("back", 1)), full);
+            assert_eq!(cluster.node(i).lease_id_for("new", &wanted(i, 5)).err(), full.err());
+            assert_eq!(lease(cluster, i, "held", 5), held);
+        }
+        change(cluster, 0, held, Change::Settle(2));
+        assert_eq!(billed(cluster, "k"), 12);
+
+        // four keys have gone, and that of the lease has come
+        cluster.run(REMEMBERED.0 - 10 * SECOND);
+        charge_all(cluster, 0, 4..10, Ok(Some(1)));
+        charge_all(cluster, 0, 10..13, Ok(None));
+        charge_all(cluster, 0, 13..14, full);
+    }
+}
+
+#[test]
+fn a_node_keeps_the_idempotency_keys_of_its_peers_beyond_its_room() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(10)));
+    (0..3).for_each(|i| cluster.node(i).set_max_idempotency_keys(10));
+    cluster.isolate(2);
+    charge_all(cluster, 0, 0..10, Ok(None));
+    charge_all(cluster, 2, 10..20, Ok(None));
+    cluster.heal();
+    cluster.run(5 * SECOND);
+    (0..3).for_each(|i| charge_all(cluster, i, 0..20, Ok(Some(1))));
+}
+
+#[test]
+fn a_new_node_gets_the_idempotency_keys_of_a_node_that_has_crashed() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(10)));
+    charge_all(cluster, 2, 0..3000, Ok(None));
+    cluster.run(SECOND);
+    cluster.crash(2);
+    cluster.run(FORGET + SECOND);
+    cluster.start_from(2, &Default::default());
+    cluster.run(5 * SECOND);
+    charge_all(cluster, 2, 0..3000, Ok(Some(1)));
+}
+
+#[test]
+fn idempotency_keys_are_saved_with_the_counts_of_their_limit() {
+    for (spec, is_metered) in [(monthly(10), true), (limit(Algorithm::TokenBucket, "9000/d", Accuracy::Strict), false)]
+    {
+        let cluster = &mut Cluster::formed(1, limits(spec));
+        charge_all(cluster, 0, 0..1200, Ok(None));
+        let mut saved = cluster.saved(0);
+        let mut parts = cluster.node(0).saved_parts().without_metered();
+        saved.parts = std::iter::from_fn(|| parts.next(cluster.present(0))).collect();
+        assert_eq!(saved.parts.is_empty(), is_metered);
+
+        cluster.crash(0);
+        cluster.start_from(0, &saved);
+        cluster.run(SECOND);
+        charge_all(cluster, 0, 0..1200, Ok(Some(1)));
+    }
+}
+
+#[test]
+fn other_leases_evict_a_lease_only_after_the_ten_minutes_of_its_idempotency_key() {
+    let spec =
+        RuleSpec { lease_ttl: Nanos(3600 * SECOND), ..limit(Algorithm::FixedWindow, "9 at once", Accuracy::Strict) };
+    let cluster = &mut Cluster::formed(1, limits(spec));
+    cluster.node(0).set_max_idempotency_keys(1);
+    let old = lease(cluster, 0, "old", 1);
+    change(cluster, 0, old, Change::Release);
+    cluster.run(REMEMBERED.0);
+    let recent = lease(cluster, 0, "recent", 1);
+    change(cluster, 0, recent, Change::Release);
+    assert_eq!(cluster.node(0).original_lease(old), Some(old));
+
+    for n in 1..=ENDED_MAX {
+        cluster.call(0, |node, now, output| {
+            let request = wanted(n, 1);
+            node.acquire(&request, None, now, output).unwrap();
+            node.change_lease(request.terms.id, Change::Release, now, output).unwrap();
+        });
+    }
+    assert_eq!([old, recent].map(|id| cluster.node(0).original_lease(id)), [None, Some(recent)]);
+}
+
+fn wanted(id: usize, cost: u64) -> LeaseRequest<'static> {
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
+    LeaseRequest { check, wait: Nanos::ZERO, terms: Terms { id: LeaseId(id as u128), ..Terms::default() } }
 }
 
 /// Takes a lease with an idempotency key as the daemon does.
 fn lease(cluster: &mut Cluster, i: usize, idempotency_key: &str, cost: u64) -> LeaseId {
-    let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
-    let mut request =
-        LeaseRequest { check, wait: Nanos::ZERO, terms: Terms { id: LeaseId(i as u128), ..Terms::default() } };
+    let mut request = wanted(i, cost);
+    let check = request.check;
     cluster.call(i, |node, now, output| {
         let id = node.lease_id_for(idempotency_key, &request).unwrap();
         request.terms.id = id;

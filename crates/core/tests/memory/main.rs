@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use heap::Counting;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
+use spillgate_core::lease::{IdempotentRequest, REMEMBERED};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
@@ -102,6 +103,7 @@ fn a_flood_of_keys_stays_within_the_table_and_evicts_no_busy_key() {
     alone();
     with_a_peer();
     behind_a_load_balancer();
+    idempotency_keys();
 }
 
 fn alone() {
@@ -162,4 +164,30 @@ fn behind_a_load_balancer() {
     assert!(nodes.iter().all(|node| ask(node, "month", "user:0", 0, at(15_000)).used == 10));
     let bytes = (heap::live() - before) / nodes.len() / KEYS;
     assert!(bytes <= 500, "a key takes {bytes} bytes");
+}
+
+/// Three nodes share 1000 charges a second with idempotency keys. Each node remembers all of them for ten minutes.
+fn idempotency_keys() {
+    const CHARGES: u64 = 30_000;
+    let nodes = cluster(3);
+    (1..=10).for_each(|round| tick(&nodes, at(500 * round)));
+    let before = heap::live();
+
+    for n in 0..CHARGES {
+        let (node, now) = (&nodes[n as usize % nodes.len()], at(5000 + n));
+        let (idempotency_key, key) = (&n.to_string(), &format!("customer:{}", n % 100));
+        let limit = LimitRef::Named("month");
+        let request = IdempotentRequest { idempotency_key, limit, key, cost: 1, is_refund: false };
+        node.charge(limit, key, 1, now).unwrap();
+        exchange(&nodes, node, now, |out| node.note_done(&request, 1, now, out).unwrap());
+        if n % 100 == 0 {
+            tick(&nodes, now);
+        }
+    }
+    let bytes = || heap::live().saturating_sub(before) / nodes.len() / CHARGES as usize;
+    assert!((100..=250).contains(&bytes()), "an idempotency key takes {} bytes", bytes());
+
+    let ends = 5000 + CHARGES;
+    (0..=REMEMBERED.as_millis_ceil() / 500 + 1).for_each(|round| tick(&nodes, at(ends + 500 * round)));
+    assert!(bytes() <= 10, "a forgotten idempotency key takes {} bytes", bytes());
 }

@@ -33,10 +33,10 @@ use crate::model::time::Nanos;
 /// A node grants no lease while it knows this many that are held.
 pub const LEASES_MAX: usize = 100_000;
 /// The number of ended leases that a node remembers. It remembers further ones only if a peer may have missed their
-/// end, or if they have yet to be booked.
+/// end, if they have yet to be booked, or for their idempotency keys.
 pub const ENDED_MAX: usize = 50_000;
-/// The number of charges and refunds with an idempotency key that a node remembers by default.
-pub const IDEMPOTENCY_KEYS_DEFAULT: usize = 50_000;
+/// By default, a node takes no new idempotency key while it remembers this many. That is room for 1000 a second.
+pub const IDEMPOTENCY_KEYS_DEFAULT: usize = 600_000;
 /// A node remembers a lease for this long after its expiry time, even if the lease was ended earlier.
 pub const REMEMBERED: Nanos = Nanos::from_secs(600);
 /// The longest label of a holder, in bytes.
@@ -47,6 +47,21 @@ pub(crate) const KEPT_MAX: Nanos = LEASE_TTL_MAX.plus(REMEMBERED);
 /// Names a lease. Whoever knows it can end the lease, so it should be random.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct LeaseId(pub u128);
+
+impl LeaseId {
+    /// The first byte of the id if the lease was requested with an idempotency key.
+    pub(crate) const MARKER: u128 = 0xa5 << 120;
+
+    /// Makes an id of random bits, for a lease without an idempotency key.
+    #[must_use]
+    pub const fn random(bits: u128) -> Self {
+        if Self(bits).has_idempotency_key() { Self(!bits) } else { Self(bits) }
+    }
+
+    pub(crate) const fn has_idempotency_key(self) -> bool {
+        self.0 >> 120 == Self::MARKER >> 120
+    }
+}
 
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,7 +108,7 @@ pub struct LeaseRequest<'a> {
 
 /// A charge or a refund with an idempotency key. It counts once in the whole cluster, however often it is sent.
 ///
-/// The nodes remember it for [`REMEMBERED`], see also [`IDEMPOTENCY_KEYS_DEFAULT`].
+/// The nodes remember it for [`REMEMBERED`].
 #[derive(Clone, Copy, Debug)]
 pub struct IdempotentRequest<'a> {
     /// The id that the caller has given the request.
@@ -119,6 +134,12 @@ pub enum IdempotencyError {
         "this node is joining or leaving its cluster, so it can't tell whether the request has counted; send it again"
     )]
     Unavailable,
+    /// The node has no room for another idempotency key. This is the number that it has room for.
+    #[error(
+        "this node remembers {0} idempotency keys of the last ten minutes, and has no room for another; send the \
+         request again later, or raise max_idempotency_keys in [node] on all nodes"
+    )]
+    TooMany(usize),
 }
 
 /// The result of [`crate::node::Node::acquire`].

@@ -102,11 +102,10 @@ impl Leases {
         if cx.table().lock(count).entry(count).is_some_and(names_stays) {
             return;
         }
-        let is_of_key = |lease: &&Lease| *lease.record.key == *key && lease.rule.limit() == limit;
-        let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
+        let leases = self.registry.of_key(key).filter(|lease| lease.rule.limit() == limit && lease.rule.has_periods());
         let outcomes: Vec<_> = leases
             .filter(|lease| lease.rule.origin() != Origin::Inline)
-            .filter_map(|lease| reset_outcome(cx, lease, count, now))
+            .filter_map(|lease| reset_outcome(cx, &lease, count, now))
             .collect();
         for (id, mark, is_cancelled) in outcomes {
             let Some(lease) = self.registry.get_mut(id) else { continue };

@@ -3,6 +3,8 @@
 //! Each of them is an ordinary lease, with its own period and its own slice. Their ids differ only in the last bits. A
 //! node that sees several withdraws all but one, which gives their tokens back. Each of the ids then names that one.
 
+use std::borrow::Cow;
+
 use super::idempotency::{hash, name_of};
 use super::{Context, Lease, Leases};
 use crate::crdt::lease_state::{End, IdempotencyError, LeaseId, LeaseRequest};
@@ -11,8 +13,6 @@ use crate::model::records::encode;
 use crate::model::time::Now;
 
 /// An id has a marker, a hash of the idempotency key, a hash of the request, and bits that differ for each grant.
-const MARKER: u128 = 0xa5 << 120;
-const MARKER_BITS: u128 = 0xff << 120;
 const KEY_BITS: u128 = (u64::MAX as u128) << 56;
 const REQUEST_BITS: u128 = 0xff_ffff << 32;
 const GRANT_BITS: u128 = u32::MAX as u128;
@@ -21,10 +21,6 @@ const GRANT_BITS: u128 = u32::MAX as u128;
 pub(super) const WITHDRAWN: End = End { at: u64::MAX, cost: None };
 /// Withdraws a lease although its holder has ended it, because the holder has ended a duplicate too.
 const OVERRULED: End = End { at: 0, cost: None };
-
-pub(super) const fn has_idempotency_key(id: LeaseId) -> bool {
-    id.0 & MARKER_BITS == MARKER
-}
 
 impl Leases {
     /// The id for the lease of a request with an idempotency key. It keeps the last bits of the request's own id.
@@ -38,23 +34,30 @@ impl Leases {
         // Whoever knows the id can end the lease, so this hash has the cluster's secret key.
         let of_key = cx.table().key_id(LimitRef::Named("idempotency key"), idempotency_key).0 & KEY_BITS;
         let of_request = hash(&encode(&(name_of(check.limit), check.key, check.cost))) & REQUEST_BITS;
-        let id = LeaseId(MARKER | of_key | of_request | terms.id.0 & GRANT_BITS);
+        let id = LeaseId(LeaseId::MARKER | of_key | of_request | terms.id.0 & GRANT_BITS);
         let is_new = self.alike(id, GRANT_BITS).next().is_none();
         if is_new && self.alike(id, REQUEST_BITS | GRANT_BITS).next().is_some() {
             return Err(IdempotencyError::OtherRequest);
         }
-        if cx.keeps_leases() { Ok(id) } else { Err(IdempotencyError::Unavailable) }
+        if !cx.keeps_leases() {
+            return Err(IdempotencyError::Unavailable);
+        }
+        if is_new {
+            self.find_room_for_idempotency_key()?;
+        }
+        Ok(id)
     }
 
     /// The lease that counts of those with the same idempotency key and request as `id`.
     ///
     /// One that the holder has ended comes first, and then the oldest.
     pub fn original(&self, id: LeaseId) -> Option<LeaseId> {
-        if !has_idempotency_key(id) {
+        if !id.has_idempotency_key() {
             return None;
         }
-        let rank = |lease: &&Lease| (lease.record.end.is_none(), lease.record.granted);
-        self.alike(id, GRANT_BITS).min_by_key(rank).map(|lease| lease.record.id)
+        let original =
+            self.alike(id, GRANT_BITS).min_by_key(|lease| (lease.record.end.is_none(), lease.record.granted));
+        original.map(|lease| lease.record.id)
     }
 
     /// Must follow when the lease `id` is granted, or arrives from a peer.
@@ -82,9 +85,9 @@ impl Leases {
     }
 
     /// The leases whose ids differ from `id` only in its last `bits`, without those that are withdrawn.
-    fn alike(&self, id: LeaseId, bits: u128) -> impl Iterator<Item = &Lease> {
-        let from_first = self.registry.after(Some(LeaseId((id.0 & !bits) - 1)));
-        let all = from_first.take_while(move |lease| lease.record.id.0 <= id.0 | bits);
+    fn alike(&self, id: LeaseId, bits: u128) -> impl Iterator<Item = Cow<'_, Lease>> {
+        let ids = self.registry.ids(LeaseId(id.0 & !bits)..=LeaseId(id.0 | bits), usize::MAX);
+        let all = ids.into_iter().filter_map(|(id, _)| self.registry.read(id));
         all.filter(|lease| !lease.record.is_once() && !matches!(lease.record.end, Some(WITHDRAWN | OVERRULED)))
     }
 }

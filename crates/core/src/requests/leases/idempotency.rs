@@ -12,7 +12,9 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 use super::booking::booker;
 use super::{Context, Lease, Leases, describable};
 use crate::crdt::Counted;
-use crate::crdt::lease_state::{Bookings, End, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED};
+use crate::crdt::lease_state::{
+    Bookings, End, IDEMPOTENCY_KEYS_DEFAULT, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED,
+};
 use crate::model::decision::{CheckError, LimitRef};
 use crate::model::limit::Origin;
 use crate::model::records::encode;
@@ -51,15 +53,24 @@ impl Leases {
         request: &IdempotentRequest<'_>,
     ) -> Result<Option<u64>, IdempotencyError> {
         let id = request.lease_id();
-        if let Some(lease) = self.registry.get(id) {
+        if let Some(lease) = self.registry.read(id) {
             return Ok(Some(lease.record.requested()));
         }
-        let next = self.registry.after((id.0 & !REQUEST_BITS).checked_sub(1).map(LeaseId)).next();
-        let has_same_idempotency_key = |lease: &Lease| lease.record.id.0 | REQUEST_BITS == id.0 | REQUEST_BITS;
-        if next.is_some_and(has_same_idempotency_key) {
+
+        let with_same_idempotency_key = LeaseId(id.0 & !REQUEST_BITS)..=LeaseId(id.0 | REQUEST_BITS);
+        if !self.registry.ids(with_same_idempotency_key, 1).is_empty() {
             return Err(IdempotencyError::OtherRequest);
         }
-        if cx.keeps_leases() { Ok(None) } else { Err(IdempotencyError::Unavailable) }
+        if !cx.keeps_leases() {
+            return Err(IdempotencyError::Unavailable);
+        }
+        self.find_room_for_idempotency_key().map(|()| None)
+    }
+
+    /// Returns an error if this node must take no new idempotency key. Those of peers and disks are always kept.
+    pub(super) fn find_room_for_idempotency_key(&self) -> Result<(), IdempotencyError> {
+        let max = self.max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT);
+        if self.registry.pinned() < max { Ok(()) } else { Err(IdempotencyError::TooMany(max)) }
     }
 
     /// Notes that this node has just carried out `request`, which has charged or refunded `tokens`.

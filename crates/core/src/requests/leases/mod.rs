@@ -25,13 +25,15 @@ mod slots;
 pub mod tests;
 mod upkeep;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 pub use self::context::Context;
 use self::duplicates::WITHDRAWN;
 pub use self::registry::Lease;
-use self::registry::{IdempotencyKeys, Registry};
+use self::registry::Registry;
 use self::sending::Batch;
 pub use self::slots::{Ahead, rounding};
 use crate::crdt::lease_state::{
@@ -59,6 +61,8 @@ pub struct Outcomes {
 #[derive(Debug, Default)]
 pub struct Leases {
     registry: Registry,
+    /// `None` stands for the default.
+    max_idempotency_keys: Option<usize>,
     /// The keys of concurrency limits whose held tokens have changed.
     changed: Vec<KeyId>,
     /// How many members were silent, or had too large a backlog to be sent leases, at the last tick.
@@ -153,7 +157,7 @@ impl Leases {
 
     /// Releases a lease whose holder has gone before it got the response.
     pub fn abandon(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
-        if !duplicates::has_idempotency_key(id) {
+        if !id.has_idempotency_key() {
             return self.end_lease(cx, id, None, now);
         }
         // A retry that has got the lease has renewed it. A later retry gets a new one.
@@ -162,8 +166,8 @@ impl Leases {
         }
     }
 
-    pub const fn idempotency_keys(&mut self) -> &mut IdempotencyKeys {
-        &mut self.registry.idempotency_keys
+    pub const fn set_max_idempotency_keys(&mut self, max: usize) {
+        self.max_idempotency_keys = Some(max);
     }
 
     /// Renews, releases or settles a lease of any node. Only the first release or settlement counts.
@@ -199,13 +203,29 @@ impl Leases {
     }
 
     /// The lease with that id, held or ended.
-    pub fn get(&self, id: LeaseId) -> Option<&Lease> {
-        self.registry.get(id)
+    pub fn get(&self, id: LeaseId) -> Option<Cow<'_, Lease>> {
+        self.registry.read(id)
     }
 
     /// The leases in the order of their ids. If `id` is given, the list begins after that id.
+    ///
+    /// The list may lack leases that have ended and are booked, if they are [pinned](Self::is_pinned).
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         self.registry.after(id)
+    }
+
+    /// The first `n` ids after `id`, each with the rule of its lease. Unlike [`Self::after`], this leaves out no lease.
+    pub fn ids_after(&self, id: Option<LeaseId>, n: usize) -> Vec<(LeaseId, &Arc<Rule>)> {
+        self.registry.ids((id.map_or(Unbounded, Excluded), Unbounded), n)
+    }
+
+    /// Whether the lease is no longer held, and is remembered for its idempotency key.
+    pub fn is_pinned(&self, id: LeaseId) -> bool {
+        self.registry.is_pinned(id)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ids_after(None, 1).is_empty()
     }
 
     /// How many leases of a limit have expired while this node was their keeper.
@@ -246,16 +266,7 @@ impl Leases {
     /// - If the node `brings_counts`, leases that are too young for the cluster to have forgotten them. The cluster may
     ///   never have heard of such a lease, and gets its estimated cost with those counts.
     pub fn forget_outdated(&mut self, brings_counts: bool, now: Now) {
-        let known = std::mem::take(&mut self.registry);
-        self.registry.idempotency_keys = known.idempotency_keys;
-        self.registry.unsaved = known.unsaved.as_ref().map(|_| BTreeSet::new());
-        for Lease { record, key, rule, until, .. } in
-            known.after(None).filter(|lease| is_kept(lease, brings_counts, now))
-        {
-            self.registry.merge(Lease::new(record.clone(), *key, Arc::clone(rule), *until, false));
-            self.registry.log(record.id);
-            self.registry.count(record.id, false, false, now.at, now.at);
-        }
+        self.registry.retain(|lease| is_kept(lease, brings_counts, now), now);
     }
 
     /// Releases all leases of a key under a concurrency limit.

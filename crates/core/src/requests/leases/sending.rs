@@ -5,8 +5,8 @@
 //! only the room that other items leave.
 
 use super::Leases;
-use super::registry::Lease;
 use crate::cluster::wire::{Item, KeyItem};
+use crate::crdt::lease_state::LeaseId;
 use crate::gossip::peers::{Link, PeerIndex, Peers};
 use crate::model::time::Instant;
 
@@ -41,7 +41,7 @@ impl Leases {
         let is_busy = self.batch.sent_at_once >= SENT_AT_ONCE_MAX;
         let waits = self.has_batch() && is_busy && !is_urgent;
         if self.has_batch() && !waits {
-            self.batch.sent = self.registry.last_logged();
+            self.batch.sent = self.registry.log.last();
             self.batch.sent_at_once = self.batch.sent_at_once.saturating_add(u8::from(may_wait));
         }
         // A peer that gets a message anyway also gets the batched leases. Otherwise the message could carry a refund
@@ -55,17 +55,17 @@ impl Leases {
 
     /// Whether changes wait for the next tick.
     pub const fn has_batch(&self) -> bool {
-        self.batch.sent != self.registry.last_logged()
+        self.batch.sent != self.registry.log.last()
     }
 
     /// Whether all leases that a peer needs for a recount have been queued for it.
     pub fn has_sent_current(&self, peers: &Peers, peer: PeerIndex) -> bool {
-        self.registry.is_sent(peers[peer].feed().leases.queued)
+        self.registry.log.ends_by(peers[peer].feed().leases.queued)
     }
 
     /// Whether the deferred leases have been queued too.
     pub fn has_sent_all(&self, peers: &Peers, peer: PeerIndex) -> bool {
-        self.registry.is_sent(peers[peer].feed().leases.deferred)
+        self.registry.log.ends_by(peers[peer].feed().leases.deferred)
     }
 
     /// Queues the leases that a peer lacks, until the link's backlog is full.
@@ -83,29 +83,31 @@ impl Leases {
         let has_joined = peers.member(peer).is_some_and(|member| member.status.division.is_some());
         let room = if has_joined { DEFERRED_BACKLOG_MAX } else { JOINING_BACKLOG_MAX };
         let link = &mut peers[peer];
-        let began = *link.feed_mut().leases.began.get_or_insert(self.registry.last_logged());
-        let is_deferred = |number: u64, lease: &Lease| {
-            let is_catching_up = number <= began || lease.is_relayed;
-            lease.record.end.is_some() && is_catching_up
+        let log = &self.registry.log;
+        let began = *link.feed_mut().leases.began.get_or_insert(log.last());
+        let is_deferred = |number: u64, id: LeaseId| {
+            let is_catching_up = number <= began || log.is_relayed(number);
+            // a packed lease has ended
+            is_catching_up && self.registry.get(id).is_none_or(|lease| lease.record.end.is_some())
         };
 
-        for (number, lease) in self.registry.logged_after(link.feed().leases.queued) {
+        for (number, id) in log.after(link.feed().leases.queued) {
             if link.backlog() >= BACKLOG_MAX {
                 return;
             }
             // the peer may have to book the lease
-            if !is_deferred(number, lease) || !lease.is_booked(now) {
-                queue(link, lease, now);
+            if !is_deferred(number, id) || self.registry.get(id).is_some_and(|lease| !lease.is_booked(now)) {
+                self.queue(link, id, now);
             }
             link.feed_mut().leases.queued = number;
         }
 
-        for (number, lease) in self.registry.logged_after(link.feed().leases.deferred) {
-            if is_deferred(number, lease) {
+        for (number, id) in log.after(link.feed().leases.deferred) {
+            if is_deferred(number, id) {
                 if link.backlog() >= room {
                     return;
                 }
-                queue(link, lease, now);
+                self.queue(link, id, now);
             }
             link.feed_mut().leases.deferred = number;
         }
@@ -119,12 +121,12 @@ impl Leases {
     /// Takes over sending the leases whose last change came from a run that has ended or is silent. That run may not
     /// have reached all peers, and does not reach the peers that join later.
     pub fn pass_on_orphans(&mut self, peers: &Peers) {
-        self.registry.adopt(|run| !peers.membership().list().has(&run.node, run.number));
-        self.registry.pass_on(peers.unheard());
+        self.registry.relay(|run| !peers.membership().list().has(&run.node, run.number), peers.unheard());
     }
-}
 
-fn queue(link: &mut Link, lease: &Lease, now: Instant) {
-    let item = KeyItem::Lease(Box::new(lease.record.clone()), lease.until.since(now).0);
-    link.queue_for_key(lease.key, &lease.rule, item);
+    fn queue(&self, link: &mut Link, id: LeaseId, now: Instant) {
+        let Some(lease) = self.registry.read(id) else { return };
+        let item = KeyItem::Lease(Box::new(lease.record.clone()), lease.until.since(now).0);
+        link.queue_for_key(lease.key, &lease.rule, item);
+    }
 }

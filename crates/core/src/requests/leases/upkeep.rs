@@ -19,7 +19,7 @@ use crate::model::time::{Instant, Nanos, Now};
 const REVIEW_EVERY: Nanos = Nanos::from_millis(100);
 /// A member that was silent has sent its changes of leases within this time after its return.
 const RECORDS_AWAITED: Nanos = Nanos::SECOND;
-/// The most leases that one tick reviews.
+/// The most leases that one tick reviews, and the most packed ones.
 const REVIEWED_PER_TICK: usize = 4096;
 
 impl Leases {
@@ -55,6 +55,8 @@ impl Leases {
         let may_book_later = !is_booked && !cx.keeps_leases();
         if is_over && !may_book_later {
             self.registry.forget(id);
+        } else if !self.at_store.contains_key(&id) {
+            self.registry.pack(id, now.at);
         }
     }
 
@@ -79,7 +81,7 @@ impl Leases {
         }
         let is_changed = lease.is_held() != is_held || lease.is_paid() != is_paid;
         if !is_changed || !lease.takes_slots() {
-            self.registry.count(id, is_held, is_paid, due, now.at);
+            self.registry.count(id, is_held, is_paid, due, now);
             return;
         }
 
@@ -94,7 +96,7 @@ impl Leases {
         let freed = if is_freed && is_from_own_slice && membership.is_closed() { cost } else { Amount::ZERO };
 
         let held_before = self.registry.held(key);
-        self.registry.count(id, is_held, is_paid, due, now.at);
+        self.registry.count(id, is_held, is_paid, due, now);
         let is_scarce = held_before.max(self.registry.held(key)) >= rule.whole().scaled(1, 2);
         let is_large = cost >= rule.whole().scaled(1, 20);
         self.batch.is_urgent |= is_scarce || is_large;
@@ -145,6 +147,10 @@ impl Leases {
             let Some(id) = self.registry.next_due(now.at) else { break };
             self.review(cx, id, now);
         }
+        for _ in 0..REVIEWED_PER_TICK {
+            let Some(id) = self.registry.unpack_due(now.at) else { break };
+            self.review(cx, id, now);
+        }
     }
 
     /// Makes the levels and slices of concurrency limits anew, after a division or in a new table.
@@ -185,7 +191,7 @@ impl Leases {
 
     /// Whether [`Self::tick`] has to look at a lease by that time.
     pub fn is_review_due(&self, by: Instant) -> bool {
-        self.registry.next_due(by).is_some()
+        self.registry.is_due(by)
     }
 
     /// Notes that this process was paused, so renewals that peers have sent may still be unprocessed until `until`.

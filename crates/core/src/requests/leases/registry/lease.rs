@@ -22,8 +22,6 @@ pub struct Lease {
     pub source: Option<RunId>,
     /// The wall-clock time at which this node has last seen the lease change while several runs had booked it.
     pub corrected_at: u64,
-    /// Whether the lease is in the log only because the run that has changed it has ended or is silent.
-    pub is_relayed: bool,
     /// Whether this node has granted the lease.
     is_own: bool,
     /// Whether the lease counts as held.
@@ -50,7 +48,6 @@ impl Lease {
             until,
             source: None,
             corrected_at: 0,
-            is_relayed: false,
             is_own,
             is_held: false,
             is_paid: false,
@@ -79,6 +76,17 @@ impl Lease {
 
     pub const fn expires_in(&self, now: Instant) -> Nanos {
         self.until.since(now).since(REMEMBERED)
+    }
+
+    /// Until when the lease must be remembered for its idempotency key, if it has one. That is [`REMEMBERED`] after its
+    /// end or its expiry.
+    pub(super) fn pinned_until(&self, now: Now) -> Option<Instant> {
+        if self.record.is_once() {
+            return Some(self.until);
+        }
+        let after_end = |end: End| now.at.plus(Nanos(end.at).plus(REMEMBERED).since(Nanos(now.wall)));
+        let until = self.record.end.map_or(Instant::NEVER, after_end).min(self.until);
+        self.record.id.has_idempotency_key().then_some(until)
     }
 
     /// Renews the lease, so that it is remembered `until` then.

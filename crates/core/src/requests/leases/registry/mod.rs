@@ -1,9 +1,12 @@
 //! Stores all leases that a node knows, and the tokens that they hold of each key.
 //!
 //! The log lists the changed leases that have to be sent to peers. Each lease also has a time at which
-//! [`super::Leases::review`] expires, books or forgets it.
+//! [`super::Leases::review`] expires, books or forgets it. `pinned.rs` explains *pinned* and *packed* leases.
 
 mod lease;
+mod log;
+mod packed;
+mod pinned;
 mod taken;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,14 +14,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 pub use self::lease::Lease;
+use self::log::Log;
+use self::packed::PackedLeases;
 use self::taken::Taken;
 use crate::crdt::RunId;
-use crate::crdt::lease_state::{ENDED_MAX, IDEMPOTENCY_KEYS_DEFAULT, LEASES_MAX, LeaseError, LeaseId};
+use crate::crdt::lease_state::{ENDED_MAX, LEASES_MAX, LeaseError, LeaseId};
 use crate::escrow::share::Share;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::Rule;
-use crate::model::time::{Instant, Nanos};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::pool::has_room;
 
 /// The most ended leases that a node keeps beyond [`ENDED_MAX`], because a peer may have missed their end.
@@ -28,38 +33,21 @@ const MISSED_MAX: usize = 2 * LEASES_MAX;
 /// Other nodes may go on sending leases to a peer for this long after this node has found it silent.
 const NOTICED_WITHIN: Nanos = Nanos::SECOND;
 
-/// How many charges and refunds with an idempotency key a node remembers.
-#[derive(Clone, Copy, Debug)]
-pub struct IdempotencyKeys {
-    pub max: usize,
-    /// How many it has forgotten before their time.
-    pub forgotten: u64,
-}
-
-impl Default for IdempotencyKeys {
-    fn default() -> Self {
-        Self { max: IDEMPOTENCY_KEYS_DEFAULT, forgotten: 0 }
-    }
-}
-
 /// The leases at a node.
 #[derive(Debug, Default)]
 pub struct Registry {
+    /// The leases that are not packed, and those of them that are pinned.
     leases: BTreeMap<LeaseId, Box<Lease>>,
+    pinned: BTreeSet<LeaseId>,
+    packed: PackedLeases,
     /// How many of the leases are held, in all and by key.
     held: usize,
     held_by_key: BTreeMap<KeyId, usize>,
-    /// The leases that this node must send to every peer, in the order of their changes. These are the leases that this
-    /// node has changed itself, and the leases that were last changed by a run that has ended or is silent.
-    log: BTreeMap<u64, LeaseId>,
-    last_logged: u64,
+    pub log: Log,
     due: BTreeSet<(Instant, LeaseId)>,
     /// The leases that have ended, in the order of their ends. Some may have been removed from `leases` already.
     ended: VecDeque<LeaseId>,
-    /// The same for the charges and refunds with an idempotency key, by the wall-clock time of their requests.
-    done: BTreeSet<(u64, LeaseId)>,
-    pub idempotency_keys: IdempotencyKeys,
-    /// The leases that have left `ended` or `done`, but whose end must not be forgotten yet.
+    /// The leases that have left `ended`, but whose end must not be forgotten yet.
     missed: VecDeque<LeaseId>,
     /// When a member last fell silent or behind. It may have missed the end of any lease that this node knew by then.
     lagging_since: Option<Instant>,
@@ -93,16 +81,18 @@ impl Registry {
         self.lagging_since = Some(now);
     }
 
+    /// Returns a lease, unless it is packed. See [`Self::read`].
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.leases.get(&id).map(|lease| &**lease)
     }
 
     /// Returns a lease for changing. The caller must call [`Self::count`] after a change.
     pub fn get_mut(&mut self, id: LeaseId) -> Option<&mut Lease> {
+        self.unpack(id);
         self.leases.get_mut(&id).map(|lease| &mut **lease)
     }
 
-    /// The leases in the order of their ids. If `id` is given, the list begins after that id.
+    /// The leases that are not packed, in the order of their ids. If `id` is given, the list begins after that id.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         self.leases.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| &**lease)
     }
@@ -110,14 +100,21 @@ impl Registry {
     /// Adds a lease, or merges it with the known lease of the same id. Returns whether anything has changed. If so, the
     /// caller must call [`Self::count`].
     ///
-    /// A new lease is dropped if twice `LEASES_MAX` leases are held. If a merge changes a lease, and the result differs
-    /// from `lease`, it is logged.
+    /// A new lease that has not ended is dropped if twice `LEASES_MAX` leases are held. If a merge changes a lease, and
+    /// the result differs from `lease`, it is logged.
     pub fn merge(&mut self, lease: Lease) -> bool {
         let id = lease.record.id;
+        if let Some(mut known) = self.packed.get(id) {
+            if !known.record.merge(&lease.record) {
+                return false;
+            }
+            self.unpack(id);
+        }
+
         let Some(known) = self.leases.get_mut(&id) else {
             // Several nodes grant leases at the same time, so together they may exceed `LEASES_MAX`. Up to twice as
             // many are accepted.
-            if self.held >= 2 * LEASES_MAX {
+            if self.held >= 2 * LEASES_MAX && lease.record.end.is_none() {
                 return false;
             }
             self.leases.insert(id, Box::new(lease));
@@ -161,56 +158,44 @@ impl Registry {
     /// Moves a lease to the end of the log. Each peer gets the state that the lease has when it is sent.
     pub fn log(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        self.last_logged += 1;
-        self.log.remove(&std::mem::replace(&mut lease.logged, self.last_logged));
-        self.log.insert(self.last_logged, id);
+        lease.logged = self.log.push(id, lease.logged);
         lease.source = None;
-        lease.is_relayed = false;
         self.has_changed = true;
     }
 
-    /// Logs a lease that another run has changed, and sets its `source`.
-    fn relay(&mut self, id: LeaseId, source: Option<RunId>) {
-        self.log(id);
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.source = source;
-            lease.is_relayed = true;
+    /// Logs the leases whose last change came from a run that `has_ended` or is `silent`. That run may not have reached
+    /// all peers, and does not reach those that join later.
+    pub fn relay(&mut self, has_ended: impl Fn(&RunId) -> bool, silent: &[RunId]) {
+        let before = self.log.last();
+        let is_lost = |run: &RunId| has_ended(run) || silent.contains(run);
+
+        for (id, lease) in &mut self.leases {
+            if lease.source.as_ref().is_some_and(is_lost) {
+                lease.logged = self.log.push(*id, lease.logged);
+                // a silent run may still renew the lease
+                lease.source.take_if(|run| has_ended(run));
+            }
         }
+        self.packed.adopt(is_lost, |id, number| self.log.push(id, number));
+
+        self.log.note_relayed_after(before);
+        self.has_changed |= self.log.last() != before;
     }
 
-    /// Logs the leases whose last change came from a run that `has_ended`. That run may not have reached all peers.
-    pub fn adopt(&mut self, has_ended: impl Fn(&RunId) -> bool) {
-        let orphans = self.after(None).filter(|lease| lease.source.as_ref().is_some_and(&has_ended));
-        let orphans: Vec<LeaseId> = orphans.map(|lease| lease.record.id).collect();
-        for id in orphans {
-            self.relay(id, None);
+    /// Keeps only the leases that `is_kept`, and the packed ones under metered limits. None of them is held any more
+    /// until its next review, and all are in a new log.
+    pub fn retain(&mut self, is_kept: impl Fn(&Lease) -> bool, now: Now) {
+        let Self { leases, packed, unsaved, .. } = std::mem::take(self);
+        self.unsaved = unsaved.map(|_| BTreeSet::new());
+        self.packed = packed;
+        self.packed.keep_metered(|id| self.log.push(id, 0));
+
+        for (id, lease) in leases.into_iter().filter(|(_, lease)| is_kept(lease)) {
+            let Lease { record, key, rule, until, .. } = *lease;
+            self.merge(Lease::new(record, key, rule, until, false));
+            self.log(id);
+            self.count(id, false, false, now.at, now);
         }
-    }
-
-    /// Logs the leases whose last change came from one of the `silent` runs, so that nodes that join meanwhile get
-    /// them. Each lease keeps its `source`, because the silent run may still renew the lease.
-    pub fn pass_on(&mut self, silent: &[RunId]) {
-        let sources = self.after(None).filter_map(|lease| Some((lease.record.id, lease.source.as_ref()?)));
-        let passed: Vec<_> =
-            sources.filter(|(_, run)| silent.contains(run)).map(|(id, run)| (id, run.clone())).collect();
-        for (id, source) in passed {
-            self.relay(id, Some(source));
-        }
-    }
-
-    /// The leases in the log after the entry `number`, each with its number.
-    pub fn logged_after(&self, number: u64) -> impl Iterator<Item = (u64, &Lease)> {
-        self.log.range(number + 1..).filter_map(|(number, id)| Some((*number, self.get(*id)?)))
-    }
-
-    /// The number of the newest entry in the log.
-    pub const fn last_logged(&self) -> u64 {
-        self.last_logged
-    }
-
-    /// Whether the log has no entry after `number`.
-    pub fn is_sent(&self, number: u64) -> bool {
-        number == self.last_logged || self.log.last_key_value().is_none_or(|(last, _)| *last <= number)
     }
 
     /// A lease whose review is due.
@@ -218,39 +203,47 @@ impl Registry {
         self.due.first().filter(|(due, _)| *due <= now).map(|(_, id)| *id)
     }
 
+    /// Whether a lease has to be reviewed or unpacked by that time.
+    pub fn is_due(&self, by: Instant) -> bool {
+        self.next_due(by).is_some() || self.packed.is_due(by)
+    }
+
     /// Sets whether the lease is held and paid for, and when it is next reviewed.
     ///
     /// Updates the totals of the lease's key. If the lease has just ended, the oldest ended lease may be forgotten.
-    pub fn count(&mut self, id: LeaseId, is_held: bool, is_paid: bool, due: Instant, now: Instant) {
+    pub fn count(&mut self, id: LeaseId, is_held: bool, is_paid: bool, due: Instant, now: Now) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         let is_first_review = lease.due.is_none();
         if is_first_review {
-            lease.known_since = now;
+            lease.known_since = now.at;
         }
 
+        let pinned_until = lease.pinned_until(now).filter(|until| !is_held && now.at < *until);
+        let due = pinned_until.map_or(due, |until| until.min(due));
         if let Some(before) = lease.due.replace(due) {
             self.due.remove(&(before, id));
         }
         self.due.insert((due, id));
 
-        let has_ended = !is_held && (lease.is_held || is_first_review);
-        let is_once = lease.record.is_once();
-        let granted = lease.record.granted;
+        // a pinned lease joins the ended ones only if it outlasts its idempotency key
+        let has_ended = if pinned_until.is_some() {
+            self.pinned.insert(id);
+            false
+        } else if self.pinned.remove(&id) {
+            !is_held && now.at < lease.until
+        } else {
+            !is_held && (lease.is_held || is_first_review)
+        };
         self.set_held(id, is_held, is_paid);
         if !has_ended {
             return;
         }
 
-        let oldest = if is_once {
-            self.done.insert((granted, id));
-            let is_full = self.done.len() > self.idempotency_keys.max;
-            if is_full { self.done.pop_first().map(|(_, id)| id) } else { None }
-        } else {
-            self.ended.push_back(id);
-            if self.ended.len() > ENDED_MAX { self.ended.pop_front() } else { None }
-        };
-        if let Some(oldest) = oldest {
-            self.make_room(oldest, now);
+        self.ended.push_back(id);
+        if self.ended.len() > ENDED_MAX
+            && let Some(oldest) = self.ended.pop_front()
+        {
+            self.make_room(oldest, now.at);
         }
     }
 
@@ -305,8 +298,6 @@ impl Registry {
             Some(oldest)
         };
         if let Some(id) = dropped {
-            let is_early = self.get(id).is_some_and(|lease| lease.record.is_once() && now < lease.until);
-            self.idempotency_keys.forgotten += u64::from(is_early);
             self.forget(id);
         }
     }
@@ -316,11 +307,11 @@ impl Registry {
         if self.get(id).is_some_and(|lease| !lease.is_held && !lease.is_paid)
             && let Some(lease) = self.leases.remove(&id)
         {
-            self.log.remove(&lease.logged);
+            self.log.remove(lease.logged);
+            self.pinned.remove(&id);
             if let Some(unsaved) = &mut self.unsaved {
                 unsaved.remove(&id);
             }
-            self.done.remove(&(lease.record.granted, id));
             if let Some(due) = lease.due {
                 self.due.remove(&(due, id));
             }
