@@ -393,10 +393,11 @@ impl Shard {
     pub(super) fn renew(&mut self, index: EntryIndex, since: WallNanos, now: Now) -> EntryIndex {
         self.at(index, now).set(Flag::Stale, true);
         let entry = &self.entries[index];
-        match self.catalog.renewed(entry.rule(), entry.text(), now) {
-            Some(rule) => self.apply(index, rule, since, now),
-            None => index,
-        }
+        let Some(rule) = self.catalog.renewed(entry.rule(), entry.text(), now) else { return index };
+
+        // the peers switch at other times, see `entry/unsliced.rs`
+        self.needs_recount |= rule.is_sliced() && !entry.rule().is_sliced() && rule.can_replace(entry.rule());
+        self.apply(index, rule, since, now)
     }
 
     /// Switches an entry to this node's `rule`, which has been the key's since the wall-clock time `since`.
@@ -422,6 +423,10 @@ impl Shard {
             }
             let change = |entry: &mut Entry| entry.set_rule(rule, since, now);
             self.needs_recount |= self.entries[index].change_rule(&self.steps, now, change);
+            if !before.is_sliced() && self.entries[index].rule().is_sliced() {
+                let usual = self.usual_share(self.entries[index].key(), self.entries[index].rule());
+                self.entries[index].note_first_share(usual);
+            }
         }
         if has_changed {
             self.note_changed(index);

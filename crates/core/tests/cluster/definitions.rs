@@ -237,9 +237,91 @@ fn random_restarts_keep_the_usage_under_each_window() {
         }
 
         let left = (0..100).filter(|n| is_granted(cluster, n % nodes, &day, 1)).count() as u64;
-        // peers ignore a grant of the short window whose report arrives after that window has ended
-        let ignored = if nodes > 1 { 2 } else { 0 };
-        assert!((58..=58 + ignored).contains(&(used + left)), "{used} and {left} under {:?}", day.algorithm());
+        assert_eq!(used + left, 58, "{used} and {left} under {:?}", day.algorithm());
+    });
+}
+
+/// The tokens that each node has left under `rule`.
+fn remaining(cluster: &mut Cluster, rule: &Arc<Rule>) -> Vec<u64> {
+    let peek = Check { limit: LimitRef::Inline(rule), key: "k", cost: 0, priority: "normal" };
+    cluster.up().into_iter().map(|i| cluster.ask(i, &peek).remaining).collect()
+}
+
+/// Lets time pass until `before` the next multiple of `period` on the wall clock.
+fn run_until_end_of(cluster: &mut Cluster, period: u64, before: u64) {
+    cluster.run(period - (EPOCH + cluster.now + before) % period);
+}
+
+#[test]
+fn a_grant_at_the_end_of_a_short_window_counts_in_the_long_one_at_all_nodes() {
+    let [hour, second] = ["100/h", "200/s"].map(|rate| definition(Algorithm::FixedWindow, rate));
+
+    // the second ends before the report is sent, or while it travels
+    for (before, cost) in [(MS / 10, 1), (MS / 10, 40), (15 * MS, 40)] {
+        let cluster = &mut cluster(3, 0);
+        cluster.delay = (20 * MS, 0);
+        assert!(is_granted(cluster, 0, &hour, 1));
+        cluster.run(SECOND);
+
+        run_until_end_of(cluster, SECOND, before);
+        assert!(is_granted(cluster, 0, &second, cost));
+        cluster.run(700 * MS);
+        assert_eq!(remaining(cluster, &hour), [99 - cost; 3]);
+        assert_eq!(remaining(cluster, &second)[0], 200);
+    }
+}
+
+#[test]
+fn a_grant_at_the_end_of_both_windows_counts_in_neither_of_the_next() {
+    let [long, second] = ["100/10s", "200/s"].map(|rate| definition(Algorithm::FixedWindow, rate));
+    let cluster = &mut cluster(3, 0);
+    assert!(is_granted(cluster, 0, &long, 1));
+    cluster.run(SECOND);
+    assert!(is_granted(cluster, 0, &second, 20));
+
+    run_until_end_of(cluster, 10 * SECOND, MS / 10);
+    assert!(is_granted(cluster, 0, &second, 20));
+    cluster.run(700 * MS);
+    assert_eq!(remaining(cluster, &long), [100; 3]);
+    assert_eq!(remaining(cluster, &second), [200; 3]);
+}
+
+#[test]
+fn random_grants_of_short_windows_and_faults_leave_the_long_window_of_one_central_limiter() {
+    use Algorithm::{ExpiringCounter, FixedWindow, SlidingWindow, TokenBucket};
+    const ALGORITHMS: [Algorithm; 4] = [FixedWindow, SlidingWindow, ExpiringCounter, TokenBucket];
+
+    spillgate_seeds::run(0..96, |seed| {
+        let long = definition(ALGORITHMS[seed as usize % 4], "1000/365d");
+        let short = definition(ALGORITHMS[seed as usize / 4 % 4], "200/200ms");
+        let cluster = &mut cluster(3, seed);
+        cluster.delay.0 = [MS, 20 * MS][seed as usize / 16 % 2];
+        assert!(is_granted(cluster, 0, &long, 1));
+        cluster.run(SECOND);
+
+        let mut left = 999;
+        for _ in 0..4 {
+            let fault = cluster.random.below(4);
+            let [node, step] = [3, 2].map(|n| cluster.random.below(n) as usize);
+            if fault == 0 {
+                cluster.cut(node, (node + 1 + step) % 3);
+            }
+
+            for _ in 0..12 {
+                let [i, cost, choice, pause] = [3, 15, 8, 150 * MS].map(|n| cluster.random.below(n));
+                let rule = if choice == 0 { &long } else { &short };
+                left -= (cost + 1) * u64::from(is_granted(cluster, i as usize, rule, cost + 1));
+                cluster.run(pause);
+            }
+
+            cluster.heal();
+            if fault == 1 {
+                cluster.leave(node);
+                cluster.start(node);
+            }
+            cluster.run(2 * SECOND);
+            assert_eq!(remaining(cluster, &long), [left; 3], "after fault {fault} at node {node}");
+        }
     });
 }
 

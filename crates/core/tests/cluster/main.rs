@@ -17,6 +17,7 @@ mod crowds;
 mod definitions;
 mod disk;
 mod doubts;
+mod enforcing;
 mod expiring;
 mod fairness;
 mod faults;

@@ -69,6 +69,8 @@ pub enum Item {
     OnPartition(OnPartition),
     /// Metered usage that a full table has evicted, at the sender or at one of its peers.
     Loss(Loss),
+    /// The rule in the next [`Item::Rule`] is a dry run. The item is left out unless the rule is metered.
+    DryRun,
 }
 
 /// What a copy of the table contains besides its keys.

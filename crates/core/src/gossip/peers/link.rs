@@ -169,6 +169,11 @@ impl Link {
         self.names.learn_on_partition(choice);
     }
 
+    /// Notes that the next rule that the peer describes is a dry run.
+    pub const fn learn_dry_run(&mut self) {
+        self.names.learn_dry_run();
+    }
+
     /// Stores a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
         self.names.learn_rule(number, rule, catalog);

@@ -25,6 +25,8 @@ pub struct Names {
     their_stay: StayNumber,
     /// The `on_partition` that a request has named for that rule.
     their_on_partition: Option<OnPartition>,
+    /// Whether that rule is a metered dry run.
+    is_their_dry_run: bool,
 }
 
 impl Names {
@@ -49,6 +51,9 @@ impl Names {
             && let Some(choice) = rule.spec().chosen_on_partition()
         {
             channel.queue(&Item::OnPartition(choice));
+        }
+        if rule.is_metered() && !rule.spec().enforce {
+            channel.queue(&Item::DryRun);
         }
         channel.queue(&Item::Rule(number, describe(rule)));
         number
@@ -93,12 +98,19 @@ impl Names {
         self.their_on_partition = Some(choice);
     }
 
+    /// Notes that the next rule that the peer describes is a dry run.
+    pub const fn learn_dry_run(&mut self) {
+        self.is_their_dry_run = true;
+    }
+
     /// Stores a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
         let source = self.their_source.take();
         let stay = std::mem::take(&mut self.their_stay);
+        let is_dry_run = std::mem::take(&mut self.is_their_dry_run);
 
-        let mut rule = catalog.described(rule, source.as_ref()).map(|rule| rule.with_stay(stay));
+        let described = catalog.described(rule, source.as_ref());
+        let mut rule = described.map(|rule| rule.with_metered_dry_run(is_dry_run).with_stay(stay));
         if let Some(choice) = self.their_on_partition.take() {
             rule = rule.map(|rule| Arc::new(rule.with_on_partition(choice)));
         }

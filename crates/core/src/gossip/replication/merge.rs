@@ -1,5 +1,7 @@
 //! A merge: takes in the counts that other runs report. `table/entry/merge.rs` applies them to a key.
 
+use std::sync::Arc;
+
 use crdts::Dot;
 
 use super::{Replication, has_announcement, metering, reset_stage};
@@ -7,9 +9,10 @@ use crate::cluster::membership::{Membership, Peer};
 use crate::crdt::{CellUpdate, RunIndex};
 use crate::escrow::NO_RECOUNT;
 use crate::gossip::peers::{Gap, PeerIndex, PeerRef, Peers};
+use crate::model::amount::Amount;
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Now};
-use crate::table::{Entry, Received, Shard, Timing};
+use crate::table::{Entry, EntryIndex, Received, Shard, Timing};
 
 impl Replication {
     /// Merges a cell that a peer has reported for a key. `key` has the peer's rule, and `shard` is the key's shard.
@@ -36,10 +39,17 @@ impl Replication {
 
         let before = entry.levels(now).total;
         let is_after_reset = place.has_own_resets || entry.follow_reset(update.reset, reset_stage(from.peers), now);
+        let is_unpaid = !key.rule.is_sliced() && entry.rule().is_sliced() && !update.cell.is_restored;
+        let missing_before = is_unpaid.then(|| entry.missing(now));
         if is_after_reset || metering::is_spared_by_reset(entry, &place, now) {
             entry.merge(&beside_takeover(received, from.peers.membership(), member, entry.rule()), key.rule, now);
         }
         metering::after_merge(entry, &place);
+        if let Some(missing_before) = missing_before {
+            pay_for_unsliced(shard, place.index, missing_before, now);
+        }
+
+        let entry = shard.at_touched(place.index);
         visit(entry);
 
         let level = entry.levels(now).total;
@@ -107,6 +117,17 @@ impl Replication {
         let may_send = is_peers_run || !peers.membership().list().has(&id.node, id.number);
         may_send.then_some(run)
     }
+}
+
+/// Lets the slice of the entry at `index` pay for an update that a peer has made under a rule without slices.
+#[inline(never)]
+fn pay_for_unsliced(shard: &mut Shard, index: EntryIndex, missing_before: Amount, now: Now) {
+    let entry = shard.at_touched(index);
+    let (key, rule) = (entry.key(), Arc::clone(entry.rule()));
+    let added = entry.missing(now) - missing_before;
+
+    let usual = shard.usual_share(key, &rule);
+    shard.at_touched(index).pay_for_unsliced(added, usual, now);
 }
 
 /// Adds what a takeover means for an update that `sender` has made under `rule`.

@@ -22,6 +22,7 @@ mod roll;
 mod slots;
 mod store;
 mod transfer;
+mod unsliced;
 mod window;
 
 use std::sync::{Arc, LazyLock};
@@ -101,6 +102,8 @@ struct ColdState {
     /// [`crate::cluster::wire::Name::named_at`].
     named_at: WallNanos,
     division: Division,
+    /// The share with which the slice was made after a rule without slices, unless that was the usual one.
+    first_share: Option<Share>,
     credit: Credit,
     /// For a bucket that has been in real debt or was parked, the instant at which it is full again. Until then, the level
     /// is trusted without a tolerance, see `Entry::doubt`.
@@ -130,6 +133,7 @@ impl ColdState {
             reset,
             named_at,
             division,
+            first_share,
             credit,
             owes_until,
             lapse,
@@ -143,6 +147,7 @@ impl ColdState {
         } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || !credit.is_empty() || *refunded > 0;
         account.is_none()
+            && first_share.is_none()
             && lapse.is_none()
             && old_debt.is_none()
             && parked.is_empty()
@@ -366,7 +371,7 @@ impl Entry {
         if counted_under.is_sliced() {
             self.slice.convert(&counted_under, &self.rule, now);
         } else {
-            self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
+            self.make_slice(now);
         }
         self.share_window();
 

@@ -89,6 +89,7 @@ impl Entry {
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
         self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
+        self.note_first_share(share);
         self.divide_parked(at);
         self.set_old_debt(None);
         self.note_gauges();

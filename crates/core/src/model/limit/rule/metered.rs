@@ -35,6 +35,15 @@ impl Rule {
         self.counts_all
     }
 
+    /// Returns a metered rule as a dry run, or as an enforced one. Any other rule stays as it is, and so does one with a
+    /// rate of 0, which counts only as a dry run.
+    pub(crate) fn with_metered_dry_run(self: Arc<Self>, is_dry_run: bool) -> Arc<Self> {
+        if !self.is_metered() || self.spec.rate.is_blocked() || self.spec.enforce != is_dry_run {
+            return self;
+        }
+        Arc::new(self.plain().with_enforce(!is_dry_run)).with_extra(self.extra())
+    }
+
     /// For a metered rule with a rate of 0, returns the same rule as a dry run. Returns `None` for any other rule.
     ///
     /// A rule with a rate of 0 counts nothing. Its dry run has the same plan and periods, and does count.

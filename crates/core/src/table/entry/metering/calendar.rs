@@ -136,6 +136,8 @@ impl MeteredKey<'_> {
         if begins_anew {
             self.refill_slice(now);
         }
+        // without slices so far, the new slice comes from the level, which lacks the carried tokens
+        let used = if self.entry.rule.is_sliced() { used } else { used - carried };
         self.entry.convert(Arc::clone(rule), now);
 
         if rule.is_metered() {
