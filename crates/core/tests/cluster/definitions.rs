@@ -292,8 +292,13 @@ fn random_grants_of_short_windows_and_faults_leave_the_long_window_of_one_centra
     const ALGORITHMS: [Algorithm; 4] = [FixedWindow, SlidingWindow, ExpiringCounter, TokenBucket];
 
     spillgate_seeds::run(0..96, |seed| {
-        let long = definition(ALGORITHMS[seed as usize % 4], "1000/365d");
-        let short = definition(ALGORITHMS[seed as usize / 4 % 4], "200/200ms");
+        let algorithms = match [seed % 4, seed / 4 % 4].map(|index| ALGORITHMS[index as usize]) {
+            // two buckets share one window, and so do two counters
+            [long @ (TokenBucket | ExpiringCounter), short] if short == long => [long, FixedWindow],
+            other => other,
+        };
+        let long = definition(algorithms[0], "1000/365d");
+        let short = definition(algorithms[1], "200/200ms");
         let cluster = &mut cluster(3, seed);
         cluster.delay.0 = [MS, 20 * MS][seed as usize / 16 % 2];
         assert!(is_granted(cluster, 0, &long, 1));

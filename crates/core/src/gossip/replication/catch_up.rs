@@ -109,6 +109,11 @@ impl Replication {
             Wanted::Own(after) => cell.run == self.own && cell.report > *after,
             Wanted::Ended(gaps) => gaps.iter().any(|gap| cell.run == gap.run && cell.report > gap.after),
         };
+        if entry.has_parked() && entry.counter().cells().any(|cell| is_wanted(&cell)) {
+            // the peer may not have heard of the longest window either
+            entry.follow_longest_window(now);
+        }
+
         let mut counts = metering::ended_counts(entry, is_wanted, now);
         let running = entry.counter().cells().filter(&is_wanted);
         counts.extend(running.map(|cell| (Arc::clone(entry.rule()), entry.update_of(&cell, now))));

@@ -45,6 +45,7 @@ impl Replication {
             entry.merge(&beside_takeover(received, from.peers.membership(), member, entry.rule()), key.rule, now);
         }
         metering::after_merge(entry, &place);
+        entry.drop_delivered_cells(received.update.cell.run, &self.runs);
         if let Some(missing_before) = missing_before {
             pay_for_unsliced(shard, place.index, missing_before, now);
         }

@@ -115,6 +115,7 @@ impl Replication {
             entry.report(&mut reporter, now, |entry, count| {
                 broadcast.send(RuledKey { key, rule: entry.rule() }, &KeyItem::CellUpdate(count))
             });
+            entry.drop_delivered_cells(self.own, &self.runs);
         }
 
         if broadcast.has_sent {

@@ -145,7 +145,7 @@ impl Entry {
         // refunded grant would look like a new grant.
         let is_recent = |cell: &Cell| self.rule.is_slow() && now.at.since(cell.changed_at()) < self.rule.window();
         let is_done = |cell: Cell| {
-            let may_go = !self.rule.algorithm().windowed() || self.level.span().is_some();
+            let may_go = !self.rule.algorithm().windowed() || self.level.span().is_some() || self.has_parked();
             let has_recent_refunds = cell.counted.refunded > 0 && is_recent(&cell);
             runs.is_stable(&cell) && may_go && !has_recent_refunds
         };

@@ -9,15 +9,13 @@
 
 use std::sync::Arc;
 
+use super::level::Use;
 use super::{Entry, Flag};
 use crate::escrow::Slice;
 use crate::model::algorithm::Gauge;
 use crate::model::amount::Amount;
 use crate::model::limit::{Accuracy, Origin, PARKED_FOR, PARKED_MAX, Rule};
-use crate::model::time::{Instant, Nanos, Now};
-
-/// Each change of the window keeps all cells from expiring. So a change drops those that have been the same for this long.
-const CELLS_KEPT_FOR: Nanos = Nanos::from_secs(60);
+use crate::model::time::{Instant, Nanos, Now, WallNanos};
 
 /// A key's gauges under a definition that does not apply now.
 #[derive(Clone, Debug)]
@@ -166,7 +164,6 @@ impl Entry {
         self.level = level;
         // Shares may have moved without the tokens that they have used under this window. Then only the level keeps its limit.
         self.cold_mut().owes_until = now.at.plus(rule.window());
-        self.retain_cells(|cell| now.at.since(cell.changed_at()) < CELLS_KEPT_FOR);
 
         (rule, lapses_at.since(now.at))
     }
@@ -187,10 +184,15 @@ impl Entry {
         used.clamp(used_before + difference.min(Amount::ZERO), used_before + difference.max(Amount::ZERO))
     }
 
-    /// Applies a grant to the parked levels, or a refund if `amount` is negative.
-    pub(super) fn count_in_parked_levels(&mut self, amount: Amount, now: Now) {
+    /// Applies a grant to the parked levels, or a refund if `amount` is negative. It was made at the wall-clock time `made`.
+    pub(super) fn count_in_parked_levels(&mut self, amount: Amount, made: WallNanos, now: Now) {
+        let age = Nanos(now.wall).since(Nanos(made));
         for Parked { rule, level, lapses_at, .. } in self.parked_mut() {
-            level.count(rule, rule.whole(), now, amount);
+            if age > Nanos::ZERO && level.window(rule, now).is_some() {
+                Use { part: rule.part_at(made), amount, floor: None }.apply(level, rule, now);
+            } else if age < rule.window() {
+                level.count(rule, rule.whole(), now, amount);
+            }
             if amount > Amount::ZERO {
                 *lapses_at = now.at.plus(rule.window()).max(*lapses_at);
             }

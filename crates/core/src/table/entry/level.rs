@@ -219,7 +219,7 @@ impl Entry {
             }
         }
         used.apply(&mut self.level, &self.rule, now);
-        self.count_in_parked_levels(used.amount, now);
+        self.count_in_parked_levels(used.amount, now.wall, now);
         if used.amount < Amount::ZERO {
             self.shrink_lapse(now);
         }

@@ -32,7 +32,7 @@ pub struct Received {
 impl Entry {
     /// Applies an update from another run to the PN-counter and to the level.
     ///
-    /// An update for a part of the window that has expired is ignored.
+    /// An update for a part of the window that has expired counts only in the parked windows.
     /// One for a future part changes the level only when that part begins.
     pub fn merge(&mut self, received: &Received, peers_rule: &Arc<Rule>, now: Now) {
         let Received { ref update, complete, timing, .. } = *received;
@@ -47,7 +47,9 @@ impl Entry {
             return;
         }
 
-        let Some(part) = self.live_part_for(&update.cell, peers_rule, now) else { return };
+        let Some(part) = self.live_part_for(&update.cell, peers_rule, now) else {
+            return self.merge_late(received, increase, peers_rule, now);
+        };
         // the counts are now newer than any level from a central store
         self.forget_stored();
 
@@ -73,6 +75,18 @@ impl Entry {
         if cell.is_restored {
             self.metered().pay_for_base(amount, now);
         }
+    }
+
+    /// Applies an update whose part is not live here to the parked windows, if the key has any.
+    #[inline(never)]
+    fn merge_late(&mut self, received: &Received, increase: Option<Counted>, peers_rule: &Rule, now: Now) {
+        let cell = received.update.cell.changed(now.at);
+        let Some(end) = self.end_of_late_part(cell.part, peers_rule, now).filter(|_| !cell.is_restored) else { return };
+
+        let known = self.counter().find(&cell).map(|known| known.counted);
+        let amount = self.added_by(&cell, known, increase, received.update.missing, now);
+        self.put_cell(cell, known.is_none(), received.complete);
+        self.count_in_parked_levels(amount, end, now);
     }
 
     /// The part of this entry's window to which a peer's `cell` belongs. `None` if that part has expired, or lies too far

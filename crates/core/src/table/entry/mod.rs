@@ -11,6 +11,7 @@ mod division;
 mod fields;
 mod flags;
 mod lapse;
+mod late;
 mod level;
 mod merge;
 mod metering;

@@ -60,9 +60,10 @@ impl Entry {
     ///
     /// That excludes the accuracy `gossip`, where each node refills at the whole rate, so that a full bucket here says
     /// nothing about the whole limit. It also excludes a bucket with refunds, because the peers would apply a refund
-    /// without the grants that it cancels.
+    /// without the grants that it cancels. And the grants of a key with several windows still count in the others.
     fn has_only_grants(&self) -> bool {
-        let has_more = self.has_history() || self.cold().is_some_and(|cold| !cold.pending.is_empty());
+        let has_more =
+            self.has_history() || self.has_parked() || self.cold().is_some_and(|cold| !cold.pending.is_empty());
         let has_refunds = || self.counter().has_refunds();
         let is_sliced_bucket = self.rule.is_sliced() && !self.rule.algorithm().windowed();
         self.unreported > 0 && is_sliced_bucket && !has_more && !has_refunds()

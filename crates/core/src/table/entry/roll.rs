@@ -2,7 +2,6 @@
 
 use super::Entry;
 use super::level::Use;
-use crate::crdt::Counted;
 use crate::model::algorithm::{Gauge, is_far_ahead};
 use crate::model::limit::Rule;
 use crate::model::time::Now;
@@ -37,10 +36,7 @@ impl Entry {
             return;
         }
 
-        if self.unreported > 0 && self.keeps_pending() {
-            let counted = Counted::grant(std::mem::take(&mut self.unreported).into());
-            self.add_pending(before, counted, false);
-        }
+        self.set_unreported_aside(before);
 
         // Peers whose clocks are ahead may have sent cells for future parts. Those cells were stored but not applied,
         // so apply the ones whose part has now begun.
@@ -53,7 +49,8 @@ impl Entry {
 
         // Drop the cells and the unreported tokens of the parts that have expired. If the clock was set back, drop all
         // of them. Their tokens then stay in the level.
-        let counts = |part: u64| present > before && part.saturating_add(parts) > present;
+        let keeps_late = self.keeps_late_counts();
+        let counts = |part: u64| present > before && (keeps_late || part.saturating_add(parts) > present);
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|cell| counts(cell.part));
             if let Some(cold) = &mut shared.cold {

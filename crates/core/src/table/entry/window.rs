@@ -22,12 +22,24 @@ impl Entry {
     /// Begins, moves or ends the window of an expiring counter.
     ///
     /// If a running window moves, its cells and unreported tokens are assigned to the new span. If it ends, they are
-    /// dropped.
+    /// dropped, unless the key has several windows.
     #[inline(never)]
     pub(super) fn set_window(&mut self, span: Span) {
-        let was_running = self.level.span().is_some_and(Span::is_running);
+        let before = self.level.span().unwrap_or_default();
         self.level.set_span(span);
         self.share_window();
+
+        if self.keeps_late_counts() {
+            self.keep_counts_of_window(before, span);
+        } else {
+            self.move_or_drop_counts(before.is_running(), span);
+        }
+        if !span.is_running() {
+            self.forget_search_results();
+        }
+    }
+
+    fn move_or_drop_counts(&mut self, was_running: bool, span: Span) {
         if !span.is_running() {
             self.unreported = 0;
         }
@@ -41,9 +53,6 @@ impl Entry {
             for pending in &mut cold.pending {
                 pending.part = span.0;
             }
-        }
-        if !span.is_running() {
-            self.forget_search_results();
         }
     }
 
