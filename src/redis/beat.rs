@@ -100,6 +100,7 @@ impl Session {
         loop {
             ticks.tick().await;
             let changes = self.store().tick(self.now());
+            self.redis.patience.set_has_peers(!self.store().status().is_alone);
             if changes.has_given_up {
                 tracing::warn!(address, "Redis has not answered in time: this node is ready without it");
             }

@@ -2,7 +2,7 @@
 //!
 //! That is `timeout`, unless the nodes' own load explains the delay. A node that gives up decides by itself, so a flood
 //! that slows Redis down would multiply all limits. But the longer wait must not stall the application, so it ends when
-//! requests pile up behind it.
+//! requests pile up behind it. A node that hears a peer never waits longer, because its cluster keeps the limits.
 
 use std::future::poll_fn;
 use std::io;
@@ -67,6 +67,8 @@ pub(super) struct Patience {
     replies: AtomicU64,
     /// Whether Redis has sent nothing since the start of an extended wait that has run out. No flood explains that.
     is_silent: AtomicBool,
+    /// Whether the node shares its limits with a peer.
+    has_peers: AtomicBool,
     /// Signals an overdue reply.
     is_overdue: Notify,
 }
@@ -76,9 +78,13 @@ impl Patience {
         Self { timeout, extension: FLOOD_TIMEOUT.saturating_sub(timeout), ..Self::default() }
     }
 
+    pub fn set_has_peers(&self, has_peers: bool) {
+        self.has_peers.store(has_peers, Relaxed);
+    }
+
     /// Whether a flood changes how long this node waits.
-    pub const fn can_extend(&self) -> bool {
-        !self.extension.is_zero()
+    pub fn can_extend(&self) -> bool {
+        !self.extension.is_zero() && !self.has_peers.load(Relaxed)
     }
 
     /// Notes a sign of a flood at this node. A hung Redis must not be able to cause that sign.
@@ -119,13 +125,13 @@ impl Patience {
 
     /// Whether requests wait longer than `timeout` at present.
     pub fn waits_longer(&self) -> bool {
-        self.can_extend() && self.is_slow() && self.may_extend()
+        self.is_slow() && self.may_extend()
     }
 
     fn may_extend(&self) -> bool {
         let is_flood = self.has_own_flood() || self.has_reported_flood();
         let has_stalled = self.delay.lock().as_ref().is_some_and(|delay| delay.has_stalled);
-        is_flood && !has_stalled && !self.is_silent.load(Relaxed)
+        self.can_extend() && is_flood && !has_stalled && !self.is_silent.load(Relaxed)
     }
 
     /// Whether a reply has lately taken longer than `timeout`.
@@ -214,6 +220,17 @@ mod tests {
             advance(FLOOD_LASTS).await;
             assert!(!awaits(&patience, 2 * TIMEOUT).await);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_with_peers_awaits_no_slow_reply() {
+        let patience = Patience::new(TIMEOUT);
+        patience.note_own_flood();
+        patience.set_has_peers(true);
+        assert!(!awaits(&patience, 2 * TIMEOUT).await && !patience.waits_longer());
+
+        patience.set_has_peers(false);
+        assert!(awaits(&patience, SLOW).await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,15 +1,15 @@
 //! A flood of a used-up key stays away from Redis, and its denials count all the same. A Redis that is slow in a flood
-//! still decides, unless that stalls a connection.
+//! still decides for a node without peers, unless that stalls a connection.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use spillgate_harness::daemon::{DEADLINE, Daemon, until};
+use spillgate_harness::daemon::{DEADLINE, Daemon, start_cluster, until};
 use spillgate_harness::http1::check_bytes;
 use spillgate_harness::pipeline::{Commands, bodies, post};
-use spillgate_harness::redis_node::{ALWAYS, all_decide, check, metric, outcome, start, start_with};
+use spillgate_harness::redis_node::{ALWAYS, LIMITS, all_decide, check, metric, outcome, start, start_with};
 use spillgate_harness::redis_server::Redis;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -170,6 +170,34 @@ async fn a_redis_that_is_slow_in_a_flood_decides_for_flooded_and_idle_nodes_unti
     all_decide(&daemons, "degraded").await;
     until("the flood's key has expired", async || redis.ask::<Vec<String>>(&["KEYS", "*:flood"]).await.is_empty())
         .await;
+}
+
+#[tokio::test]
+async fn a_cluster_keeps_a_strict_limit_while_redis_becomes_slow_in_a_flood() {
+    const LOGIN: &str = "[[limit]]\nname = 'login'\nrate = '15/d'\naccuracy = 'strict'\n";
+    let redis = Redis::start().await;
+    let (section, delay) = delayed(&redis).await;
+    let daemons = start_cluster(3, &format!("{LIMITS}{LOGIN}{section}")).await;
+    all_decide(&daemons, "redis").await;
+
+    beside_a_flood(&daemons[0], async {
+        delay.send_replace(LATE);
+        for user in 0..8 {
+            let key = format!("user{user}");
+            let granted_at = async |daemon| {
+                let mut granted = 0;
+                for _ in 0..2 {
+                    let responses = join_all((0..8).map(|_| check(daemon, "login", &key, 1))).await;
+                    granted += responses.iter().filter(|response| response["allowed"] == true).count();
+                }
+                granted
+            };
+
+            let granted: usize = join_all(daemons.iter().map(granted_at)).await.into_iter().sum();
+            assert!((1..=15).contains(&granted), "{key} has got {granted}");
+        }
+    })
+    .await;
 }
 
 /// A node with a port for the Redis protocol, and the switch for the delay of its Redis.

@@ -63,6 +63,10 @@ impl Node {
             cluster.replication.handle_header(&mut cluster.peers, peer, header.reports);
         }
 
+        if may_change_members && let Some(store) = self.store() {
+            store.exchange_bypasses(&mut cluster.peers, now.at);
+        }
+
         cluster.queues.wake(gained);
         let may_have_steps_due = may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving;
         if may_have_steps_due {
@@ -85,6 +89,7 @@ impl Cluster {
             Item::Hello(revision) => peers[peer].handle_hello(revision),
             Item::Hearing(hearing) => peers.handle_hearing(peer, hearing, now.at),
             Item::ClockCorrection(millis) => peers[peer].handle_correction(millis),
+            Item::Bypass(is_bypassing) => peers[peer].handle_bypass(is_bypassing),
             Item::Source(source) => peers[peer].learn_source(source),
             Item::Stay(stay) => peers[peer].learn_stay(stay),
             Item::OnPartition(choice) => peers[peer].learn_on_partition(choice),

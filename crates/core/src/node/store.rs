@@ -7,9 +7,10 @@ use arcstr::ArcStr;
 use parking_lot::Mutex;
 
 use super::{Attempt, Node, Suspension};
+use crate::gossip::peers::Peers;
 use crate::model::decision::{Check, CheckError, Decision};
 use crate::model::limit::Rule;
-use crate::model::time::Now;
+use crate::model::time::{Instant, Now};
 use crate::requests::StoreResponse;
 use crate::store::{
     Changes, Connection, Decider, Episode, Handover, Heartbeat, Load, Presences, Scan, Settlement, Status, StoreOp,
@@ -106,10 +107,34 @@ impl Store<'_> {
     /// because of this failure.
     #[must_use]
     pub fn note_failure(&self) -> bool {
-        let connection = &mut *self.connection.lock();
+        let mut connection = self.connection.lock();
         let was_up = connection.status().is_up;
         connection.note_failure();
-        was_up && !connection.status().is_up
+        let is_up = connection.status().is_up;
+        drop(connection);
+
+        // the requests that find the store down say so themselves
+        if was_up {
+            self.note_bypass();
+        }
+        was_up && !is_up
+    }
+
+    /// Must precede the node's own decision on a request that the store may not get. The peers then hear of the bypass
+    /// before they hear of the grant, or are asked for its tokens.
+    fn note_bypass(&self) {
+        let is_new = self.connection.lock().note_bypass();
+        if is_new {
+            let peers = &mut self.node.lock().peers;
+            peers.tell_bypass(self.connection.lock().is_bypassed());
+        }
+    }
+
+    /// Tells the `peers` whether this node bypasses the store, and notes whether one of them does.
+    pub(super) fn exchange_bypasses(&self, peers: &mut Peers, now: Instant) {
+        let mut connection = self.connection.lock();
+        connection.set_bypassed_by_peer(peers.has_bypass(now));
+        peers.tell_bypass(connection.is_bypassed());
     }
 
     /// Lets a starting node grant, although the store has not responded yet.
@@ -148,7 +173,8 @@ impl Store<'_> {
         let limiter = &self.node.limiter;
         let summary = self.node.summary();
 
-        let guard = node.lock();
+        let mut guard = node.lock();
+        self.exchange_bypasses(&mut guard.peers, now.at);
         let cluster = guard.replication.lineage().cluster;
         let has_joined = guard.replication.has_table();
         drop(guard);
@@ -302,6 +328,7 @@ impl Store<'_> {
     pub fn note_unanswered(&self, query: &StoreQuery) {
         self.node.limiter.undo_query(query);
         self.fall_behind();
+        self.note_bypass();
     }
 }
 

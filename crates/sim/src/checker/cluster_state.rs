@@ -324,7 +324,12 @@ impl<'s> ClusterState<'s> {
 
     /// Like [`Self::reported_until`], for a limit that does or does not take a minute or more to refill.
     pub fn reported_before(&self, is_slow: bool) -> Nanos {
-        self.calm.since(if is_slow { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN }).since(self.way)
+        self.calm.since(self.reported_within(is_slow))
+    }
+
+    /// The time in which a grant under such a limit reaches all nodes of a calm cluster.
+    pub const fn reported_within(&self, is_slow: bool) -> Nanos {
+        self.way.plus(if is_slow { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN })
     }
 
     /// The last sample at which the cluster had settled after all faults.

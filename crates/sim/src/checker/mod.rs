@@ -19,6 +19,7 @@ mod own_trouble;
 mod promise;
 mod same_records;
 mod tally;
+mod with_redis;
 mod within_limit;
 mod yardstick;
 
@@ -126,6 +127,8 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         if redis.is_fallback {
             checkers.push(Box::new(promise::Promise::new(scenario, strategy)));
             checkers.push(Box::new(forgotten::Forgotten::new(scenario)));
+        } else {
+            checkers.push(Box::new(with_redis::WithRedis::new(scenario, strategy)));
         }
         return checkers;
     }

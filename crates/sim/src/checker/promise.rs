@@ -1,17 +1,15 @@
 //! `promise`: no limit is exceeded by more than its accuracy allows.
 
-use spillgate_core::limit::Rule;
-
 use super::cluster_state::{ClusterState, named};
 use super::overshoot::Overshoot;
 use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
-use crate::observe::{Decided, Observation};
+use crate::observe::{Decided, Observation, Request};
 use crate::scenario::Scenario;
 use crate::stage::Stage;
 
 /// The rounding error of floating-point sums over a run, as a part of the capacity.
-const ROUNDING: f64 = 1e-4;
+pub(super) const ROUNDING: f64 = 1e-4;
 
 /// The shares add up to at most the whole limit, and no slice holds more than its share of the tokens (see `ledger`).
 /// So all nodes together grant at most what one central bucket would, and a strict limit is never exceeded. Under
@@ -56,8 +54,7 @@ impl<'s> Promise<'s> {
         let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
         let further = self.state.further_limits(rule) as f64;
-        let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
-        let allowed = promised + self.state.forgotten(request.limit, request.key);
+        let allowed = promised(scenario, request, self.strict) + self.state.forgotten(request.limit, request.key);
         if !self.tally.should_check(
             *at,
             self.promises,
@@ -75,15 +72,17 @@ impl<'s> Promise<'s> {
             self.worst = Some((beyond, Finding { at: *at, key, what }));
         }
     }
+}
 
-    fn allowed(&self, rule: &Rule, max_overshoot: f64) -> f64 {
-        if self.strict {
-            return 0.0;
-        }
-
-        let part = max_overshoot * rule.capacity() as f64;
-        if rule.is_slow() { (part + ROUNDING).floor() } else { part.max(self.state.scenario.nodes.all.len() as f64) }
+/// The tokens by which the accuracy lets the key of `request` exceed its limit.
+pub(super) fn promised(scenario: &Scenario, request: &Request, is_strict: bool) -> f64 {
+    if is_strict {
+        return 0.0;
     }
+
+    let rule = scenario.rule(request.limit, request.key);
+    let part = scenario.limits[request.limit].max_overshoot() * rule.capacity() as f64;
+    if rule.is_slow() { (part + ROUNDING).floor() } else { part.max(scenario.nodes.all.len() as f64) }
 }
 
 impl Checker for Promise<'_> {

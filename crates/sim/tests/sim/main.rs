@@ -3,6 +3,7 @@
 mod basic;
 mod bills;
 mod bursts;
+mod bypass;
 mod definitions;
 mod engine;
 mod floods;

@@ -127,3 +127,17 @@ fn random_faults_keep_the_bound_of_the_fallback_to_redis() {
         run_without_violations(&scenario, &[seed], 1);
     });
 }
+
+#[test]
+fn random_faults_of_redis_keep_the_bound_of_the_mode_always() {
+    let mut swarm = swarm_without_users().swarm.expect("a swarm");
+    swarm.has_redis = true;
+    swarm.faults = (0, 0);
+    swarm.rate_max = 500;
+
+    spillgate_seeds::run(0..40, |seed| {
+        let text = swarm.text(seed).replace("mode = \"fallback\"", "mode = \"always\"");
+        let scenario = Scenario::parse("always", &text, &|_| Err(String::new())).expect("a scenario");
+        run_without_violations(&scenario, &[seed], 1);
+    });
+}

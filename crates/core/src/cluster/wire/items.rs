@@ -71,6 +71,9 @@ pub enum Item {
     Loss(Loss),
     /// The rule in the next [`Item::Rule`] is a dry run. The item is left out unless the rule is metered.
     DryRun,
+    /// Whether the sender decides requests by itself that its central store should decide. It does not until the first
+    /// `Bypass`.
+    Bypass(bool),
 }
 
 /// What a copy of the table contains besides its keys.

@@ -29,6 +29,7 @@ impl GoneLinks {
         link.told = Default::default();
         link.told_hearing = None;
         link.told_correction = None;
+        link.told_bypass = None;
         // The peer's list is dropped to save memory, unless this node's run has ended in it. In any other case, a
         // returning peer sends a new list, or has to rejoin whatever its list is.
         if !link.list.has_ended(&own.node, own.number) {

@@ -34,6 +34,8 @@ pub struct Link {
     pub(super) hearing: Arc<Hearing>,
     /// How many milliseconds the peer adds to its wall clock to get the cluster's time.
     pub(super) correction: i64,
+    /// Whether the peer bypasses its central store.
+    pub(super) is_bypassing: bool,
     /// Whether the failure detector considers the peer dead.
     pub(super) is_dead: bool,
     /// When the peer last came back after it was considered dead.
@@ -42,10 +44,11 @@ pub struct Link {
     pub(super) names: Names,
     pub(super) feed: Feed,
     pub(super) told: ToldStatus,
-    /// The unheard members and the clock correction that this node last told the peer. `None` if it is unknown what the
-    /// peer has.
+    /// The unheard members, the clock correction and the bypass that this node last told the peer. `None` if it is unknown
+    /// what the peer has.
     pub(super) told_hearing: Option<Arc<Hearing>>,
     pub(super) told_correction: Option<i64>,
+    pub(super) told_bypass: Option<bool>,
 }
 
 /// What a peer was last sent of this node's status.
@@ -71,6 +74,7 @@ impl Link {
             revision: None,
             hearing: Arc::default(),
             correction: 0,
+            is_bypassing: false,
             is_dead: false,
             returned: None,
             channel,
@@ -79,6 +83,7 @@ impl Link {
             told: ToldStatus::default(),
             told_hearing: Some(Arc::default()),
             told_correction: Some(0),
+            told_bypass: Some(false),
         }
     }
 
@@ -152,6 +157,11 @@ impl Link {
     /// Notes how many milliseconds the peer adds to its wall clock.
     pub const fn handle_correction(&mut self, millis: i64) {
         self.correction = millis;
+    }
+
+    /// Notes whether the peer bypasses its central store.
+    pub const fn handle_bypass(&mut self, is_bypassing: bool) {
+        self.is_bypassing = is_bypassing;
     }
 
     /// Stores the [`WireSource`] for the next rule that the peer describes.

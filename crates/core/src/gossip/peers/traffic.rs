@@ -6,7 +6,7 @@ use super::feed::Feed;
 use super::{PeerIndex, Peers, WATCHED_MEMBERS_MAX};
 use crate::cluster::membership::{List, Listing, Status, Verdict};
 use crate::cluster::view::ReplicaId;
-use crate::cluster::wire::{Header, Reports};
+use crate::cluster::wire::{Header, Item, Reports};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
 
 /// In a large cluster, a node announces a list once the list has stayed the same for this time multiplied by the number
@@ -18,6 +18,20 @@ impl Peers {
     /// Sets how many milliseconds this node adds to its wall clock. [`Self::tell`] passes that on.
     pub const fn set_correction(&mut self, millis: i64) {
         self.correction = millis;
+    }
+
+    /// Queues whether this node bypasses its central store, for the peers that don't know it.
+    pub fn tell_bypass(&mut self, is_bypassing: bool) {
+        for link in &mut self.links {
+            if link.told_bypass.replace(is_bypassing) != Some(is_bypassing) {
+                link.queue(&Item::Bypass(is_bypassing));
+            }
+        }
+    }
+
+    /// Whether a live member bypasses its central store.
+    pub fn has_bypass(&self, now: Instant) -> bool {
+        self.live_members(now).any(|(peer, _)| self[peer].is_bypassing)
     }
 
     /// Queues this node's status for the peers that lack it. A silent peer that is not a member may be gone for good,

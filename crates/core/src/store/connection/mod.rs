@@ -4,6 +4,7 @@
 //! [`crate::store`] defines the terms.
 
 mod breaker;
+mod bypass;
 mod episodes;
 mod presences;
 mod switch;
@@ -11,6 +12,7 @@ mod switch;
 mod tests;
 
 use self::breaker::Breaker;
+use self::bypass::Bypass;
 use self::episodes::{Episodes, Standing};
 use self::presences::Others;
 pub use self::presences::{Heartbeat, Presences};
@@ -105,6 +107,7 @@ pub(crate) struct Scan {
 pub(crate) struct Connection {
     when: When,
     breaker: Breaker,
+    bypass: Bypass,
     switch: Switch,
     episodes: Episodes,
     others: Others,
@@ -136,6 +139,7 @@ impl Connection {
         Self {
             when,
             breaker: Breaker::default(),
+            bypass: Bypass::default(),
             switch: Switch::new(decider),
             episodes: Episodes::new(decider == Decider::Nodes, reset_stage),
             others: Others::default(),
@@ -153,7 +157,8 @@ impl Connection {
     }
 
     pub const fn status(&self) -> Status {
-        let Self { shares, is_alone, switches, .. } = *self;
+        let Self { is_alone, switches, .. } = *self;
+        let shares = self.shares || self.bypass.is_at_peer;
         Status { is_up: self.breaker.is_up(), shares, is_alone, is_awaited: self.awaited_until.is_some(), switches }
     }
 
@@ -178,6 +183,23 @@ impl Connection {
 
     pub const fn note_failure(&mut self) {
         self.breaker.note_failure();
+    }
+
+    /// Notes that the node may decide a request which the store does not get. Returns whether the peers must be told.
+    ///
+    /// In fallback mode, the heartbeats tell them.
+    pub const fn note_bypass(&mut self) -> bool {
+        matches!(self.when, When::Always { .. }) && self.bypass.note_failure()
+    }
+
+    /// Whether this node decides requests by itself that the store should decide.
+    pub const fn is_bypassed(&self) -> bool {
+        self.bypass.is_own()
+    }
+
+    /// Sets whether a live peer does so.
+    pub const fn set_bypassed_by_peer(&mut self, is_bypassed: bool) {
+        self.bypass.is_at_peer = is_bypassed;
     }
 
     /// Notes that the next response may come from another server.
@@ -215,6 +237,7 @@ impl Connection {
     pub fn tick(&mut self, around: &Surroundings, now: Instant) -> Changes {
         let peers = &around.peers;
         let is_fallback = matches!(self.when, When::CutOff { .. });
+        self.bypass.tick(self.breaker.is_up(), now);
         self.was_alone |= self.is_alone;
         // The store knows the whole usage only if no peer grants without it. Otherwise this node must also keep to its
         // own slice.

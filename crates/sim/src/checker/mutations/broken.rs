@@ -71,6 +71,8 @@ pub(super) enum Mutation {
     NeverAgrees,
     /// A node that falls back does not tell Redis what the cluster has granted.
     HandsNothingOver,
+    /// A node goes on trusting Redis while a peer decides without it.
+    IgnoresBypass,
 }
 
 /// The first byte of a request for records.
@@ -129,6 +131,7 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
             *need = Amount::ZERO;
         }
         (CopiesNoEndedPeriods, Item::Key { about: KeyItem::Ended(_), .. })
+        | (IgnoresBypass, Item::Bypass(_))
         | (Nameless, Item::Key { about: KeyItem::Name(_), .. }) => return Vec::new(),
         (CountsNoRefunds, Item::Key { about: KeyItem::CellUpdate(count), .. }) => {
             count.cell.counted.refunded = 0;

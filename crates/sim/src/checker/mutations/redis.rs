@@ -1,4 +1,4 @@
-//! Tests that the checker `bills` finds each way in which Redis drifts from a cluster whose counts it does not take.
+//! Tests that the checkers find each way in which Redis drifts from its cluster.
 
 use super::{Broken, Mutation, Options, all, run_prepared, violations_of_seed};
 
@@ -52,4 +52,21 @@ fn a_cluster_takes_the_usual_path_in_redis_until_it_has_something_to_report() {
 
     let restarted = paths("[[event]]\nat = '2s'\nkind = 'redis-restart'\nfor = '1s'\n");
     assert!(restarted.usual > 0 && restarted.recovery > healthy.recovery, "{restarted:?}");
+}
+
+#[test]
+fn tokens_that_redis_grants_again_beside_a_node_that_has_lost_it_are_found() {
+    let limits = [("fixed-window", "150/d", 100), ("token-bucket", "15/h", 10), ("token-bucket", "100/s", 300)];
+    let faults = ["kind = 'network'\nlatency = '300ms'", "kind = 'one-way'"];
+
+    for ((algorithm, rate, load), fault) in limits.into_iter().flat_map(|limit| faults.map(|fault| (limit, fault))) {
+        let text = format!(
+            "duration = '6s'\n[nodes]\ncount = 3\n[redis]\nmode = 'always'\n[[limit]]\nalgorithm = '{algorithm}'\n\
+             rate = '{rate}'\n[[workload]]\nrate = '{load}/s'\n[[event]]\nat = '1ms'\nfrom = 'n1'\nto = 'store'\n{fault}"
+        );
+        assert_eq!(violations_of_seed(Mutation::Sound, &text, "strict", 1), []);
+
+        let found = violations_of_seed(Mutation::IgnoresBypass, &text, "strict", 1);
+        assert!(found.iter().any(|violation| violation.checker == "with-redis"), "{rate} with {fault}");
+    }
 }
