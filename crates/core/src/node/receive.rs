@@ -90,6 +90,7 @@ impl Cluster {
             Item::Hearing(hearing) => peers.handle_hearing(peer, hearing, now.at),
             Item::ClockCorrection(millis) => peers[peer].handle_correction(millis),
             Item::Bypass(is_bypassing) => peers[peer].handle_bypass(is_bypassing),
+            Item::Lapsing(tokens) => peers[peer].feed_mut().lapsing = tokens.max(Amount::ZERO),
             Item::Source(source) => peers[peer].learn_source(source),
             Item::Stay(stay) => peers[peer].learn_stay(stay),
             Item::OnPartition(choice) => peers[peer].learn_on_partition(choice),
@@ -212,7 +213,10 @@ impl Cluster {
                     }
                 };
                 let shard = &mut table.lock(key);
-                return replication.handle_update(PeerRef { peers, index: peer }, shard, of, count, now, cover_debt);
+                let has_gained =
+                    replication.handle_update(PeerRef { peers, index: peer }, shard, of, count, now, cover_debt);
+                peers[peer].feed_mut().lapsing = Amount::ZERO;
+                return has_gained;
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             item => {

@@ -6,7 +6,7 @@ use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::limit::{Accuracy, Algorithm, Limits, Origin, Rule, RuleSpec};
 
 use crate::central::Grants;
-use crate::network::{Cluster, EPOCH, MS, SECOND};
+use crate::network::{Cluster, EPOCH, FORGET, MS, SECOND};
 
 fn definition(algorithm: Algorithm, rate: &str) -> Arc<Rule> {
     with_burst(algorithm, rate, None)
@@ -284,6 +284,21 @@ fn a_grant_at_the_end_of_both_windows_counts_in_neither_of_the_next() {
     cluster.run(700 * MS);
     assert_eq!(remaining(cluster, &long), [100; 3]);
     assert_eq!(remaining(cluster, &second), [200; 3]);
+}
+
+#[test]
+fn peers_that_catch_up_get_the_tokens_that_will_lapse_under_a_smaller_definition() {
+    let [large, small] = ["900/365d", "120/365d"].map(|rate| definition(Algorithm::TokenBucket, rate));
+    let cluster = &mut cluster(3, 0);
+    cluster.cut(0, 2);
+    assert!(is_granted(cluster, 0, &large, 250));
+    cluster.run(100 * MS);
+    assert!(!is_granted(cluster, 1, &small, 1));
+
+    // the third node hears of the grant only from the second
+    cluster.crash(0);
+    cluster.run(FORGET + SECOND);
+    assert_eq!(remaining(cluster, &large), [650; 2]);
 }
 
 #[test]

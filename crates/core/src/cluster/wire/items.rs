@@ -74,6 +74,9 @@ pub enum Item {
     /// Whether the sender decides requests by itself that its central store should decide. It does not until the first
     /// `Bypass`.
     Bypass(bool),
+    /// The tokens that the next [`KeyItem::CellUpdate`] leaves out of what is missing, because they will lapse. The item
+    /// is sent only to a peer that catches up.
+    Lapsing(Amount),
 }
 
 /// What a copy of the table contains besides its keys.

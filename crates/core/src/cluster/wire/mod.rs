@@ -241,7 +241,7 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         }
         Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
         Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent => Ok(()),
-        Item::OnPartition(_) | Item::DryRun | Item::Bypass(_) => Ok(()),
+        Item::OnPartition(_) | Item::DryRun | Item::Bypass(_) | Item::Lapsing(_) => Ok(()),
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use crate::cluster::wire::Loss;
 use crate::crdt::RunIndex;
+use crate::model::amount::Amount;
 use crate::table::Cursor;
 
 /// How this run's reports reach the peer.
@@ -76,6 +77,8 @@ pub struct Feed {
     pub moved_until: u64,
     /// The losses that the peer has been told of.
     pub told_losses: Vec<Loss>,
+    /// The peer's [`crate::cluster::wire::Item::Lapsing`] for its next update.
+    pub lapsing: Amount,
     /// The pending walks through the table. The first walk is under way.
     walks: VecDeque<(Wanted, Cursor)>,
 }

@@ -121,6 +121,9 @@ impl Replication {
             metering::send_name(link, entry);
         }
         for (rule, count) in counts {
+            if entry.lapse().is_some() {
+                link.queue(&Item::Lapsing(entry.lapsing()));
+            }
             link.queue_cells(entry.key(), &rule, KeyItem::CellUpdate(count), &self.runs);
         }
         // The entry of a concurrency limit is not copied, because the peer computes its level from the leases.

@@ -81,7 +81,9 @@ impl Replication {
         self.runs.note(update.cell.run, update.cell.report);
 
         let timing = membership.closed_for(member).map_or(Timing::Open, Timing::PeerClosed);
-        Some((member, Received { update, complete, timing, debtors: from.peers.debtors(), is_from_other_side: false }))
+        let lapsing = from.peers[from.index].feed().lapsing;
+        let debtors = from.peers.debtors();
+        Some((member, Received { update, lapsing, complete, timing, debtors, is_from_other_side: false }))
     }
 
     /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.

@@ -197,6 +197,7 @@ impl Replication {
             if !has_missed_reset || entry.cancelled_until(&of, count.cell.part, now) <= began {
                 let received = Received {
                     update: count,
+                    lapsing: Amount::ZERO,
                     complete,
                     timing: Timing::Open,
                     debtors: peers.debtors(),

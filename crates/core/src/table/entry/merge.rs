@@ -19,6 +19,8 @@ const PARTS_AHEAD_MAX: u64 = 32;
 #[derive(Clone, Copy, Debug)]
 pub struct Received {
     pub update: CellUpdate,
+    /// The tokens that the update leaves out of [`CellUpdate::missing`], if the sender has said so.
+    pub lapsing: Amount,
     /// This node has all reports of the cell's run up to this number.
     pub complete: u64,
     pub timing: Timing,
@@ -35,7 +37,7 @@ impl Entry {
     /// An update for a part of the window that has expired counts only in the parked windows.
     /// One for a future part changes the level only when that part begins.
     pub fn merge(&mut self, received: &Received, peers_rule: &Arc<Rule>, now: Now) {
-        let Received { ref update, complete, timing, .. } = *received;
+        let Received { ref update, lapsing, complete, timing, .. } = *received;
         if let Some(cold) = self.cold_if_any() {
             cold.reset.note_carrier(update);
         }
@@ -55,7 +57,7 @@ impl Entry {
 
         let cell = Cell { part, ..update.cell }.changed(now.at);
         let known = self.counter().find(&cell).map(|known| known.counted);
-        let amount = self.added_by(&cell, known, increase, update.missing, now);
+        let amount = self.added_by(&cell, known, increase, update.missing + lapsing, now);
         debug_assert!(
             amount == Amount::ZERO || known.is_none_or(|known| !known.includes(cell.counted)),
             "counts that are known already take no tokens"

@@ -310,6 +310,7 @@ mod tests {
     fn received(cell: Cell) -> Received {
         Received {
             update: CellUpdate { cell, ..CellUpdate::default() },
+            lapsing: Amount::ZERO,
             complete: 0,
             timing: Timing::Open,
             debtors: 2,
