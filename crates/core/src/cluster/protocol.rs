@@ -19,7 +19,7 @@ impl Revision {
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this
     /// one.
-    pub const CURRENT: Self = Self(36);
+    pub const CURRENT: Self = Self(35);
     /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
     const OLDEST: Self = Self(34);
 
