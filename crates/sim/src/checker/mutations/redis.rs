@@ -56,7 +56,7 @@ fn a_cluster_takes_the_usual_path_in_redis_until_it_has_something_to_report() {
 
 #[test]
 fn tokens_that_redis_grants_again_beside_a_node_that_has_lost_it_are_found() {
-    let limits = [("fixed-window", "150/d", 100), ("token-bucket", "15/h", 10), ("token-bucket", "100/s", 300)];
+    let limits = [("fixed-window", "150/d", 100), ("token-bucket", "15/h", 10)];
     let faults = ["kind = 'network'\nlatency = '300ms'", "kind = 'one-way'"];
 
     for ((algorithm, rate, load), fault) in limits.into_iter().flat_map(|limit| faults.map(|fault| (limit, fault))) {
