@@ -272,7 +272,8 @@ async fn two_clusters_with_one_secret_stay_apart_though_one_has_the_other_as_a_s
         cluster: "join_timeout = \"1s\"".to_owned(),
         ..member(&directory, name, HUNDRED)
     };
-    let b = Daemon::start(&directory, apart("b", seeds_of(std::slice::from_ref(&a)))).await;
+    // a node without data begins no cluster beside a seed that rejects it, but it joins one
+    let b = Daemon::start(&directory, apart("b", Vec::new())).await;
     let c = Daemon::start(&directory, apart("c", vec![a.cluster.unwrap().to_string(), b.cluster.unwrap().to_string()]))
         .await;
     let others = [b, c];
