@@ -67,6 +67,15 @@ pub(super) fn of_seeds(seeds: &SeedResponses, may_begin_alone: bool, has_certifi
     })
 }
 
+/// The hold of a node without data, beside these `peers` that can't use their files. They would join its empty cluster.
+pub(super) fn of_peers(peers: &[String]) -> Option<Hold> {
+    (!peers.is_empty()).then(|| Hold {
+        cause: format!("this node has no data, and the peers that have some can't use their files: {}", list(peers)),
+        remedy: "Run `spillgate doctor` at those nodes, or read their logs. Both name the file and the remedy."
+            .to_owned(),
+    })
+}
+
 fn list(addresses: &[String]) -> String {
     let more = if addresses.len() > LISTED_MAX { ", ..." } else { "" };
     addresses[..addresses.len().min(LISTED_MAX)].join(", ") + more

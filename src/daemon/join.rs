@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use spillgate_cluster::{Cluster, DialFailure, SeedReach};
-use spillgate_core::node::{Knowledge, Suspension};
+use spillgate_core::node::{Knowledge, Lack, Suspension};
 use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
@@ -222,14 +222,16 @@ impl Join {
             self.unusable_files = None;
         }
 
-        let hold = match &self.unusable_files {
+        let node = self.driver.node();
+        let (lack, hold) = match &self.unusable_files {
             None if !self.has_data => {
                 let has_certificate = self.cluster.certificate_validity().is_some();
-                holds::of_seeds(&self.cluster.seed_responses(), self.may_begin_alone, has_certificate)
+                let of_seeds = holds::of_seeds(&self.cluster.seed_responses(), self.may_begin_alone, has_certificate);
+                (Lack::Data, of_seeds.or_else(|| holds::of_peers(&node.peers_with_unusable_files())))
             }
-            of_files => of_files.clone(),
+            of_files => (Lack::UsableFiles, of_files.clone()),
         };
-        self.driver.node().set_only_joining(hold.is_some());
+        node.set_only_joining(hold.is_some().then_some(lack));
         hold
     }
 

@@ -1,12 +1,15 @@
 //! Opens the data directory of a starting node, and gives the node what is in it. No file is changed here.
 
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context as _, anyhow};
+use rustix::process::geteuid;
 use spillgate_core::lease::{ENDED_MAX, LEASES_MAX};
+use spillgate_core::node::Lack;
 
 use super::disk::Disk;
 use super::from_config::{first_hash_key, live_limits, node_config};
@@ -60,9 +63,9 @@ impl Opened {
             Err(error) => return Err(error.into()),
         };
 
-        // the default may lie in the home of another user, where this one has never written
-        let is_foreign_home =
-            |error: io::Error| is_default && error.kind() == ErrorKind::PermissionDenied && !path.exists();
+        let is_foreign_home = |error: io::Error| {
+            is_default && error.kind() == ErrorKind::PermissionDenied && !is_in_own_directory(&path, geteuid().as_raw())
+        };
         let may_have_files =
             opened.directory.unless_hanging(DataDir::has_files).await.unwrap_or_else(|e| !is_foreign_home(e));
         if is_default && !may_have_files {
@@ -111,7 +114,7 @@ impl Opened {
         let hold = holds::of_files(&self.unusable, &driver.limits());
         match &hold {
             Some(hold) if config.cluster.is_none() => return Err(anyhow!("{hold}")),
-            Some(_) => driver.node().set_only_joining(true),
+            Some(_) => driver.node().set_only_joining(Some(Lack::UsableFiles)),
             None => self.unusable.iter().for_each(|file| tracing::warn!("{file}; this node starts without that data")),
         }
 
@@ -143,6 +146,12 @@ impl Opened {
         }
         snapshots
     }
+}
+
+/// Whether `path` exists, or a directory on the way to it belongs to `user`. Otherwise it lies in the home of another
+/// user, where this one has never written.
+fn is_in_own_directory(path: &Path, user: u32) -> bool {
+    path.exists() || path.ancestors().any(|directory| directory.metadata().is_ok_and(|found| found.uid() == user))
 }
 
 /// Lets a node start although its default directory can't be used for this `cause`, unless it has usage to keep.
@@ -181,4 +190,19 @@ pub fn hold_of_single_node(config: &Config) -> Option<Hold> {
 
     opened.unusable.retain(|file| !matches!(file.cause, Cause::Unreadable(_)));
     holds::of_files(&opened.unusable, &driver.limits())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hidden_default_directory_may_have_files_only_in_the_home_of_the_user() {
+        let home = tempfile::TempDir::new().unwrap();
+        let hidden = home.path().join(".local/state/spillgate/8470");
+        let owner = home.path().metadata().unwrap().uid();
+
+        assert!(is_in_own_directory(&hidden, owner));
+        assert!(!is_in_own_directory(&hidden, owner + 1));
+    }
 }

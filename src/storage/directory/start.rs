@@ -24,7 +24,10 @@ pub enum InUse {
     )]
     Taken(PathBuf),
     /// The directory can't be created or opened, or its disk does not respond.
-    #[error("data_dir {path:?} can't be used: {source}; make a directory that this user may write to")]
+    #[error(
+        "data_dir {path:?} can't be used: {source}; make a directory that this user may write to, or give it and the \
+         directories on its way to this user (`chown -R`)"
+    )]
     Unusable {
         /// The path of the directory.
         path: PathBuf,

@@ -151,6 +151,25 @@ async fn the_peers_begin_without_a_member_whose_files_are_damaged() {
 }
 
 #[tokio::test]
+async fn a_node_without_data_begins_no_cluster_beside_a_member_that_can_not_use_its_files() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let right = of_cluster(&directory, "a");
+    run_and_stop(&directory, right.clone()).await;
+    let before = files(&directory);
+
+    let renamed = |setup| Setup { cluster_name: "other".to_owned(), ..setup };
+    let mut a = Daemon::start(&directory, renamed(right.clone())).await;
+    let seeds = vec![a.cluster.unwrap().to_string()];
+    let empty = Daemon::start(&directory, renamed(Setup { seeds, ..of_cluster(&directory, "b") })).await;
+
+    until_held(&empty, &["the peers that have some can't use their files: a"]).await;
+    assert!(!a.ready().await);
+    a.stop().await;
+    assert_eq!(files(&directory), before);
+    assert!(has(&start(&directory, right).await, "old").await);
+}
+
+#[tokio::test]
 async fn the_torn_end_of_a_log_is_no_damage() {
     for end in [&[200, 0, 0, 0, 1, 2, 3][..], &[0; 4096]] {
         let directory = Arc::new(TempDir::new().unwrap());

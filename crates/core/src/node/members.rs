@@ -1,6 +1,6 @@
 //! The calls that tell a node of its peers.
 
-use super::{Node, Outbox, Suspension};
+use super::{Lack, Node, Outbox, Suspension};
 use crate::cluster::view::ReplicaId;
 use crate::model::limit::OnPartition;
 use crate::model::records::PulledFrom;
@@ -57,10 +57,16 @@ impl Node {
         self.advance_and_send(cluster, now, outbox);
     }
 
-    /// Sets whether this starting node may only join a running cluster. Its peers then begin one without it. That ends
-    /// when the node has a table.
-    pub fn set_only_joining(&self, only_joins: bool) {
-        self.lock().peers.membership_mut().set_only_joining(only_joins);
+    /// Sets why this starting node may only join a running cluster. Its peers then begin one without it. That ends when
+    /// the node has a table.
+    pub fn set_only_joining(&self, lack: Option<Lack>) {
+        self.lock().peers.membership_mut().set_only_joining(lack);
+    }
+
+    /// The node ids of the members that have [`Lack::UsableFiles`].
+    #[must_use]
+    pub fn peers_with_unusable_files(&self) -> Vec<String> {
+        self.lock().peers.membership().with_unusable_files()
     }
 
     /// See [`Self::set_only_joining`].

@@ -59,6 +59,7 @@ pub use self::snapshots::{Restored, SavedParts, TableOrigin};
 pub use self::store::{Backlog, Store};
 #[doc(hidden)]
 pub use self::suspension::Suspension;
+pub use crate::cluster::membership::Lack;
 pub use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::cluster::view::ReplicaId;
 pub use crate::cluster::wire::Forgotten;

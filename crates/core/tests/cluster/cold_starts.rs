@@ -55,7 +55,7 @@ fn a_node_that_may_only_join_begins_no_cluster_and_its_peers_begin_without_it() 
 
         // this node has the newest disk, and the name that wins a tie
         cluster.boot(0, &saved[0]);
-        cluster.node(0).set_only_joining(true);
+        cluster.node(0).set_only_joining(Some(spillgate_core::node::Lack::UsableFiles));
         cluster.run(FORGET);
         assert!(cluster.node(0).origin().is_none());
 

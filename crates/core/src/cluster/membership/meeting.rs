@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{List, Membership, Peer, Phase, Run, RunState, Status, TableId, Trailing, run_after};
+use super::{Lack, List, Membership, Peer, Phase, Run, RunState, Status, TableId, Trailing, run_after};
 use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
@@ -160,22 +160,28 @@ impl Membership {
         }
     }
 
-    /// Sets whether this node may only join a cluster. That ends when it has a table.
-    pub fn set_only_joining(&mut self, only_joins: bool) {
-        if self.own.table.is_none() && self.may_begin() == only_joins {
-            self.own.only_joins = Trailing(Some(only_joins));
+    /// Sets why this node may only join a cluster. That ends when it has a table.
+    pub fn set_only_joining(&mut self, lack: Option<Lack>) {
+        if self.own.table.is_none() && self.own.only_joins.0 != lack {
+            self.own.only_joins = Trailing(lack);
             self.version += 1;
         }
     }
 
+    /// The other members that may only join because they can't use their files.
+    pub fn with_unusable_files(&self) -> Vec<String> {
+        let held = self.peers.iter().filter(|(_, peer)| peer.status.only_joins.0 == Some(Lack::UsableFiles));
+        held.map(|(node, _)| node.to_string()).collect()
+    }
+
     /// Whether this node may begin a cluster.
-    pub fn may_begin(&self) -> bool {
+    pub const fn may_begin(&self) -> bool {
         self.own.may_begin()
     }
 
     /// The time of the saved counts that this node announces. Peers wait for the node with the latest one to begin a
     /// cluster, so a node that may not do that announces none.
-    pub(super) fn announced_saved(&self) -> WallNanos {
+    pub(super) const fn announced_saved(&self) -> WallNanos {
         if self.may_begin() { self.own.saved } else { 0 }
     }
 

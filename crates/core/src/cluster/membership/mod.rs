@@ -29,7 +29,7 @@ pub(crate) use self::members::CachedPosition;
 use self::members::Members;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
-pub use self::status::{Continuing, Stage, Status, TableId, TakeoverStatus, Trailing};
+pub use self::status::{Continuing, Lack, Stage, Status, TableId, TakeoverStatus, Trailing};
 use self::takeover::Takeover;
 use crate::cluster::events::{EndCause, Event};
 use crate::crdt::RunId;

@@ -76,14 +76,23 @@ pub struct Status {
     pub division: Option<u64>,
     /// The node's part in a takeover. A node that sends none takes part in none.
     pub takeover: Trailing<TakeoverStatus>,
-    /// Whether the node may not begin a cluster, so that its peers have to begin one without it.
-    pub only_joins: Trailing<bool>,
+    /// Why the node may not begin a cluster. Its peers then have to begin one without it.
+    pub only_joins: Trailing<Lack>,
+}
+
+/// What a starting node lacks to begin a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Lack {
+    /// It has no data, and other nodes may have some.
+    Data,
+    /// It has data in files that it can't use.
+    UsableFiles,
 }
 
 impl Status {
     /// Whether the node may begin a cluster.
-    pub(crate) fn may_begin(&self) -> bool {
-        self.only_joins.0 != Some(true)
+    pub(crate) const fn may_begin(&self) -> bool {
+        self.only_joins.0.is_none()
     }
 }
 
@@ -123,8 +132,14 @@ pub struct TakeoverStatus {
 }
 
 /// A field at the end of an item. It is `None` if the sender's revision lacks the field.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode)]
 pub struct Trailing<T>(pub Option<T>);
+
+impl<T> Default for Trailing<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
 
 impl<Context, T: Decode<Context>> Decode<Context> for Trailing<T> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
@@ -136,4 +151,4 @@ impl<Context, T: Decode<Context>> Decode<Context> for Trailing<T> {
 }
 
 bincode::impl_borrow_decode!(Trailing<TakeoverStatus>);
-bincode::impl_borrow_decode!(Trailing<bool>);
+bincode::impl_borrow_decode!(Trailing<Lack>);
