@@ -223,6 +223,9 @@ pub trait RequestObserver {
     /// Records that a request has sent an `Idempotency-Key` to a route on which it has no effect.
     fn note_ignored_idempotency_key(&self, route: &str);
 
+    /// Records that the node had no room for a request's `Idempotency-Key`.
+    fn note_rejected_idempotency_key(&self);
+
     /// Records that a gateway has named a rule that the node does not have.
     fn note_unknown_rule(&self, name: &str);
 }

@@ -65,6 +65,11 @@ pub fn check_rate(limit: &RuleSpec, rate: Rate) -> Result<(), String> {
     ))
 }
 
+/// Whether a change makes a limit metered, or gives a metered limit a longer period.
+pub fn bills_longer_periods(old: &Limit, new: &Limit) -> bool {
+    new.rule().is_metered() && (!old.rule().is_metered() || period(old.rule()) < period(new.rule()))
+}
+
 /// Says how a change of a limit shortens the time for which rows are kept, if it does. The text is about the first such
 /// rate, and reveals no key.
 pub fn shortening(old: &Limit, new: &Limit) -> Option<String> {

@@ -74,6 +74,8 @@ pub(super) struct DaemonControl {
     typos: TypoWatch,
     /// The routes that have got an `Idempotency-Key`, and ignore it.
     ignored_idempotency_keys: RecentErrors,
+    /// Has the empty name while the node lacks room for idempotency keys.
+    rejected_idempotency_keys: RecentErrors,
     /// The limits and rules that requests have named, and that the node did not have.
     unknown_limits: RecentErrors,
     unknown_rules: RecentErrors,
@@ -117,6 +119,7 @@ impl DaemonControl {
             typos: TypoWatch::default(),
             unknown_addresses: RecentErrors::default(),
             ignored_idempotency_keys: RecentErrors::default(),
+            rejected_idempotency_keys: RecentErrors::default(),
             unknown_limits: RecentErrors::default(),
             unknown_rules: RecentErrors::default(),
             journal: Arc::default(),

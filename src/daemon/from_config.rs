@@ -14,12 +14,12 @@ use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
 use super::CouldNotStart;
-use super::limits::LiveLimits;
+use super::limits::{Keeping, LiveLimits};
 use super::runtime_thread::RuntimeThread;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::config::{
     ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, HttpConfig, HttpTls,
-    STALE_AFTER_DEFAULT,
+    STALE_AFTER_DEFAULT, Storage,
 };
 use crate::driver::Driver;
 use crate::storage::snapshot::{Identity, Keyring};
@@ -56,7 +56,12 @@ pub(super) fn live_limits(
     cluster: Option<Cluster>,
     has_data_dir: bool,
 ) -> Arc<LiveLimits> {
-    let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone(), has_data_dir));
+    let keeping = match config.node.storage {
+        _ if has_data_dir => Keeping::OnDisk,
+        Storage::MemoryOnly => Keeping::InMemory,
+        _ => Keeping::WithoutDefault,
+    };
+    let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone(), keeping));
     limits.mark_secret(&config.gateways.secret_limits);
     let set: Vec<String> = limits.changes().into_keys().collect();
     if !set.is_empty() {

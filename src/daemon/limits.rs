@@ -22,11 +22,22 @@ use crate::responses::HidingLimit;
 /// A limit that has overridden its file for this long is taken to be forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_hours(7 * 24);
 
+/// Where a node keeps its metered usage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeping {
+    OnDisk,
+    /// In memory, as the operator has chosen.
+    InMemory,
+    /// In memory, because the default data directory can't be used.
+    WithoutDefault,
+}
+
 /// The limits in force.
 pub(super) struct LiveLimits {
     driver: Driver,
     cluster: Option<Cluster>,
     state: Mutex<State>,
+    keeping: Keeping,
     pub(super) orphans: OrphanWatch,
 }
 
@@ -53,10 +64,10 @@ impl State {
 
 impl LiveLimits {
     /// Adds the limits in the records of `driver` to its limits, which must be those of `configured`.
-    pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits, has_data_dir: bool) -> Self {
-        let unsaved = (!has_data_dir).then(BTreeSet::new);
+    pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits, keeping: Keeping) -> Self {
+        let unsaved = (keeping != Keeping::OnDisk).then(BTreeSet::new);
         let state = Mutex::new(State { configured, written_at: BTreeMap::new(), unsaved, changes: BTreeMap::new() });
-        let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state };
+        let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state, keeping };
         limits.follow_records();
         limits.enforce(&mut limits.state.lock());
         limits

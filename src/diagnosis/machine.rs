@@ -122,7 +122,7 @@ pub(super) fn configuration(health: &Health) -> Check {
     let error = health.configuration_error.as_ref().map(|error| {
         Finding::new(
             format!("the configuration has an error, so an earlier one stays in force: {}", one_line(error)),
-            "Correct the file. The node reads it again when it changes.",
+            "Correct the file. The node reads it again when it changes, and on POST /v1/reload.",
         )
     });
     let restart = health.restart_needed.then(|| {
@@ -296,6 +296,12 @@ fn memory(health: &Health) -> Check {
 /// What can make a bill too high or too low. `None` if nothing does, since most nodes bill nobody.
 fn bills(health: &Health) -> Option<Check> {
     let mut findings = Vec::new();
+    if health.idempotency_keys_rejected {
+        findings.push(Finding::new(
+            "charges, refunds or leases were rejected, because the node has no room for more idempotency keys",
+            "Raise `max_idempotency_keys` in [node] to those that the cluster gets in ten minutes, and restart the nodes.",
+        ));
+    }
     for route in &health.idempotency_key_ignored_by {
         findings.push(Finding::new(
             format!("requests to {} have an Idempotency-Key, which has no effect there", printable(route)),

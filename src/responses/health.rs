@@ -49,6 +49,8 @@ pub struct Health {
     pub forgotten_tokens: BTreeMap<String, u64>,
     /// Routes that have got an `Idempotency-Key` in the last five minutes, although it has no effect there.
     pub idempotency_key_ignored_by: Vec<String>,
+    /// Whether the node has rejected a request in the last five minutes, because it had reached `max_idempotency_keys`.
+    pub idempotency_keys_rejected: bool,
     /// Limits whose `protect_usage` has no effect: the node has no `admin_token_file`, or a limit that was set through
     /// the API replaces the file's.
     pub unprotected_limits: Vec<String>,

@@ -86,7 +86,7 @@ impl Warning {
     /// New settings of a key lack the members of its calendar that are `dropped`.
     pub fn calendar_changed(dropped: &str) -> Self {
         let detail = format!(
-            "the new settings lack the key's {dropped}, so its periods have moved; to keep them, give all settings or use PATCH"
+            "the new settings lack the key's {dropped}, so its periods have moved; to keep them, give all settings, use PATCH, or leave their columns out of an import"
         );
         Self::new("calendar-changed", detail)
     }

@@ -10,7 +10,7 @@ use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::CAPACITY_MAX;
 
 use super::audit::Note;
-use super::idempotency::{Headers, idempotency_key, replayed_if};
+use super::idempotency::{Headers, idempotency_key, rejection, replayed_if};
 use super::{HandlerResult, Shared, bans};
 use crate::api::Api;
 use crate::api::gate::Operation;
@@ -36,7 +36,7 @@ async fn take_turn<'a>(
         .driver
         .take_turn(IdempotentRequest { idempotency_key, limit: limit.as_ref(), key, cost: *cost, is_refund })
         .await;
-    Ok(Some(turn?))
+    turn.map(Some).map_err(|error| rejection(api, error))
 }
 
 /// Takes the whole cost of work that is done, even if the key has fewer tokens left.

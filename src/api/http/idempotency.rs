@@ -4,6 +4,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use spillgate_core::lease::IdempotencyError;
 use utoipa::IntoParams;
 
+use crate::api::Api;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::invalid;
 
@@ -38,13 +39,15 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
     Ok(Some(text.to_owned()))
 }
 
-impl From<IdempotencyError> for Problem {
-    fn from(error: IdempotencyError) -> Self {
-        let detail = error.to_string();
-        match error {
-            IdempotencyError::OtherRequest => Self::new(Kind::IdempotencyKeyReused, detail),
-            IdempotencyError::Unavailable => Self::new(Kind::Unavailable, detail).untaken(),
-            IdempotencyError::TooMany(_) => Self::new(Kind::TooManyIdempotencyKeys, detail).untaken(),
+/// The response to a request that the node does not take because of its idempotency key.
+pub(super) fn rejection(api: &Api, error: IdempotencyError) -> Problem {
+    let detail = error.to_string();
+    match error {
+        IdempotencyError::OtherRequest => Problem::new(Kind::IdempotencyKeyReused, detail),
+        IdempotencyError::Unavailable => Problem::new(Kind::Unavailable, detail).untaken(),
+        IdempotencyError::TooMany(_) => {
+            api.control.note_rejected_idempotency_key();
+            Problem::new(Kind::TooManyIdempotencyKeys, detail).untaken()
         }
     }
 }

@@ -10,7 +10,7 @@ use spillgate_core::lease::{Change, LeaseError, LeaseId, LeaseRequest, LeaseView
 use spillgate_core::time::Nanos;
 use utoipa::{IntoParams, ToSchema};
 
-use super::idempotency::{Headers, idempotency_key, replayed_if};
+use super::idempotency::{Headers, idempotency_key, rejection, replayed_if};
 use super::parameters::{self, PathResult};
 use super::{Shared, run_blocking};
 use crate::api::Api;
@@ -79,7 +79,8 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
     if let Some(idempotency_key) = idempotency_key {
         api.admit(Operation::Lease)?;
         _guard = api.driver.lock_idempotency_key(idempotency_key).await;
-        request.terms.id = api.driver.node().lease_id_for(idempotency_key, &request)?;
+        let id = api.driver.node().lease_id_for(idempotency_key, &request);
+        request.terms.id = id.map_err(|error| rejection(api, error))?;
         if is_repeated(api, &request) {
             return replay(api, &request).await;
         }

@@ -254,7 +254,7 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
         next: last.map(|position| api.seal(encode(&(sort, position)))),
         unnamed_keys: unnamed.iter().filter(is_in_page).count() as u64,
         forgotten_tokens: losses.fold(0, |sum, loss| sum.saturating_add(loss.tokens)),
-        pending,
+        pending: Some(pending),
         usage: rows.into_values().take(*n).map(|(key, row)| UsageRow::new(key, &row)).collect(),
     };
     (page, has_keys)

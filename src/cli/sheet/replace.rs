@@ -22,7 +22,8 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Err(error) => return Err(error),
     };
 
-    let mut new = tempfile::Builder::new().prefix(".spillgate-").tempfile_in(directory)?;
+    let explained = |error: io::Error| io::Error::new(error.kind(), format!("no new file in its directory: {error}"));
+    let mut new = tempfile::Builder::new().prefix(".spillgate-").tempfile_in(directory).map_err(explained)?;
     new.as_file_mut().write_all(bytes)?;
     if let Some(earlier) = earlier {
         // only root may give a file away, and some file systems have no owners or permissions

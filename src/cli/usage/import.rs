@@ -1,7 +1,5 @@
 //! `spillgate usage import`: reads and checks a whole file, and only then raises the usage of the running period.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::anyhow;
 use futures_util::StreamExt as _;
 use serde::Serialize;
@@ -9,7 +7,7 @@ use serde_json::json;
 use spillgate_core::limit::CAPACITY_MAX;
 use spillgate_core::metering::USAGE_MAX;
 
-use super::query::{key_path, path};
+use super::query::{key_path, now_millis, path};
 use crate::cli::client::{Client, ClientError, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::ImportArgs;
@@ -185,9 +183,4 @@ fn known_plan<'l>(limit: &'l Limit, name: &str) -> Result<&'l Plan, String> {
             printable(name)
         )
     })
-}
-
-/// The milliseconds since the Unix epoch.
-fn now_millis() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }

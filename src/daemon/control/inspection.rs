@@ -187,6 +187,7 @@ impl Inspection for DaemonControl {
         Health {
             missing_rule_limits,
             unprotected_limits: unprotected.map(|(name, _)| name.to_owned()).collect(),
+            idempotency_keys_rejected: !self.rejected_idempotency_keys.names(Instant::now()).is_empty(),
             idempotency_key_ignored_by: self.ignored_idempotency_keys.names(Instant::now()),
             began_alone: self.began_alone.load(Relaxed),
             hold: self.hold.lock().clone(),

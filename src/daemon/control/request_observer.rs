@@ -41,6 +41,12 @@ impl RequestObserver for DaemonControl {
         self.ignored_idempotency_keys.note(route, Instant::now());
     }
 
+    fn note_rejected_idempotency_key(&self) {
+        if self.rejected_idempotency_keys.note("", Instant::now()) {
+            tracing::error!("requests with a new idempotency key are rejected: raise max_idempotency_keys in [node]");
+        }
+    }
+
     fn note_unknown_rule(&self, name: &str) {
         self.unknown_rules.note(name, Instant::now());
     }

@@ -58,9 +58,15 @@ async fn a_rate_whose_rows_would_expire_before_the_invoice_is_rejected_everywher
 }
 
 #[tokio::test]
-async fn a_stored_rate_stays_when_its_limit_gets_a_much_longer_period() {
+async fn a_period_that_outlasts_the_rows_of_a_key_needs_consent_and_keeps_its_rate() {
     let subject = Subject::with(MONTHLY).await;
-    for line in ["key set m k --rate 5/d", "limit set m 5/year", "key set m k --timezone Asia/Tokyo"] {
+    subject.import("m", "key,rate\nk,5/d\nother,5/month\n", &[]).await.good();
+
+    let part = "because 1 key has a rate with too short a period";
+    subject.line("limit set m 5/year").await.assert_fails(2, &[part, "--history"]);
+    assert!(reload(&subject.0, &MONTHLY.replace("/month", "/year")).await.unwrap().contains(part));
+
+    for line in ["limit set m 5/year --history 3", "limit set m 6/year", "key set m k --timezone Asia/Tokyo"] {
         subject.line(line).await.good();
     }
 
@@ -124,6 +130,17 @@ async fn a_reload_drops_no_plan_in_use() {
 
     subject.import("m", "key,plan\na,pro\nb,\n", &[]).await.good();
     assert_eq!(reload(&subject.0, &format!("{MONTHLY}plan = [{{ name = 'pro' }}]")).await, None);
+}
+
+#[tokio::test]
+async fn settings_move_an_idle_key_off_the_plan_that_its_last_request_has_named() {
+    let subject = with_plans().await;
+    subject.0.post("/v1/check", json!({"limit": "m", "key": "k", "plan": "flex"})).await.unwrap();
+    let without_flex = format!("{MONTHLY}{PLANS}").replace("flex", "pro");
+
+    assert!(reload(&subject.0, &without_flex).await.unwrap().contains("`spillgate key set`"));
+    subject.line("key set m k --plan gold").await.good();
+    assert_eq!(reload(&subject.0, &without_flex).await, None);
 }
 
 #[tokio::test]

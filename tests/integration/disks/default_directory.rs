@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use spillgate_harness::command::run_in;
-use spillgate_harness::daemon::{Daemon, Setup};
+use spillgate_harness::daemon::{Daemon, Setup, until};
 use spillgate_harness::ports::free_port;
 use tempfile::TempDir;
 
@@ -108,5 +108,9 @@ async fn an_unusable_default_stops_only_a_node_with_a_metered_limit() {
 
         let daemon = Daemon::start(&directory, setup(FAST)).await;
         assert_eq!(daemon.logged("keeps everything in memory"), 1, "{}", daemon.log());
+
+        until("it is ready", async || daemon.ready().await).await;
+        daemon.command("limit set bill 9/month").await.assert_fails(2, &["--data-dir", "--memory-only"]);
+        daemon.command("limit set fast 9/s").await.good();
     }
 }

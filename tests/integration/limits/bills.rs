@@ -129,6 +129,10 @@ async fn a_request_with_an_idempotency_key_is_not_taken_by_a_full_node() {
         assert_eq!(response.json()["taken"], false);
     }
 
+    let doctor = daemon.command("doctor").await.out;
+    assert!(doctor.contains("Raise `max_idempotency_keys`"), "{doctor}");
+    until("it is logged once", async || daemon.logged("raise max_idempotency_keys") == 1).await;
+
     let repeated = send(daemon, with_id("charge", "0", 1)).await;
     assert_eq!((repeated.header("idempotent-replayed"), &repeated.json()["remaining"]), (Some("true"), &json!(4000)));
     let lease = daemon.post("/v1/leases", json!({"limit": "api", "key": "k"})).await.unwrap();

@@ -82,8 +82,8 @@ impl Shard {
 }
 
 impl Table {
-    /// For each plan that requests name under `limit`, how many keys have used tokens that still count. This reads the
-    /// whole table.
+    /// For each plan that requests name under `limit`, how many keys have used tokens that still count. A key whose
+    /// settings have a plan or a rate is left out. This reads the whole table.
     #[must_use]
     pub fn keys_by_asked_plan(&self, limit: &str, now: Now) -> BTreeMap<Arc<str>, usize> {
         let mut all = BTreeMap::new();
@@ -95,6 +95,7 @@ impl Table {
                     && entry.rule().limit() == limit
                     && !entry.has(Flag::Superseded)
                     && entry.missing(now) > Amount::ZERO
+                    && !entry.text().is_some_and(|key| shard.catalog.has_rate_in_settings(limit, key, now))
                 {
                     *all.entry(Arc::clone(plan)).or_default() += 1;
                 }

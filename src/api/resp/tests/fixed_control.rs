@@ -114,5 +114,7 @@ impl RequestObserver for FixedControl {
 
     fn note_ignored_idempotency_key(&self, _route: &str) {}
 
+    fn note_rejected_idempotency_key(&self) {}
+
     fn note_unknown_rule(&self, _name: &str) {}
 }

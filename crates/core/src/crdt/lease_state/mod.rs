@@ -137,7 +137,7 @@ pub enum IdempotencyError {
     /// The node has no room for another idempotency key. This is the number that it has room for.
     #[error(
         "this node remembers {0} idempotency keys of the last ten minutes, and has no room for another; send the \
-         request again later, or raise max_idempotency_keys in [node] on all nodes"
+         request again later, or raise max_idempotency_keys in [node] and restart all nodes"
     )]
     TooMany(usize),
 }
