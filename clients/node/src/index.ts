@@ -2,7 +2,7 @@ import { isUnavailable, SpillgateError } from './errors.js';
 import { body, keyText } from './keys.js';
 import { take, type Lease } from './lease.js';
 import { optionsOf } from './options.js';
-import { finishSettlements } from './settlement.js';
+import { waitForSettlements } from './settlement.js';
 import { turn } from './timers.js';
 import { Transport } from './transport.js';
 import type {
@@ -111,13 +111,13 @@ export class Client {
 
   /**
    * Ends all leases that this client holds, and waits for the ends that are under way. Await it before `process.exit`.
-   * If no node responds, it tries for two more seconds, and then warns of each settlement that it gives up.
+   * If no node responds, it waits for two more seconds, and then warns of each settlement that is still open. The retries go on.
    */
   async endLeases(): Promise<void> {
     // a handler may settle right after its response
     await turn();
     await Promise.all([...this.#transport.leases].map((lease) => lease.end()));
-    await finishSettlements(this.#transport);
+    await waitForSettlements(this.#transport);
   }
 
   /** What a key has used of a configured limit, with its plan, its next reset and its ban. */
@@ -218,9 +218,9 @@ export class Client {
     return this.#list('/v1/bans', 'bans', { limit });
   }
 
-  /** Closes the idle connections; the client can still be used. Settlements that are under way get two more seconds. */
+  /** Closes the idle connections; the client can still be used. Warns of each settlement that is still open two seconds later. */
   close(): void {
-    void finishSettlements(this.#transport);
+    void waitForSettlements(this.#transport);
     this.#transport.close();
   }
 

@@ -218,7 +218,7 @@ export class Lease implements AsyncDisposable {
 
   /** Acts on a node's response, which says whether it still had the lease. */
   async #conclude(settlement: Settlement, wasHeld: boolean): Promise<void> {
-    if (wasHeld) settlement.close();
+    if (wasHeld) settlement.complete();
     else if (this.#mayBeBooked) settlement.giveUp('the node of the lease has not responded, and no other knows it');
     else if (settlement.isOpen) await this.#chargeRest(settlement);
   }
@@ -249,7 +249,7 @@ export class Lease implements AsyncDisposable {
 
     try {
       await this.#transport.post('/v1/charge', body({ limit, key, plan, cost }));
-      settlement.close();
+      settlement.complete();
     } catch (error) {
       settlement.giveUp(error);
       throw error;

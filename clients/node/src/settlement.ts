@@ -10,14 +10,17 @@ const open = new Set<Settlement>();
 
 /** The end of a lease. `cost` is what it should count, and `kept` what it counts if no node hears of this. */
 export class Settlement {
-  readonly closed: Promise<void>;
+  readonly #closed: Promise<void>;
   readonly #decision: Decision;
   #resolve: (() => void) | undefined;
+  #waited: Promise<void> | undefined;
+  /** Whether it is still open after a client that closed has waited for it. */
+  #isOverdue = false;
 
   constructor(readonly owner: object, decision: Decision, readonly cost: number, readonly kept: number) {
     this.#decision = decision;
-    this.closed = new Promise((resolve) => { this.#resolve = resolve; });
-    if (open.size === 0) process.on('beforeExit', finishAll).on('exit', giveUpAll);
+    this.#closed = new Promise((resolve) => { this.#resolve = resolve; });
+    if (open.size === 0) process.on('beforeExit', waitForAll).on('exit', giveUpAll);
     open.add(this);
   }
 
@@ -25,40 +28,61 @@ export class Settlement {
     return open.has(this);
   }
 
-  close(): void {
-    if (open.delete(this) && open.size === 0) process.off('beforeExit', finishAll).off('exit', giveUpAll);
-    this.#resolve?.();
+  /** Waits briefly for a node. All callers share one wait. */
+  wait(): Promise<void> {
+    return this.#waited ??= new Promise((resolve) => {
+      // this timer keeps the process alive, which the retries don't
+      const timer = setTimeout(resolve, CLOSING_WAIT);
+      void this.#closed.then(() => {
+        clearTimeout(timer);
+        resolve();
+      });
+    });
+  }
+
+  setOverdue(): void {
+    if (!this.isOpen || this.#isOverdue) return;
+    this.#isOverdue = true;
+    this.#warn('is still open', 'the client has closed, and retries until the lease expires');
+  }
+
+  complete(): void {
+    if (this.#close() && this.#isOverdue) this.#warn('is booked after all', 'the bill needs no correction');
   }
 
   giveUp(cause: unknown): void {
-    const isLoss = this.isOpen && this.cost !== this.kept;
-    this.close();
-    if (!isLoss) return;
+    if (this.#close()) this.#warn('is given up', causeText(cause));
+  }
+
+  /** Returns whether it was open. */
+  #close(): boolean {
+    const wasOpen = open.delete(this);
+    if (wasOpen && open.size === 0) process.off('beforeExit', waitForAll).off('exit', giveUpAll);
+    this.#resolve?.();
+    return wasOpen;
+  }
+
+  #warn(state: string, note: string): void {
+    if (this.cost === this.kept) return;
 
     const { limit, key } = this.#decision;
     const what = `limit ${JSON.stringify(limit)}, key ${JSON.stringify(key)}, cost ${String(this.cost)} in place of ${String(this.kept)}`;
-    const warning = new Error(`a settlement is given up: ${what}; ${causeText(cause)}`);
+    const warning = new Error(`a settlement ${state}: ${what}; ${note}`);
     warning.name = 'SpillgateWarning';
     // `emitWarning` waits for the next tick, and the process may exit before that
     process.emit('warning', warning);
   }
 }
 
-/** Waits briefly for the settlements of `owner`, or for all. Gives up those that are left. */
-export async function finishSettlements(owner?: object): Promise<void> {
-  const awaited = [...open].filter((settlement) => owner === undefined || settlement.owner === owner);
-  if (awaited.length === 0) return;
-
-  // this timer keeps the process alive, which the retries don't
-  const timer = setTimeout(() => {
-    for (const settlement of awaited) settlement.giveUp('no node has responded before the client closed');
-  }, CLOSING_WAIT);
-  await Promise.all(awaited.map(({ closed }) => closed));
-  clearTimeout(timer);
+/** Waits briefly for the settlements of `owner`. Reports those that are left, because a signal may end the process next. */
+export async function waitForSettlements(owner: object): Promise<void> {
+  const awaited = [...open].filter((settlement) => settlement.owner === owner);
+  await Promise.all(awaited.map((settlement) => settlement.wait()));
+  for (const settlement of awaited) settlement.setOverdue();
 }
 
-function finishAll(): void {
-  void finishSettlements();
+function waitForAll(): void {
+  for (const settlement of open) void settlement.wait();
 }
 
 function giveUpAll(): void {

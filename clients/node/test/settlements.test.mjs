@@ -7,8 +7,9 @@ import { describe, test } from 'node:test';
 import { Client } from 'spillgate';
 import { daemon, until } from './daemon.mjs';
 
-const givenUp = (cost, kept) => `a settlement is given up: limit "tokens", key "acme", cost ${cost} in place of ${kept}`;
-const reports = (log) => log.match(/a settlement is given up[^;]*/g) ?? [];
+const [givenUp, stillOpen, booked] = ['is given up', 'is still open', 'is booked after all']
+  .map((state) => (cost, kept) => `a settlement ${state}: limit "tokens", key "acme", cost ${cost} in place of ${kept}`);
+const reports = (log) => log.match(/a settlement is [^;]*/g) ?? [];
 
 const ENDINGS = {
   'has nothing left to do': '',
@@ -35,39 +36,71 @@ async function holder(url, ending) {
   };
 }
 
+/** Starts a server that grants any lease. `status` returns the status of each response. */
+async function mockNode(t, status) {
+  const grant = { allowed: true, limit: 'tokens', key: 'acme', cost: 100, lease: 'id', expires_in_ms: 3_600_000 };
+  const node = createServer((_, response) => {
+    response.statusCode = status();
+    response.end(JSON.stringify(grant));
+  }).listen(0, '127.0.0.1');
+  t.after(() => node.close().closeAllConnections());
+  await once(node, 'listening');
+  return `http://127.0.0.1:${node.address().port}`;
+}
+
+/** Returns a function that returns the reports of this process. */
+function ownReports(t) {
+  let log = '';
+  const collect = ({ message }) => log += `${message}\n`;
+  process.on('warning', collect);
+  t.after(() => process.off('warning', collect));
+  return () => reports(log);
+}
+
 describe('a program', { concurrency: true }, () => {
-  for (const [name, ending] of Object.entries({ ...ENDINGS, 'exits at once': 'process.exit();' })) {
-    test(`that ${name} without a node reports its settlement once`, async (t) => {
+  for (const [name, ending, expected] of [
+    ...Object.entries(ENDINGS).map(([name, ending]) => [name, ending, ending ? [stillOpen, givenUp] : [givenUp]]),
+    ['exits at once', 'process.exit();', [givenUp]],
+    ['ends its leases and is killed', "await client.endLeases(); process.kill(process.pid, 'SIGKILL');", [stillOpen]],
+    // a second wait would let the timer run
+    ['ends its leases and closes', 'await client.endLeases(); client.close(); setTimeout(process.abort, 1900).unref();', [stillOpen, givenUp]],
+  ]) {
+    test(`that ${name} without a node reports its settlement`, async (t) => {
       const spillgate = await daemon(t, '--limit', 'tokens=1000/year');
       const end = await holder(spillgate.url, ending);
       await spillgate.die();
-      assert.deepEqual(await end(), [givenUp(30, 100)]);
+      assert.deepEqual(await end(), expected.map((report) => report(30, 100)));
     });
   }
 
   for (const [name, ending] of Object.entries(ENDINGS)) {
     test(`that ${name} waits for a node that is unavailable for a moment`, async (t) => {
       const statuses = [200, 503, 200];
-      const grant = { allowed: true, limit: 'tokens', key: 'acme', cost: 100, lease: 'id', expires_in_ms: 3_600_000 };
-      const node = createServer((_, response) => {
-        response.statusCode = statuses.shift();
-        response.end(JSON.stringify(grant));
-      }).listen(0, '127.0.0.1');
-      t.after(() => node.close().closeAllConnections());
-      await once(node, 'listening');
-
-      const end = await holder(`http://127.0.0.1:${node.address().port}`, ending);
+      const end = await holder(await mockNode(t, () => statuses.shift()), ending);
       assert.deepEqual([await end(), statuses], [[], []]);
     });
   }
 });
 
-test('each settlement that cannot count is reported', async (t) => {
-  let log = '';
-  const collect = ({ message }) => log += `${message}\n`;
-  process.on('warning', collect);
-  t.after(() => process.off('warning', collect));
+for (const [method, later, last] of [['close', 200, booked], ['endLeases', 200, booked], ['close', 410, givenUp]]) {
+  test(`the retries go on after ${method}, until a node responds with ${later}`, async (t) => {
+    const reported = ownReports(t);
+    let status = 200;
+    const client = new Client({ url: await mockNode(t, () => status), timeout: 20_000 });
+    const lease = await client.lease('tokens', 'acme', { cost: 100 });
+    status = 503;
+    await lease.settle(30);
 
+    await client[method]();
+    await until('the wait has ended', () => reported().length > 0);
+    status = later;
+    await until('the retries have ended', () => reported().length > 1);
+    assert.deepEqual(reported(), [stillOpen(30, 100), last(30, 100)]);
+  });
+}
+
+test('each settlement that cannot count is reported', async (t) => {
+  const reported = ownReports(t);
   const spillgate = await daemon(t, '--limit', 'tokens=1000/year');
   const client = new Client({ url: spillgate.url, timeout: 20_000 });
   const expired = await client.lease('tokens', 'acme', { cost: 100, ttl_ms: 1 });
@@ -77,8 +110,8 @@ test('each settlement that cannot count is reported', async (t) => {
   const retried = await client.lease('tokens', 'acme', { cost: 100, ttl_ms: 1000 });
   await spillgate.die();
   await retried.settle(20);
-  await until('the retries have ended', () => reports(log).length === 2);
+  await until('the retries have ended', () => reported().length === 2);
 
   await (await client.lease('tokens', 'acme', { cost: 100 })).settle(30);
-  assert.deepEqual(reports(log), [givenUp(10, 100), givenUp(20, 100), givenUp(30, 0)]);
+  assert.deepEqual(reported(), [givenUp(10, 100), givenUp(20, 100), givenUp(30, 0)]);
 });

@@ -9,7 +9,10 @@ from conftest import CONFIG, running_cluster, until
 
 from spillgate import Client, base
 
-GIVEN_UP = 'a settlement is given up: limit "tokens", key "acme", cost {} in place of {}'
+GIVEN_UP, STILL_OPEN, BOOKED = (
+    f'a settlement {state}: limit "tokens", key "acme", cost {{}} in place of {{}}'
+    for state in ("is given up", "is still open", "is booked after all")
+)
 
 # Each says when it has its lease, waits for a line, settles, says so, and exits.
 PROGRAMS = {
@@ -47,16 +50,25 @@ def holder(request):
     return start
 
 
-def given_up(text):
-    return [line.split(";")[0] for line in text.splitlines() if "given up" in line]
+def reports(text):
+    return [line.split(";")[0] for line in text.splitlines() if "a settlement is" in line]
 
 
-@pytest.mark.parametrize("ending", ["", "client.close(); import os; os._exit(0)"], ids=["exits", "closes"])
-def test_a_program_that_ends_without_a_node_reports_its_settlement_once(configured, holder, ending):
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [
+        ("", [GIVEN_UP]),
+        ("client.close(); import os; os._exit(0)", [STILL_OPEN]),
+        # A second wait would outlast the test.
+        ("client.close(); spillgate.retries.CLOSING_WAIT = 3600", [STILL_OPEN, GIVEN_UP]),
+    ],
+    ids=["exits", "closes", "closes and exits"],
+)
+def test_a_program_that_ends_without_a_node_reports_its_settlement(configured, holder, ending, expected):
     spillgate = configured(CONFIG)
     process = holder([spillgate.url], ending)
     spillgate.die()
-    assert given_up(process.communicate("\n")[1]) == [GIVEN_UP.format(30, 100)]
+    assert reports(process.communicate("\n", 60)[1]) == [text.format(30, 100) for text in expected]
 
 
 def test_a_program_that_exits_settles_at_another_node_if_its_own_hangs(holder, tmp_path):
@@ -80,7 +92,28 @@ def test_closing_waits_for_a_node_that_returns(configured, tmp_path, threads, mo
     closed = threads.submit(client.close)
     spillgate = configured(CONFIG, "--data-dir", str(tmp_path / "data"), http=spillgate.address)
     closed.result()
-    assert (spillgate.used("tokens", "acme"), given_up(caplog.text)) == (30, [])
+    assert (spillgate.used("tokens", "acme"), reports(caplog.text)) == (30, [])
+
+
+@pytest.mark.parametrize(("is_kept", "used", "last"), [(True, 30, BOOKED), (False, 0, GIVEN_UP)], ids=["kept", "lost"])
+def test_the_retries_go_on_after_closing(configured, tmp_path, caplog, is_kept, used, last):
+    storage = ["--data-dir", str(tmp_path / "data")] if is_kept else []
+    spillgate = configured(CONFIG, *storage)
+    client = Client(spillgate.url, timeout=20)
+    with client.lease("tokens", "acme", cost=100) as estimate:
+        spillgate.process.terminate()
+        spillgate.process.wait()
+        estimate.settle(30)
+
+    client.close()
+    client.close()
+    assert reports("\n".join(caplog.messages)) == [STILL_OPEN.format(30, 100)]
+
+    spillgate = configured(CONFIG, *storage, http=spillgate.address)
+    until("the retries have ended", lambda: not client._retries._open)
+    client.close()
+    assert reports("\n".join(caplog.messages)) == [STILL_OPEN.format(30, 100), last.format(30, 100)]
+    assert spillgate.used("tokens", "acme") == used
 
 
 def test_each_settlement_that_cannot_count_is_reported(configured, leases, caplog):
@@ -93,9 +126,9 @@ def test_each_settlement_that_cannot_count_is_reported(configured, leases, caplo
     with lease("tokens", "acme", cost=100, ttl_ms=1000) as retried:
         spillgate.die()
         retried.settle(20)
-    until("the retries have ended", lambda: len(given_up(caplog.text)) == 2)
+    until("the retries have ended", lambda: len(reports(caplog.text)) == 2)
 
     with lease("tokens", "acme", cost=100) as unheld:
         unheld.settle(30)
     expected = [GIVEN_UP.format(10, 100), GIVEN_UP.format(20, 100), GIVEN_UP.format(30, 0)]
-    assert given_up("\n".join(caplog.messages)) == expected
+    assert reports("\n".join(caplog.messages)) == expected

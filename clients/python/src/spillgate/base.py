@@ -93,9 +93,9 @@ class Base:
         """Close the idle connections; the client can still be used.
 
         If no node has confirmed the end of a lease, this blocks for up to two seconds while all addresses are tried.
-        Each settlement that is then given up is logged.
+        Each settlement that is then still open is logged, and retried until its lease expires or the process exits.
         """
-        self._retries.finish(time.monotonic() + CLOSING_WAIT)
+        self._retries.close(time.monotonic() + CLOSING_WAIT)
         self._disconnect()
 
     def _disconnect(self) -> None:

@@ -1,19 +1,18 @@
 """The life of a lease, for both clients. It is written as generators that yield calls to make and seconds to pause."""
 
-import json
 import os
 import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
-from functools import partial
 from typing import Any, Protocol
 from urllib.parse import quote
 
 from .base import Base
-from .calls import Call, body, key_text
+from .calls import Call, body
 from .outage import log
 from .response import Response
 from .retries import Retry, Steps
+from .settlement import Settlement
 from .sharing import Lane
 from .types import Decision, LeaseRequest, Refused, SpillgateError
 
@@ -73,7 +72,7 @@ class Holding:
         self.id, self._ttl = content.pop("lease", None), content.pop("expires_in_ms", 0) / 1000
         self.decision, self._expires = content, time.monotonic() + self._ttl
         self._node = response.node
-        self.is_slot = 'qu="concurrent-requests"' in headers.get("ratelimit-policy", "")
+        self.is_slot = _is_slot(response)
         if not self.decision["allowed"]:
             raise Refused(self.decision, {name: text for name, text in headers.items() if "ratelimit" in name})
 
@@ -89,7 +88,8 @@ class Holding:
             content = self._base._read(self._take, late)
             if lease := content.get("lease"):
                 expires = time.monotonic() + content.get("expires_in_ms", 0) / 1000
-                self._retry(lease, 0, content.get("cost", 0), expires)
+                kept = self._kept_of(content.get("cost", 0), _is_slot(late))
+                self._retry(lease, Settlement(self._request, 0, kept), expires)
 
     def _renewing(self) -> Steps:
         # The lease may be as old as its request, because the application may have read the grant late.
@@ -126,8 +126,10 @@ class Holding:
     @property
     def _kept(self) -> int:
         """What the daemon counts for this lease unless it is settled."""
-        is_free = self.id is None or self.is_slot or self._request.get("on_expiry") == "refund"
-        return 0 if is_free else self.decision["cost"]
+        return 0 if self.id is None else self._kept_of(self.decision["cost"], self.is_slot)
+
+    def _kept_of(self, estimate: int, is_slot: bool) -> int:
+        return 0 if is_slot or self._request.get("on_expiry") == "refund" else estimate
 
     def _settling(self, cost: int) -> Steps:
         if not isinstance(cost, int) or cost < 0:
@@ -155,64 +157,53 @@ class Holding:
 
     def _reporting(self, cost: int) -> Steps:
         """End the lease with that cost. Without a response, go on trying in the background until it expires."""
+        settlement = Settlement(self._request, cost, self._kept)
         lease, self._has_ended = None if self._has_ended else self.id, True
         if lease:
             try:
                 if (yield from self._closing(lease, cost, 0)):
                     return
             except GeneratorExit:  # The caller is interrupted, or its event loop ends.
-                self._retry(lease, cost, self._kept, self._expires)
+                self._retry(lease, settlement, self._expires)
                 raise
             except SpillgateError as error:
                 if not error.unavailable:
-                    self._give_up(cost, self._kept, error)
+                    settlement.give_up(error)
                     raise
-                self._retry(lease, cost, self._kept, self._expires)
+                self._retry(lease, settlement, self._expires)
                 if time.monotonic() >= self._expires:
                     self._lose()
                 raise
             self._lose()
 
         try:
-            yield from self._charging(cost)
+            yield from self._charging(settlement)
         except (SpillgateError, GeneratorExit) as error:
-            self._give_up(cost, self._kept, str(error) or "the call was interrupted")
+            settlement.give_up(str(error) or "the call was interrupted")
             raise
 
-    def _retry(self, lease: str, cost: int, kept: int, expires: float) -> None:
-        steps = self._retrying(lease, cost, expires)
-        self._base._retries.add(Retry(steps, self._base._send_retry, partial(self._give_up, cost, kept)))
+    def _retry(self, lease: str, settlement: Settlement, expires: float) -> None:
+        steps = self._retrying(lease, settlement, expires)
+        self._base._retries.add(Retry(steps, self._base._send_retry, settlement))
 
-    def _retrying(self, lease: str, cost: int, expires: float) -> Steps:
+    def _retrying(self, lease: str, settlement: Settlement, expires: float) -> Steps:
         # A node that hangs must leave time for the next.
         wait = CONFIRM_WAIT if len(self._base._nodes) > 1 else BACKGROUND_TIMEOUT
         while True:
             try:
-                was_held = yield from self._closing(lease, cost, wait)
+                was_held = yield from self._closing(lease, settlement.cost, wait)
                 break
             except SpillgateError:
                 if time.monotonic() >= expires:
                     raise
             yield RETRY_PAUSE
 
-        if was_held or cost == self._kept:
+        if was_held or settlement.cost == settlement.kept:
             return
         if self._may_be_booked:
-            self._give_up(cost, self._kept, "the node of the lease has not responded, and no other knows it")
+            settlement.give_up("the node of the lease has not responded, and no other knows it")
         else:
-            yield from self._charging(cost)
-
-    def _give_up(self, cost: int, kept: int, cause: object) -> None:
-        """Report a lease that should count `cost`, and counts `kept` unless a node has heard of its end."""
-        limit = self._request["limit"]
-        name = limit if isinstance(limit, str) else limit["name"]
-        whose = f'limit "{name}", key {json.dumps(key_text(self._request["key"]), ensure_ascii=False)}'
-
-        # The log gets only the text, because a handler that keeps the error would keep the client too.
-        if cost == kept:
-            log.warning("a lease was not ended: %s; %s", whose, str(cause))
-        else:
-            log.warning("a settlement is given up: %s, cost %d in place of %d; %s", whose, cost, kept, str(cause))
+            yield from self._charging(settlement)
 
     def _closing(self, lease: str, cost: int, wait: float) -> Generator[Call, Any, bool]:
         """Return whether the daemon still had the lease."""
@@ -228,13 +219,18 @@ class Holding:
             raise
         return True
 
-    def _charging(self, cost: int) -> Steps:
+    def _charging(self, settlement: Settlement) -> Steps:
         """Charge what an ended lease has not counted. That is not safe to repeat, so it has one attempt."""
-        if cost < self._kept:
-            self._give_up(cost, self._kept, "the lease has ended")
-        elif cost > self._kept:
+        rest = settlement.cost - settlement.kept
+        if rest < 0:
+            settlement.give_up("the lease has ended")
+        elif rest > 0:
             target = {name: self._request.get(name) for name in ("limit", "key", "plan")}
-            yield Call("POST", "/v1/charge", body({**target, "cost": cost - self._kept}))
+            yield Call("POST", "/v1/charge", body({**target, "cost": rest}))
+
+
+def _is_slot(grant: Response) -> bool:
+    return 'qu="concurrent-requests"' in grant.headers().get("ratelimit-policy", "")
 
 
 def _path(lease: object) -> str:

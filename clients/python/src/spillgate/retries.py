@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from weakref import WeakSet
 
 from .calls import Call
+from .settlement import Settlement
 from .sharing import LANE_MAX
 from .types import SpillgateError
 
@@ -23,8 +24,7 @@ Steps = Generator[Call | float, Any, None]
 class Retry(NamedTuple):
     steps: Steps
     send: Callable[[Call], Any]
-    give_up: Callable[[object], None]
-    """Gets the cause if the steps fail, or are not completed."""
+    settlement: Settlement
 
 
 class Retries:
@@ -53,17 +53,28 @@ class Retries:
                 if not self._threads:
                     self._end(self._queue.pop(), error)
 
+    def close(self, deadline: float) -> None:
+        """Wait for the retries, and report those that are left at the `deadline`. They go on."""
+        self._wait(deadline, lambda retry: retry.settlement.set_overdue())
+
     def finish(self, deadline: float) -> None:
-        """Wait for the retries, and give up those that are left at the `deadline`. A forked child has none."""
+        """Wait for the retries, and give up those that are left at the `deadline`."""
+        self._wait(deadline, lambda retry: self._end(retry, "no node has responded before the process exited"))
+
+    def _wait(self, deadline: float, on_left: Callable[[Retry], None]) -> None:
+        """Each retry is waited for only once. A forked child has none."""
         if self._process != os.getpid():
             return
 
+        def are_all_overdue() -> bool:
+            return all(retry.settlement.is_overdue for retry in self._open)
+
         with self._changed:
             try:
-                self._changed.wait_for(lambda: not self._open, deadline - time.monotonic())
+                self._changed.wait_for(are_all_overdue, deadline - time.monotonic())
             finally:
                 for retry in list(self._open):
-                    self._end(retry, "no node has responded before the client closed")
+                    on_left(retry)
 
     def _work(self) -> None:
         while retry := self._next():
@@ -106,8 +117,10 @@ class Retries:
                 return
 
             del self._open[retry]
-            if failure is not None:
-                retry.give_up(failure)
+            if failure is None:
+                retry.settlement.complete()
+            else:
+                retry.settlement.give_up(failure)
             self._changed.notify_all()
 
 
