@@ -1,8 +1,11 @@
 """Tests what becomes of a settlement while its node is down."""
 
+import logging
+import multiprocessing
 import os
 import subprocess
 import sys
+from logging.handlers import QueueHandler
 
 import pytest
 from conftest import CONFIG, running_cluster, until
@@ -69,6 +72,32 @@ def test_a_program_that_ends_without_a_node_reports_its_settlement(configured, h
     process = holder([spillgate.url], ending)
     spillgate.die()
     assert reports(process.communicate("\n", 60)[1]) == [text.format(30, 100) for text in expected]
+
+
+def test_a_forked_worker_that_returns_without_a_node_reports_its_settlement(configured):
+    spillgate = configured(CONFIG)
+    client = Client(spillgate.url, timeout=20)
+    context = multiprocessing.get_context("fork")
+    records, step = context.Queue(), context.Barrier(2, timeout=20)
+
+    def work():
+        logging.getLogger("spillgate").addHandler(QueueHandler(records))
+        with client.lease("tokens", "acme", cost=100) as estimate:
+            step.wait()
+            step.wait()
+            estimate.settle(30)
+
+    worker = context.Process(target=work)
+    worker.start()
+    step.wait()
+    spillgate.die()
+    step.wait()
+    worker.join()
+
+    messages = []
+    while not records.empty():
+        messages.append(records.get().getMessage())
+    assert reports("\n".join(messages)) == [GIVEN_UP.format(30, 100)]
 
 
 def test_a_program_that_exits_settles_at_another_node_if_its_own_hangs(holder, tmp_path):

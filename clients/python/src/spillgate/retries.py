@@ -6,6 +6,8 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Generator
+from functools import cache
+from multiprocessing.util import Finalize
 from typing import Any, NamedTuple
 from weakref import WeakSet
 
@@ -39,6 +41,7 @@ class Retries:
         self._threads = 0
 
     def add(self, retry: Retry) -> None:
+        _finish_with_worker(os.getpid())
         with self._changed:
             _all.add(self)
             self._open[retry] = None
@@ -132,3 +135,9 @@ def _finish_all() -> None:
     deadline = time.monotonic() + CLOSING_WAIT
     for retries in list(_all):
         retries.finish(deadline)
+
+
+@cache
+def _finish_with_worker(_process: int) -> None:
+    """A forked worker of `multiprocessing` skips `atexit`, and runs only the finalizers that it has added itself."""
+    Finalize(None, _finish_all, exitpriority=20)  # Queues close at 10, and one may carry the log.
