@@ -54,7 +54,7 @@ pub enum Used {
     /// For a bucket, the nanoseconds until it is full again. A time also preserves fractions of a token, which a number
     /// of tokens would not.
     Bucket(u64),
-    /// For a window, its used tokens.
+    /// For a window, its used tokens. The same for a bucket whose time does not fit, because it is over 584 years.
     Window {
         /// The window's number. For an expiring counter, this is its [`Span`].
         number: u64,
@@ -72,7 +72,10 @@ pub fn used(gauge: &Gauge, rule: &Rule, now: Now, level: Amount) -> Used {
     let period = rule.window().0;
     let number = now.wall / period;
     match gauge {
-        Gauge::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
+        Gauge::Bucket(_) => match rule.fill().time_for(rule.whole(), missing) {
+            Nanos::MAX => Used::Window { number: 0, current: missing.ceil(), previous: 0 },
+            full_in => Used::Bucket(full_in.0),
+        },
         Gauge::Fixed(_) => Used::Window { number: rule.part_at(now.wall), current: missing.ceil(), previous: 0 },
         Gauge::Expiring(m) => Used::Window { number: m.span.0, current: missing.ceil(), previous: 0 },
         Gauge::Sliding(m) => {
@@ -92,6 +95,7 @@ pub fn gauge_for(rule: &Rule, now: Now, used: Used) -> Option<Gauge> {
         (Gauge::Bucket(m), Used::Bucket(full_in)) => {
             *m = Bucket::new(whole - rule.fill().refilled(whole, Nanos(full_in)), now.at);
         }
+        (Gauge::Bucket(m), Used::Window { current, .. }) => *m = Bucket::new(whole - Amount::tokens(current), now.at),
         (Gauge::Fixed(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
         (Gauge::Sliding(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
         (Gauge::Expiring(m), Used::Window { number, current, .. }) => {
