@@ -80,11 +80,18 @@ async fn a_node_that_starts_alone_because_its_seed_rejects_it_is_reported() {
     let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;
     let setup = Setup {
         secret: Some(write_secret(directory.path(), "another")),
-        seeds: vec![a.cluster.unwrap().to_string()],
+        node: keeping(&directory, "b").node,
         cluster: "join_timeout = '200ms'".to_owned(),
         ..member(&directory, "b", LIMIT)
     };
-    let b = Daemon::start(&directory, setup).await;
+
+    // only a node with data begins beside such a seed
+    let mut b = Daemon::start(&directory, setup.clone()).await;
+    until("it is ready", async || b.ready().await).await;
+    b.command("limit set stored 5/s").await.good();
+    b.stop().await;
+
+    let b = Daemon::start(&directory, Setup { seeds: vec![a.cluster.unwrap().to_string()], ..setup }).await;
     let mut watched = Watched::new(&b).await;
     watched.shows("spillgate_seeds_refusing", "seeds", "refuse each other").await;
     watched.shows("spillgate_began_alone", "seeds", "this node began alone").await;
