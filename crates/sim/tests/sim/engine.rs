@@ -307,7 +307,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "713e10659113d495"), ("bounded", "4a305e56eca39462")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "b7698e8871a1e6de"), ("bounded", "c52a723e7b870ffa")];
 
 #[test]
 fn runs_repeat_in_every_profile() {
