@@ -19,8 +19,7 @@ pub struct Health {
     pub seeds: Vec<SeedHealth>,
     /// Whether the node began without a peer although its seeds name others, and has met none since.
     pub began_alone: bool,
-    /// Why this starting node may only join a running cluster. It is absent if nothing holds the node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Why this starting node may only join a running cluster. `null` if nothing holds the node.
     pub hold: Option<Hold>,
     /// The certificate of `[cluster.tls]`.
     pub certificate: Option<CertificateHealth>,

@@ -134,7 +134,7 @@ async fn a_node_with_an_empty_snapshot_begins_only_with_a_majority_of_its_seeds(
     let mut daemons = start_behind(&relay, &a.directory, vec![setups.remove(0)]).await;
     daemons.push(a);
     meet(&daemons).await;
-    assert_eq!(daemons[1].get("/v1/cluster").await["health"].get("hold"), None);
+    assert_eq!(daemons[1].get("/v1/cluster").await["health"]["hold"], serde_json::Value::Null);
 }
 
 #[tokio::test]
