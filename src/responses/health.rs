@@ -121,7 +121,7 @@ pub struct WebhookHealth {
     pub webhook: String,
     /// The events that wait for it.
     pub queued: u64,
-    /// For how long the oldest of them has waited.
+    /// For how long the oldest queued event has waited.
     pub oldest_ms: u64,
     /// The events that it has accepted from this node.
     pub delivered: u64,

@@ -43,7 +43,7 @@ pub struct LimitHistory {
     pub name: String,
     /// Keys in this node's table at present.
     pub keys: u64,
-    /// The time since an idle key last left that table, or `null`. Earlier rates may be those of other keys.
+    /// The time since an idle key last left this node's table, or `null`. Earlier rates may be those of other keys.
     pub key_left_age_ms: Option<u64>,
     /// The rates of all nodes together.
     pub cluster: Rates,

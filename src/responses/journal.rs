@@ -150,11 +150,11 @@ pub struct InlineLimit {
     pub name: String,
     /// The algorithm in the latest request.
     pub algorithm: String,
-    /// The rate in that request.
+    /// The rate in the latest request.
     pub rate: String,
-    /// The burst in that request.
+    /// The burst in the latest request.
     pub burst: Option<u64>,
-    /// The accuracy in that request.
+    /// The accuracy in the latest request.
     pub accuracy: String,
     /// The checks that were allowed.
     pub allowed: u64,

@@ -163,7 +163,7 @@ pub struct TopKey {
     pub secret: bool,
     /// Tokens that this node has granted in the list's `span_ms`.
     pub granted: u64,
-    /// Requests that this node has denied in that time.
+    /// Requests that this node has denied in the list's `span_ms`.
     pub denied: u64,
     /// Tokens asked for each second. It is absent unless the list is sorted by it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -171,7 +171,7 @@ pub struct TopKey {
     /// How many requests with `wait_ms` wait for the key at this node. It is absent if none does.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting: usize,
-    /// For how long the first of these requests has waited. It is absent if none waits.
+    /// For how long the first waiting request has waited. It is absent if none waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_wait_ms: Option<u64>,
 }
