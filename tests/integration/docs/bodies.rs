@@ -52,6 +52,7 @@ pub fn section(schemas: &Value) -> String {
     let mut names: Vec<&str> = members(schemas).map(|(name, _)| name.as_str()).collect();
     names.retain(|name| !NESTED.contains(name));
     names.sort_unstable();
+
     let mut page = INTRODUCTION.to_owned();
     names.into_iter().for_each(|name| body_type(schemas, name, &mut page));
     page
@@ -60,13 +61,19 @@ pub fn section(schemas: &Value) -> String {
 fn body_type(schemas: &Value, name: &str, page: &mut String) {
     let schema = &schemas[name];
     write!(page, "### {name}\n\n{}", meaning(name, schema)).unwrap();
-    let parts: Vec<&Value> = items(&schema["allOf"]).chain([schema]).filter(|_| name != COMBINED).collect();
+    if name == COMBINED {
+        page.push_str("\n\n");
+        return;
+    }
+
+    let parts: Vec<&Value> = items(&schema["allOf"]).chain([schema]).collect();
     let mut rows: Vec<Row> = parts.iter().flat_map(|part| fields(schemas, part, "")).collect();
     let extended = EXTENDED.iter().find(|(it, _)| *it == name).map(|(_, base)| *base);
     for row in extended.into_iter().flat_map(|base| fields(schemas, &schemas[base], "")) {
         let same = rows.iter().position(|own| *own == row);
         rows.remove(same.unwrap_or_else(|| panic!("{name} lacks {row:?}: remove it from EXTENDED")));
     }
+
     for base in parts.iter().filter_map(|part| referred(part)).chain(extended) {
         write!(page, " It has the fields of {}, and these.", link(base)).unwrap();
     }
@@ -80,12 +87,16 @@ fn body_type(schemas: &Value, name: &str, page: &mut String) {
 fn fields(schemas: &Value, object: &Value, prefix: &str) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, field) in members(&object["properties"]) {
-        let (path, value) = (format!("{prefix}{name}"), values(field));
-        let (is_list, mut about) = (field.get("items").is_some(), meaning(&path, field));
+        let path = format!("{prefix}{name}");
         let label = if requires(object, name) { format!("`{path}`") } else { format!("`{path}` (optional)") };
+        let value = values(field);
+        let is_list = field.get("items").is_some();
+
+        let mut about = meaning(&path, field);
         if is_list {
             about = about.replace(ABSENT_IF_EMPTY, "");
         }
+
         if let Some(nested) = NESTED.into_iter().find(|nested| value.contains(&link(nested))) {
             rows.push([label, value.replace(&link(nested), "object"), about]);
             rows.extend(fields(schemas, &schemas[nested], &format!("{path}{}.", if is_list { "[]" } else { "" })));

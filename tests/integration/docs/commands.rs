@@ -30,16 +30,20 @@ struct Page {
 }
 
 pub fn page() -> String {
-    let (mut program, mut client) = (Cli::command(), ClientArgs::augment_args(Command::new("any")));
+    let mut program = Cli::command();
     program.build();
+
+    let mut client = ClientArgs::augment_args(Command::new("any"));
     client.build();
     let connecting: Vec<Row> = arguments(&client).collect();
+
     let overview = children(&program).map(|child| [link(&heading(child)), about(child)]);
     let mut text = INTRODUCTION.to_owned() + &table(["command", "what it does"], overview) + &examples(&program);
     text += "Many commands have these arguments:\n\n";
     text += &table(["argument", "meaning"], USUAL.map(|row| row.map(str::to_owned)));
     write!(text, "## {CONNECTING}\n\nThe commands that ask a running node share these options.\n\n").unwrap();
     text += &table(["option", "meaning"], connecting.clone());
+
     let mut page = Page { text, connecting, earlier: Vec::new() };
     children(&program).for_each(|command| page.section(command, "##"));
     page.text
@@ -49,19 +53,22 @@ impl Page {
     /// Writes a command and its subcommands.
     fn section(&mut self, command: &Command, level: &str) {
         write!(self.text, "{level} {}\n\n{}\n\n", heading(command), about(command)).unwrap();
+
         let name = |child: &Command| format!("[`{}`](#{})", child.get_name(), anchor(&heading(child)));
         let subcommands: Vec<String> = children(command).map(name).collect();
-        let mut rows: Vec<Row> = arguments(command).filter(|row| !USUAL.iter().any(|usual| row == usual)).collect();
         if subcommands.is_empty() {
             let usage = command.clone().render_usage().to_string();
             write!(self.text, "```text\n{}\n```\n\n", usage.trim_start_matches("Usage: ")).unwrap();
         } else {
             write!(self.text, "Subcommands: {}.\n\n", subcommands.join(", ")).unwrap();
         }
+
+        let mut rows: Vec<Row> = arguments(command).filter(|row| !USUAL.iter().any(|usual| row == usual)).collect();
         let connecting = self.take_connecting(&mut rows);
         self.refer_to_earlier(&mut rows);
         self.text += &(table(["argument", "meaning"], rows.clone()) + &connecting.unwrap_or_default());
         self.earlier.push((heading(command), rows));
+
         if children(command).all(|child| examples(child) != examples(command)) {
             self.text += &examples(command);
         }
@@ -74,6 +81,7 @@ impl Page {
         if missing.len() * 2 >= self.connecting.len() {
             return None;
         }
+
         rows.retain(|row| !self.connecting.contains(row));
         let (own, lacking): (Vec<&str>, Vec<&str>) =
             missing.iter().map(|[name, _]| name.as_str()).partition(|name| rows.iter().any(|[own, _]| own == name));
