@@ -63,7 +63,7 @@ fn has_settings(reader: LogReader, now: Now) -> Needed {
     let end = read_records(reader, |records| {
         for record in records {
             if let Some(subject) = record.subject()
-                && !matches!(subject.kind, Kind::BanStep | Kind::Import | Kind::SecretMark)
+                && !subject.kind.is_note()
             {
                 let applies = record.value().is_ok_and(|value| value.applies_at(now.wall_millis()));
                 in_force.insert((subject.kind as u8, subject.limit.to_owned(), subject.key.to_owned()), applies);

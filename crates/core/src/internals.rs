@@ -17,6 +17,8 @@
 //! **The records are what callers change while the cluster runs**: limits, and the settings and bans of
 //! keys.
 //!
+//! **A node without a share decides provisionally**, with a limiter that has no peers (`requests/provisional`).
+//!
 //! **A metered limit keeps usage for billing**: each key's text and its ended periods, see `metering`.
 //!
 //! Each kind of state has one owner, and only `node` knows them all. That module also states the order of all locks.

@@ -8,7 +8,7 @@
 //!
 //! A thread that holds one of these locks takes only locks further down:
 //!
-//! 1. the exchange of records
+//! 1. the exchange of records; the provisional decisions
 //! 2. the cluster
 //! 3. the shards of the table, in the order of their indices
 //! 4. the catalog of limits; the keys that need a search
@@ -24,6 +24,7 @@ mod leases;
 mod members;
 mod metering;
 mod outbox;
+mod provisional;
 pub(crate) mod rate_limiter;
 mod receive;
 mod records;
@@ -54,6 +55,8 @@ pub use self::heartbeats::Heartbeats;
 pub use self::idle::Idle;
 pub use self::metering::Metering;
 pub use self::outbox::Outbox;
+#[doc(hidden)]
+pub use self::provisional::{Provisional, ProvisionalTally};
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
 #[doc(hidden)]
@@ -78,6 +81,8 @@ pub use crate::requests::Attempt;
 #[doc(hidden)]
 pub use crate::requests::Limiter;
 use crate::requests::UsedUp;
+#[doc(hidden)]
+pub use crate::requests::provisional::ProvisionalGrants;
 use crate::store::Connection;
 #[doc(hidden)]
 pub use crate::table::OpenDenial;
@@ -198,6 +203,7 @@ pub struct Node {
     connection: OnceLock<Mutex<Connection>>,
     /// The keys that the central store has denied.
     used_up: Mutex<UsedUp>,
+    provisional: Mutex<provisional::State>,
 }
 
 impl Node {
@@ -215,6 +221,7 @@ impl Node {
             cluster: Mutex::new(Cluster::new(&config)),
             connection: OnceLock::new(),
             used_up: Mutex::default(),
+            provisional: Mutex::new(provisional::State::new(&config)),
             replica: config.replica,
         }
     }

@@ -76,7 +76,7 @@ impl Node {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
-            if matches!(kind, Kind::Off | Kind::NetworkBan | Kind::BanStep | Kind::Import | Kind::SecretMark) {
+            if kind.is_note() || matches!(kind, Kind::Off | Kind::NetworkBan) {
                 continue;
             }
 

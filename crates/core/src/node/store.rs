@@ -210,7 +210,7 @@ impl Store<'_> {
         self.connection.lock().episode()
     }
 
-    fn fall_behind(&self) {
+    pub(super) fn fall_behind(&self) {
         self.connection.lock().fall_behind();
     }
 }

@@ -17,12 +17,14 @@ impl Node {
     /// [`Self::may_idle`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
         self.tick_records(now, outbox);
+        let has_unbilled = self.tick_provisional(now);
         let mut guard = self.lock();
         let cluster = &mut *guard;
         let limiter = &self.limiter;
         cluster.note_tick(limiter, now);
         cluster.act_on_silence(limiter, now);
         cluster.advance(limiter, now);
+        cluster.replication.set_has_unbilled(has_unbilled);
         cluster.replication.report_due(&mut cluster.peers, self.table(), cluster.is_leaving, now);
         cluster.with_leases(limiter, |leases, cx| leases.tick(cx, now));
         cluster.return_shares(limiter, now);

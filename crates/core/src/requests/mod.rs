@@ -19,6 +19,7 @@
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `bans.rs`, `key_changes.rs` | turns a ban or the settings of a key into a record |
 //! | `stores` | requests that a central store decides |
+//! | `provisional` | requests that a node without a share decides |
 //! | `queues`, `leases` | requests that wait; grants that the cluster remembers |
 //! | `borrow.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
 //! | `refund.rs` | refunds and resets |
@@ -40,6 +41,7 @@ pub(crate) mod leases;
 pub(crate) mod lend;
 mod metering;
 pub mod pool;
+pub(crate) mod provisional;
 pub(crate) mod queues;
 mod refund;
 mod response;

@@ -196,8 +196,9 @@ impl Entries {
     }
 
     /// Removes all entries.
-    pub(super) fn take(&mut self) -> Vec<Entry> {
-        std::mem::replace(self, Self::new()).entries
+    pub(super) fn take(&mut self) -> TakenEntries {
+        let Self { index, entries, .. } = std::mem::replace(self, Self::new());
+        TakenEntries { index, entries }
     }
 
     /// Frees memory if less than a quarter of it is in use.
@@ -208,6 +209,29 @@ impl Entries {
             let entries = &self.entries;
             self.index.shrink(|position| hash_of(entries[position].key()));
         }
+    }
+}
+
+/// The entries that a shard has had before it was emptied.
+#[derive(Debug)]
+pub struct TakenEntries {
+    /// It also has the positions of the entries that have been popped.
+    index: Index,
+    entries: Vec<Entry>,
+}
+
+impl TakenEntries {
+    pub fn all(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub fn pop(&mut self) -> Option<Entry> {
+        self.entries.pop()
+    }
+
+    pub(super) fn find(&self, key: KeyId) -> Option<&Entry> {
+        let has_key = |position: usize| self.entries.get(position).is_some_and(|entry| entry.key() == key);
+        self.entries.get(self.index.find(hash_of(key), has_key)?)
     }
 }
 

@@ -27,6 +27,7 @@ mod metering;
 mod minute;
 mod outcomes;
 mod plans;
+mod provisional;
 mod queued;
 mod recent;
 mod room;
@@ -48,7 +49,7 @@ pub use self::denials::{Denial, Denials};
 use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
-pub use self::entries::EntryIndex;
+pub use self::entries::{EntryIndex, TakenEntries};
 pub use self::entry::{AtStore, Entry, Flag, Levels, Received, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
@@ -410,7 +411,7 @@ impl Shard {
     }
 
     /// Removes all entries, to make room for the copy of another table.
-    pub fn take_entries(&mut self, now: Now) -> Vec<Entry> {
+    pub fn take_entries(&mut self, now: Now) -> TakenEntries {
         self.metering.begin_copy(now);
         self.dirty = DirtyKeys::default();
         self.surplus = Vec::new();

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use super::hasher::Hasher;
 use super::metering::KnownLosses;
 use super::recent::{MinuteStarts, Recent};
-use super::{Entry, Shard, ShardIndex, Tally, Urgency};
+use super::{Entry, Shard, ShardIndex, TakenEntries, Tally, Urgency};
 use crate::model::decision::LimitRef;
 use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Catalog, Limits, Origin, Rule};
@@ -78,6 +78,12 @@ impl Table {
         }
     }
 
+    /// An empty table of the same size for a node without peers. It has no limits until [`Self::use_catalog`].
+    pub(crate) fn empty_twin(&self) -> Self {
+        let max_keys = self.each_shard().map(|shard| shard.entries_max).sum();
+        Self::new(Limits::default(), self.hash_key(), max_keys, self.shards.len(), false)
+    }
+
     /// The id under which a key's state is kept. A plan with another period than its limit has an id of its own.
     #[must_use]
     #[inline(always)]
@@ -111,12 +117,17 @@ impl Table {
     }
 
     /// Removes all entries and returns them, shard by shard. From now on, keys are hashed with `hash_key`.
-    pub(crate) fn clear(&self, hash_key: [u8; 16], now: Now) -> Vec<Vec<Entry>> {
+    pub(crate) fn clear(&self, hash_key: [u8; 16], now: Now) -> Vec<TakenEntries> {
         let counts = self.take_counts();
         let entries = self.each_shard().map(|mut shard| shard.take_entries(now)).collect();
         self.hasher.set_key(hash_key);
         self.restore_counts(&counts);
         entries
+    }
+
+    /// The entry of a key among those that [`Self::clear`] has returned.
+    pub(crate) fn find_taken<'t>(&self, taken: &'t [TakenEntries], key: KeyId) -> Option<&'t Entry> {
+        taken.get(self.shard_of(key).0)?.find(key)
     }
 
     #[inline]
@@ -161,6 +172,19 @@ impl Table {
             shard.set_catalog(Arc::clone(&new), now, &visit);
         }
         [before, new]
+    }
+
+    /// Takes over the limits and the records of another table, unless this one has them.
+    pub(crate) fn use_catalog(&self, catalog: &Arc<Catalog>, now: Now) {
+        let before = std::mem::replace(&mut *self.catalog.write(), Arc::clone(catalog));
+        if Arc::ptr_eq(&before, catalog) {
+            return;
+        }
+
+        self.has_own_counts.store(catalog.has_own_counts(), Relaxed);
+        for mut shard in self.each_shard() {
+            shard.set_catalog(Arc::clone(catalog), now, |_| {});
+        }
     }
 
     /// Whether a limit is switched off.

@@ -171,7 +171,7 @@ impl RecordBucket {
                 self.limit_bytes = self.limit_bytes.wrapping_add_signed(change * record.size().cast_signed());
             }
             Some(Subject {
-                kind: Kind::TopUp | Kind::Off | Kind::BanStep | Kind::Import | Kind::SecretMark, ..
+                kind: Kind::TopUp | Kind::Off | Kind::BanStep | Kind::Import | Kind::SecretMark | Kind::BilledBatch, ..
             })
             | None => {}
         }

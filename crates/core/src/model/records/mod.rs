@@ -12,6 +12,7 @@
 //! The store knows nothing about rules. [`crate::requests::key_changes`] and [`crate::requests::bans`] check a change against its limit.
 
 mod ban_steps;
+mod billed;
 mod bucket;
 mod exchange;
 mod imports;
@@ -210,7 +211,7 @@ impl Records {
             Kind::Settings | Kind::Limit | Kind::Off | Kind::SecretMark => {
                 ends.max(now.wall_millis()) + REMOVAL_REMEMBERED
             }
-            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp | Kind::Import => {
+            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp | Kind::Import | Kind::BilledBatch => {
                 ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
             }
         });

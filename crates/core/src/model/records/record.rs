@@ -68,11 +68,13 @@ pub enum Kind {
     Import,
     /// The mark of a limit whose keys are secret. Its key is empty.
     SecretMark,
+    /// A batch of provisional grants that is billed. Its limit is empty, and its key is the id of the batch.
+    BilledBatch,
 }
 
 impl Kind {
     /// All kinds, by their numbers.
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Settings,
         Self::Ban,
         Self::InlineBan,
@@ -83,7 +85,14 @@ impl Kind {
         Self::BanStep,
         Self::Import,
         Self::SecretMark,
+        Self::BilledBatch,
     ];
+
+    /// Whether a node makes such records by itself, to remember what it has done.
+    #[must_use]
+    pub const fn is_note(self) -> bool {
+        matches!(self, Self::BanStep | Self::Import | Self::SecretMark | Self::BilledBatch)
+    }
 }
 
 /// What a record belongs to.

@@ -7,6 +7,7 @@
 use std::hash::Hasher as _;
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use super::booking::booker;
@@ -16,9 +17,10 @@ use crate::crdt::lease_state::{
     Bookings, End, IDEMPOTENCY_KEYS_DEFAULT, IdempotencyError, IdempotentRequest, LeaseId, LeaseState, REMEMBERED,
 };
 use crate::model::decision::{CheckError, LimitRef};
-use crate::model::limit::Origin;
+use crate::model::limit::{Origin, RuledKey};
 use crate::model::records::encode;
 use crate::model::time::{Nanos, Now};
+use crate::table::Shard;
 
 /// The bits of the lease id that hold a hash of the request. The other bits hold a hash of the idempotency key.
 const REQUEST_BITS: u128 = u32::MAX as u128;
@@ -92,7 +94,7 @@ impl Leases {
         let rule = rule.for_counting().unwrap_or(rule);
         let key = cx.table().key_id(limit, request.key);
 
-        let mut record = new_record(cx, request, now);
+        let mut record = new_record(cx, request.lease_id(), request.key, now);
         let mut shard = cx.table().lock(key);
         // The entry's own rule is used if there is one. For example, the entry of a key whose rate is now 0 keeps the
         // rule that it had before.
@@ -114,7 +116,19 @@ impl Leases {
 
         let counted = if request.is_refund { Counted { granted: 0, refunded: tokens } } else { Counted::grant(tokens) };
         record.book_request(booker(&record.run), counted);
+        self.add_request(cx, shard, record, RuledKey { key, rule: &rule }, now);
+        Ok(())
+    }
 
+    /// Adds the lease that stands for a request which this node has just counted in the locked `shard`.
+    pub(super) fn add_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut shard: MutexGuard<'_, Shard>,
+        record: LeaseState,
+        RuledKey { key, rule }: RuledKey<'_>,
+        now: Now,
+    ) {
         // The change is reported before the lease is sent. Otherwise a peer could undo a duplicate that it has never
         // counted.
         if cx.peers.membership().table().is_some() {
@@ -122,16 +136,15 @@ impl Leases {
         }
         drop(shard);
 
-        self.add_own(cx, Lease::new(record, key, rule, now.at.plus(REMEMBERED), true), now);
-        Ok(())
+        self.add_own(cx, Lease::new(record, key, Arc::clone(rule), now.at.plus(REMEMBERED), true), now);
     }
 }
 
-/// Returns the lease state for `request`, as yet without any counted tokens.
-fn new_record(cx: &Context<'_>, request: &IdempotentRequest<'_>, now: Now) -> LeaseState {
+/// Returns the lease state for a request of `key`, as yet without any counted tokens.
+pub(super) fn new_record(cx: &Context<'_>, id: LeaseId, key: &str, now: Now) -> LeaseState {
     LeaseState {
-        id: request.lease_id(),
-        key: request.key.into(),
+        id,
+        key: key.into(),
         holder: None,
         run: cx.peers.membership().run_id(),
         division: 0,

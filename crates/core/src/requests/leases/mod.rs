@@ -9,6 +9,7 @@
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
 //! | `idempotency.rs` | lets a charge or a refund count once, however often it is sent |
 //! | `duplicates.rs` | does the same for a request for a lease |
+//! | `provisional.rs` | does the same for the grants that a node has made without a share |
 //! | `upkeep.rs` | expires leases, and exchanges them with the peers |
 //!
 //! [`Leases`] is behind the cluster's lock, which checks never take. Leases travel on the same links as counts, because
@@ -18,6 +19,7 @@ mod booking;
 mod context;
 mod duplicates;
 mod idempotency;
+mod provisional;
 mod registry;
 mod sending;
 mod slots;

@@ -2,6 +2,7 @@
 //!
 //! An evicted key may have had tokens that no peer has heard of. So a node's losses count for the whole cluster.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::MeteredKeys;
@@ -128,6 +129,26 @@ impl Table {
             Some(Forgotten { limit, tokens, until: kept_until })
         };
         self.losses(now).chunk_by(|one, next| one.limit == next.limit).filter_map(total).collect()
+    }
+
+    /// Notes that `tokens` are missing from the rows of `limit` that end after the start of `times`, and by its end. They
+    /// were granted provisionally, and can't be billed.
+    pub(crate) fn note_unbilled(&self, limit: &str, times: RangeInclusive<WallNanos>, tokens: u64) {
+        let (first, last_end) = times.into_inner();
+        let catalog = Arc::clone(&self.catalog());
+        let rule = catalog.limits.find(limit).map(|limit| limit.rule()).filter(|rule| rule.is_metered());
+        let rule = rule.map(|rule| rule.for_counting().unwrap_or_else(|| Arc::clone(rule)));
+        let after = |periods: fn(&Rule) -> u8| {
+            rule.as_ref().map_or(last_end, |rule| after_periods(rule, last_end, periods(rule)))
+        };
+
+        self.known_losses.lock().own.add(Loss {
+            limit: limit.to_owned(),
+            tokens,
+            ends: first.saturating_add(1).min(last_end)..=last_end,
+            previous_until: after(|_| 1),
+            kept_until: after(Rule::history),
+        });
     }
 
     /// Takes in a loss from this node's disk.

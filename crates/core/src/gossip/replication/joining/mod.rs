@@ -20,7 +20,7 @@ use crate::model::amount::Amount;
 use crate::model::key::fnv;
 use crate::model::limit::RuledKey;
 use crate::model::time::{Instant, Now, WallNanos};
-use crate::table::{Entry, Table};
+use crate::table::{Table, TakenEntries};
 
 /// The progress of a node that has no table yet.
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ struct PreviousTable {
     hash_key: [u8; 16],
     lineage: Lineage,
     digest: Vec<Progress>,
-    shards: Vec<Vec<Entry>>,
+    shards: Vec<TakenEntries>,
 }
 
 impl Replication {

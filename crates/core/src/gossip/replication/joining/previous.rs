@@ -5,13 +5,20 @@ use crate::crdt::{AWAY_MAX, Addition};
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
 use crate::gossip::replication::unsent::Previous;
+use crate::model::key::KeyId;
 use crate::model::time::{Nanos, Now};
-use crate::table::{Entry, Table};
+use crate::table::{Entry, Table, TakenEntries};
 
 /// How many entries of the previous table are added in one call.
 const ADDED_PER_CALL: usize = 8192;
 
 impl Replication {
+    /// The entry that a key has in the previous table, while that is set aside. `table` has replaced it.
+    pub fn previous_entry(&self, table: &Table, key: KeyId) -> Option<&Entry> {
+        let previous = self.joining.as_ref()?.previous.as_ref()?;
+        table.find_taken(&previous.shards, key)
+    }
+
     /// What the `previous` table of a `joining` node adds to the cluster's.
     pub(super) fn addition_of(&self, previous: &PreviousTable, joining: &Joining, now: Now) -> Addition {
         if self.may_undo_resets(previous, joining, now) {
@@ -21,7 +28,7 @@ impl Replication {
 
         // that is so if the cluster has met the same backup before
         let may_overlap = addition == Addition::Both && previous.lineage.has_cells_for_totals_of(&self.lineage);
-        if may_overlap && previous.shards.iter().flatten().any(Entry::is_billed) { Addition::Usage } else { addition }
+        if may_overlap && previous.shards.iter().flat_map(TakenEntries::all).any(Entry::is_billed) { Addition::Usage } else { addition }
     }
 
     /// Whether the totals of the `previous` table may have tokens that a reset has cancelled, although the cluster no

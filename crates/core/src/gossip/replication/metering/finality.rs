@@ -38,6 +38,8 @@ pub(crate) struct Finality {
     /// That wait ends sooner once this many members have brought a disk, and no seed is missing.
     awaited_disks: usize,
     misses_seeds: bool,
+    /// Whether this node has provisional grants that it has yet to bill.
+    has_unbilled: bool,
 }
 
 impl Replication {
@@ -49,6 +51,11 @@ impl Replication {
     /// Notes that a metered period has ended at the wall-clock time `ends`.
     pub fn note_period_end(&mut self, ends: WallNanos) {
         self.finality.wanted = self.finality.wanted.max(ends);
+    }
+
+    /// Sets whether this node has provisional grants that it has yet to bill. No period becomes final meanwhile.
+    pub const fn set_has_unbilled(&mut self, has_unbilled: bool) {
+        self.finality.has_unbilled = has_unbilled;
     }
 
     /// Notes that some seeds of this joining node have not responded.
@@ -107,15 +114,15 @@ impl Replication {
             }
         }
 
-        let Finality { wanted, reported, moved, complete, restored, awaits_members_until, awaited_disks, misses_seeds } =
-            &mut self.finality;
+        let Finality { awaits_members_until, awaited_disks, misses_seeds, has_unbilled, .. } = self.finality;
+        let Finality { wanted, reported, moved, complete, restored, .. } = &mut self.finality;
         *restored = now.wall.min(*restored);
         let disks = || 1 + peers.live_members(now.at).filter(|(_, member)| member.status.saved > 0).count();
-        let awaits_members = now.at < *awaits_members_until && (*misses_seeds || disks() < *awaited_disks);
+        let awaits_members = now.at < awaits_members_until && (misses_seeds || disks() < awaited_disks);
         // A node that has stepped out still counts charges, and reports them only when it is a member again.
         let may_lack_counts =
             awaits_members || peers.membership().may_be_smaller_side(now.at) || peers.hears_node_outside(now.at);
-        if may_lack_counts {
+        if may_lack_counts || has_unbilled {
             return;
         }
 

@@ -1,0 +1,109 @@
+//! Bills provisional grants: in the period in which they were made, and once in the whole cluster.
+//!
+//! A sum of grants is billed like a charge with an idempotency key. If two nodes have started from copies of one disk,
+//! both may bill it. The merged lease then has the larger of the two sums, and its keeper undoes the rest.
+
+use std::sync::Arc;
+
+use super::booking::booker;
+use super::idempotency::{hash, new_record};
+use super::{Context, Leases};
+use crate::crdt::lease_state::LeaseId;
+use crate::crdt::{Counted, Pending};
+use crate::metering::Numbered;
+use crate::model::amount::Amount;
+use crate::model::decision::{CheckError, LimitRef};
+use crate::model::key::KeyId;
+use crate::model::limit::{Rule, RuledKey};
+use crate::model::records::encode;
+use crate::model::time::{Nanos, Now, WallNanos};
+use crate::requests::provisional::ProvisionalGrants;
+use crate::table::{EntryIndex, Shard};
+
+impl Leases {
+    /// Bills what no node has billed yet of the `grants` to `key`. Does nothing if their limit is no longer metered.
+    ///
+    /// # Errors
+    /// The limit has been removed.
+    pub fn bill(
+        &mut self,
+        cx: &mut Context<'_>,
+        grants: &ProvisionalGrants,
+        key: &str,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        let id = LeaseId::random(hash(&encode(&(grants.batch, &grants.limit, key, &grants.plan, grants.first))));
+        let mut record = new_record(cx, id, key, now);
+        record.bookings = self.registry.read(id).map(|known| known.record.bookings.clone()).unwrap_or_default();
+        let tokens = grants.tokens.saturating_sub(record.requested());
+
+        let catalog = Arc::clone(&cx.table().catalog());
+        let has_plan = |plan: &&str| catalog.limits.find(&grants.limit).is_some_and(|all| all.find_plan(plan).is_some());
+        let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref().filter(has_plan));
+        let rule = catalog.rule(limit, key, now)?.into_owned();
+        let rule = rule.for_counting().unwrap_or(rule);
+        if tokens == 0 || !rule.is_metered() {
+            return Ok(());
+        }
+
+        let count = cx.table().key_id(limit, key);
+        let mut shard = cx.table().lock(count);
+        let index = locate(&mut shard, RuledKey { key: count, rule: &rule }, key, grants.first, now)?;
+        let count = shard.at(index, now).key();
+        let reset = Nanos::from_millis(shard.at(index, now).reset().mark()).0;
+        let (of, part) = count_at(cx, &mut shard, index, tokens, grants.first, now);
+
+        record.is_counted = true;
+        record.part = part;
+        record.window_end = of.period(part).ends;
+        record.granted = now.wall.max(reset);
+        record.book_request(booker(&record.run), Counted::grant(tokens));
+        self.add_request(cx, shard, record, RuledKey { key: count, rule: &of }, now);
+        Ok(())
+    }
+}
+
+/// Finds or makes the entry of a key. A request of an earlier period does not switch the key to its plan.
+fn locate(
+    shard: &mut Shard,
+    RuledKey { key: count, rule }: RuledKey<'_>,
+    key: &str,
+    granted: WallNanos,
+    now: Now,
+) -> Result<EntryIndex, CheckError> {
+    let is_of_earlier_period = rule.part_at(granted) < rule.part_at(now.wall);
+    let is_named = |count: KeyId| shard.entry(count).is_some_and(|own| own.text().is_some() && own.rule().is_metered());
+    match shard.index_of(count) {
+        Some(index) if is_of_earlier_period && is_named(count) => Ok(index),
+        _ => shard.locate_under(count, rule, key, now),
+    }
+}
+
+/// Counts `tokens` in the stay that the entry at `index` had at the wall-clock time `granted`. Returns that stay's rule
+/// and the number of its period.
+fn count_at(
+    cx: &Context<'_>,
+    shard: &mut Shard,
+    index: EntryIndex,
+    tokens: u64,
+    granted: WallNanos,
+    now: Now,
+) -> (Arc<Rule>, u64) {
+    let entry = shard.at(index, now);
+    let rule = Arc::clone(entry.rule());
+    if entry.running().period().starts <= granted {
+        let levels = entry.levels(now);
+        shard.grant(index, tokens, Amount::tokens(tokens), levels, cx.limiter.summary().get(), now);
+        cx.limiter.cover_debt(shard.at(index, now), now);
+        return (rule, shard.at(index, now).part());
+    }
+
+    let ended = entry.periods().ended().iter().rfind(|ended| ended.period().includes(granted));
+    let stay = ended.map_or(Numbered { rule: rule.plain(), part: rule.part_at(granted) }, |ended| ended.numbered());
+    let of = entry.periods().skip_cancelled(stay);
+    let own = Pending { part: stay.part, counted: Counted::grant(tokens), is_restored: false };
+
+    let key = entry.key();
+    shard.metered().count_unreported(RuledKey { key, rule: &rule }, &of, own, &mut 0, now);
+    (of, own.part)
+}
