@@ -1,4 +1,4 @@
-//! Runs checks for all protocols: rejects them while the node drains, asks the driver, and reports errors.
+//! Runs checks for all protocols: asks the driver, and reports errors.
 //!
 //! A single check begins in [`Api::begin_check`], which decides most checks at once. [`Api::finish_check`] awaits the
 //! others.
@@ -10,8 +10,9 @@ use std::sync::Arc;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
 use spillgate_core::limit::{Limit, Limits, Origin};
 use spillgate_core::time::Nanos;
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 
+use super::Api;
 use super::gate::Operation;
 use super::hold::Hold;
 use super::limit_kind::LimitKind;
@@ -19,7 +20,6 @@ use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
 use super::server::rights::{Need, Rights};
-use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
 
 /// The first result of a check.
@@ -33,44 +33,6 @@ pub(super) enum FirstResult {
 }
 
 impl Api {
-    /// Returns an error if the node is draining.
-    pub(super) fn reject_if_draining(&self) -> Result<(), Problem> {
-        match self.control.readiness() {
-            Readiness::Ready | Readiness::Joining => Ok(()),
-            Readiness::Draining => Err(draining()),
-        }
-    }
-
-    /// Admits a gateway's request. A draining node decides those until it leaves its cluster, because many gateways
-    /// can't ask another node. It waits for the permit's holder before it leaves.
-    pub(super) fn admit_gateway(&self) -> Result<Option<SemaphorePermit<'_>>, Problem> {
-        match self.control.readiness() {
-            Readiness::Ready | Readiness::Joining => Ok(None),
-            Readiness::Draining => self.driver.admit_change().map(Some).ok_or_else(draining),
-        }
-    }
-
-    /// A permit to hold during a charge, a refund or a reset.
-    ///
-    /// A draining node accepts such requests until it leaves its cluster.
-    pub(super) fn admit_change(&self) -> Result<SemaphorePermit<'_>, Problem> {
-        self.admit(Operation::Change)?;
-        self.driver.admit_change().ok_or_else(draining)
-    }
-
-    /// Returns the `result` of a charge or a refund, unless it has come too late for the node's peers.
-    pub(super) fn confirm<T>(&self, result: Result<T, CheckError>) -> Result<T, Problem> {
-        let changed = result.map_err(|error| self.problem(&error))?;
-        self.reject_if_unreported().map(|()| changed)
-    }
-
-    /// Returns an error if the node has left its cluster during a change. Redis may have the change, but no bill.
-    pub(super) fn reject_if_unreported(&self) -> Result<(), Problem> {
-        let detail =
-            "this node has left its cluster before the change was complete, so the change may or may not count";
-        if self.driver.has_ended_changes() { Err(Problem::new(Kind::Unavailable, detail)) } else { Ok(()) }
-    }
-
     /// One of the [`Api::hold_permits`], if any is free.
     pub(super) fn permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.hold_permits).try_acquire_owned().ok()
@@ -78,14 +40,8 @@ impl Api {
 
     /// Decides a check at once, unless it has to wait for the store or for tokens. `hold` applies unless the check
     /// itself asks to wait.
-    pub(super) fn begin_check(&self, wanted: &CheckRequest<'_>, hold: Hold) -> Result<FirstResult, Problem> {
-        self.reject_if_draining()?;
-        self.begin_admitted_check(wanted, hold)
-    }
-
-    /// Like [`Self::begin_check`], but also while the node drains.
     #[inline]
-    pub(super) fn begin_admitted_check(&self, wanted: &CheckRequest<'_>, hold: Hold) -> Result<FirstResult, Problem> {
+    pub(super) fn begin_check(&self, wanted: &CheckRequest<'_>, hold: Hold) -> Result<FirstResult, Problem> {
         let decides_alone = self.driver.decides_alone();
         if !decides_alone {
             // the driver bounds the requests that wait for tokens
@@ -368,10 +324,6 @@ pub(super) async fn reached(eof: Option<&Eof>) {
         Some(eof) => eof.reached().await,
         None => pending().await,
     }
-}
-
-pub(super) fn draining() -> Problem {
-    Problem::new(Kind::Draining, "this node is draining and decides no more; ask another node").untaken()
 }
 
 /// How long to wait before asking again: after a denial, for the same request; after a peek that found nothing, for a

@@ -53,7 +53,7 @@ pub enum Readiness {
     /// The node is loading its state, joining its cluster, or waiting for Redis. It serves the requests for which
     /// it knows enough.
     Joining,
-    /// The node was drained or is being stopped. It rejects checks with status 503, but decides for gateways.
+    /// The node was drained or is being stopped. It sends its clients away, but still decides.
     Draining,
 }
 
@@ -118,17 +118,17 @@ impl<T: Lifecycle + Inspection + Configuration + RequestObserver + Send + Sync +
 
 /// Whether the node takes traffic, and how it is drained.
 pub trait Lifecycle {
-    /// Whether this node should get traffic. The API calls this for every check, so it must be cheap.
+    /// Whether this node should get traffic. The API calls this for many requests, so it must be cheap.
     fn readiness(&self) -> Readiness;
 
     /// Whether the node is drained, or will stop soon. It asks clients to connect again, which leads them to another
     /// node. The API calls this for every request, so it must be cheap.
     fn is_leaving(&self) -> bool;
 
-    /// Rejects applications' checks with status 503 from now on. The process keeps running.
+    /// Makes the node unready, and sends its clients away from now on. It goes on deciding.
     fn drain(&self);
 
-    /// Ends a drain. A node that is being stopped goes on rejecting checks.
+    /// Ends a drain. A node that is being stopped stays unready.
     fn end_drain(&self);
 }
 

@@ -69,7 +69,7 @@ pub enum Kind {
     ReloadRejected,
     /// The node is still joining its cluster, or waiting for Redis.
     Joining,
-    /// The node rejects checks, because it was drained or is being stopped.
+    /// The node should get no traffic, because it was drained or is being stopped.
     Draining,
     /// The node can't do this now: it is shutting down, or lacks what a peer knows.
     Unavailable,

@@ -1,7 +1,7 @@
 //! Binds and serves the sockets on which clients connect.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -15,11 +15,15 @@ use super::could_not_start::CouldNotStart;
 use crate::api::{self, Api, Http, Resp};
 use crate::config::Config;
 
-/// The sockets that are bound, and not served yet.
+/// The sockets on which clients connect. [`Listeners::serve`] moves each into a task.
 pub(super) struct Listeners {
     tcp: Option<TcpListener>,
     unix: Option<UnixListener>,
     resp: Option<TcpListener>,
+    /// The file of the Unix socket.
+    path: Option<PathBuf>,
+    tasks: JoinSet<()>,
+    close: watch::Sender<bool>,
 }
 
 impl Listeners {
@@ -36,7 +40,14 @@ impl Listeners {
             Some(path) => Some(bind_unix(path).await?),
             None => None,
         };
-        Ok(Self { tcp, unix, resp })
+        Ok(Self {
+            tcp,
+            unix,
+            resp,
+            path: config.http.unix.clone(),
+            tasks: JoinSet::new(),
+            close: watch::Sender::new(false),
+        })
     }
 
     pub(super) fn http_addr(&self) -> Option<SocketAddr> {
@@ -47,14 +58,10 @@ impl Listeners {
         self.resp.as_ref()?.local_addr().ok()
     }
 
-    /// Moves each socket into a task that serves it until `stopped`.
-    pub(super) fn serve(
-        &mut self,
-        api: Arc<Api>,
-        control: &DaemonControl,
-        tasks: &mut JoinSet<()>,
-        stopped: &watch::Receiver<bool>,
-    ) {
+    /// Moves each socket into a task that serves it until [`Self::close`].
+    pub(super) fn serve(&mut self, api: Arc<Api>, control: &DaemonControl) {
+        let tasks = &mut self.tasks;
+        let stopped = self.close.subscribe();
         let access = api.access.clone();
         let http = Http::new(api.clone());
         if let Some(listener) = self.tcp.take() {
@@ -73,6 +80,18 @@ impl Listeners {
                 None => tasks.spawn(api::serve_tcp(listener, resp, stopped.clone())),
             };
         }
+    }
+
+    /// Closes the sockets, and returns when their connections have ended.
+    pub(super) async fn close(&mut self) {
+        if let Some(path) = &self.path
+            && let Err(error) = std::fs::remove_file(path)
+        {
+            tracing::debug!(?path, %error, "can't remove the socket's file");
+        }
+
+        self.close.send_replace(true);
+        while self.tasks.join_next().await.is_some() {}
     }
 }
 

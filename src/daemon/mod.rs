@@ -31,6 +31,7 @@ mod restore;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
+mod stop;
 mod store;
 mod systemd;
 mod traffic;
@@ -39,7 +40,6 @@ mod usage;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -49,7 +49,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::api::{self, Api, Inspection as _, Lifecycle as _};
+use crate::api::{self, Api, Inspection as _};
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
 use crate::responses::Hold;
@@ -57,7 +57,7 @@ use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
-use disk::{Reports, Saved};
+use disk::Reports;
 use events::EventTasks;
 use from_config::{bind_cluster, first_hash_key, incarnation, live_limits, node_config};
 use listeners::Listeners;
@@ -69,11 +69,6 @@ use store::{Store, StoreTask};
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, check_tokens, check_webhooks, credentials};
 pub use restore::hold_of_single_node;
-
-/// How long a leaving node waits for its peers to confirm its last messages.
-const SETTLE_MAX: Duration = Duration::from_secs(3);
-/// How long a leaving node waits for its disk before it turns to its peers.
-const SAVE_FIRST_MAX: Duration = Duration::from_secs(3);
 
 /// Reads the configuration again.
 pub type LoadConfig = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
@@ -180,7 +175,7 @@ impl Daemon {
     }
 
     /// Runs until a signal stops it. Goes on deciding for `stop_delay`, while it sends its clients elsewhere. Then
-    /// leaves the cluster and finishes the requests that it has begun to serve.
+    /// closes its connections, leaves the cluster, and saves its data.
     ///
     /// # Errors
     /// The node's part in the cluster has failed. A node that doesn't notice which nodes come and go must not continue.
@@ -209,51 +204,28 @@ impl Daemon {
         let events = EventTasks::start(&api, self.control.records.disk.as_deref()).context("cannot start a thread")?;
         self.start_gossip(api.clone(), &mut tasks, &stopped);
         // afterwards, so that a single node is ready at its first request
-        self.listeners.serve(api, &self.control, &mut tasks, &stopped);
+        self.listeners.serve(api, &self.control);
         if let Some(task) = self.store_task.take() {
             tasks.spawn(task.run(self.driver.clone(), stopped.clone()));
         }
-        tasks.spawn(systemd::tell_ready(self.control.clone(), stopped.clone()));
+        let tell_ready = tokio::spawn(systemd::tell_ready(self.control.clone()));
 
         let ended = wait(self.cluster.as_ref(), stop_signal).await;
+        tell_ready.abort();
         systemd::tell_stopping();
         if ended.is_ok() {
             self.send_clients_away(stop_delay).await;
         }
 
         events.stop().await;
-        self.control.begin_draining();
-        self.driver.respond_to_waiting();
-        if let Some(cluster) = &self.cluster {
-            // first, because the process may be killed while it waits for its peers
-            let _ = tokio::time::timeout(SAVE_FIRST_MAX, self.save_all()).await;
-            self.driver.end_changes().await;
-            self.driver.leave();
-            gossip::settle(&self.driver, SETTLE_MAX).await;
-            cluster.leave().await;
-        }
-
-        stop.send_replace(true);
-        // connections may take a while to end, and the process may be killed before they have
-        self.save_all().await;
-        while tasks.join_next().await.is_some() {}
-        // again, because nothing more is charged or changed from here on
-        let saved = self.save_all().await;
+        self.close_connections().await;
+        let end_tasks = async {
+            stop.send_replace(true);
+            while tasks.join_next().await.is_some() {}
+        };
+        let saved = self.leave_and_save(end_tasks).await;
         tracing::info!("stopped");
-        ended.and(self.check_saved(saved))
-    }
-
-    /// Logs what a node that stops could not save. Returns an error if that includes billed usage.
-    fn check_saved(&self, saved: Saved) -> anyhow::Result<()> {
-        if saved == Saved::All {
-            return Ok(());
-        }
-
-        let cause = self.control.records.disk.as_ref().and_then(|disk| disk.directory.trouble()).unwrap_or_default();
-        tracing::error!(cause, "the node stops although some of its data is not in data_dir");
-        let lacks_usage = saved == Saved::NoUsage && holds::has_metered(&self.driver.limits());
-        anyhow::ensure!(!lacks_usage, "the latest metered usage is lost, unless a peer has it: {cause}");
-        Ok(())
+        ended.and(saved)
     }
 
     fn log_listening(&self) {
@@ -265,26 +237,6 @@ impl Daemon {
         let disk = self.control.records.disk.as_ref();
         let data = disk.map_or_else(|| "in memory only".to_owned(), |disk| disk.directory.path().display().to_string());
         tracing::info!(node = %self.config.node.id, data, http, unix, resp, cluster, limits, "listening");
-    }
-
-    /// See [`disk::Disk::save_all`]. A node without a data directory has nothing to save.
-    async fn save_all(&self) -> Saved {
-        match self.control.records.disk.clone() {
-            Some(disk) => disk.save_all().await,
-            None => Saved::All,
-        }
-    }
-
-    /// Returns after `delay`, or at a second signal. Load balancers need that time to learn that the node stops.
-    async fn send_clients_away(&self, delay: Duration) {
-        if !delay.is_zero()
-            && self.control.readiness() == api::Readiness::Ready
-            && let Ok(signal) = stop_signal()
-        {
-            self.control.is_leaving.store(true, Relaxed);
-            tracing::info!(?delay, "still deciding while clients move to other nodes");
-            let _ = tokio::time::timeout(delay, signal).await;
-        }
     }
 
     fn api(&self) -> Arc<Api> {

@@ -4,27 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::control::DaemonControl;
 use crate::api::{Lifecycle as _, Readiness};
-use crate::shutdown::wait_for_shutdown;
 
 /// How often to check whether the node is ready.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// Tells systemd that the node is ready, once it is, unless the node is stopped first.
-pub(super) async fn tell_ready(control: Arc<DaemonControl>, mut stopped: watch::Receiver<bool>) {
-    let joined = async {
-        while control.readiness() == Readiness::Joining {
-            sleep(POLL_EVERY).await;
-        }
-    };
-    tokio::select! {
-        () = joined => tell(NotifyState::Ready),
-        () = wait_for_shutdown(&mut stopped) => {}
+/// Tells systemd that the node is ready, once it is.
+pub(super) async fn tell_ready(control: Arc<DaemonControl>) {
+    while control.readiness() == Readiness::Joining {
+        sleep(POLL_EVERY).await;
     }
+    tell(NotifyState::Ready);
 }
 
 /// Tells systemd that the node is stopping.

@@ -46,7 +46,7 @@ fn readiness(cluster: &Cluster) -> Check {
             ),
         }),
         NodeState::Draining => Some(Finding::new(
-            "the node rejects applications' checks, because it was drained or is being stopped",
+            "the node sends its clients away, because it was drained or is being stopped",
             "Send `DELETE /v1/drain` if it should get traffic again.",
         )),
         _ => None,

@@ -71,7 +71,7 @@ fn each_problem_has_a_finding_with_its_remedy() {
 
     for (path, value, check, parts) in [
         ("/state", json!("joining"), "node", ["not ready", "join_timeout"]),
-        ("/state", json!("draining"), "node", ["rejects applications' checks", "DELETE /v1/drain"]),
+        ("/state", json!("draining"), "node", ["sends its clients away", "DELETE /v1/drain"]),
         (
             "/redis",
             json!({"address": "r:6379", "state": "down", "last_error": "refused"}),

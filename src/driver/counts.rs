@@ -12,16 +12,11 @@ use spillgate_core::internals::bans::Author;
 use spillgate_core::internals::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Node, RefundCall};
-use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::Driver;
 use crate::recording::Action;
 
-/// The number of permits for changes of counts. It is so large that no request lacks one.
-pub(super) const CHANGES_MAX: u32 = 1 << 28;
-/// How long a node waits for the changes under way before it leaves its cluster.
-const CHANGES_AWAITED: Duration = Duration::from_secs(1);
 /// The most imported keys that wait for the store at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;
 /// How long an import waits for the peers' reports, and how often it looks. The reports of a crashed node never come.
@@ -43,24 +38,6 @@ const fn request<'a>(limit: LimitRef<'a>, key: &'a str, cost: u64) -> Check<'a> 
 }
 
 impl Driver {
-    /// A permit to hold during a charge, a refund, a reset, or a check at the store. `None` if the node's peers
-    /// would no longer hear of it.
-    pub fn admit_change(&self) -> Option<SemaphorePermit<'_>> {
-        self.0.changes.try_acquire().ok()
-    }
-
-    /// Admits no further changes, and waits for those under way. Must precede [`Driver::leave`].
-    pub async fn end_changes(&self) {
-        let _all = timeout(CHANGES_AWAITED, self.0.changes.acquire_many(CHANGES_MAX)).await;
-        self.0.changes.close();
-    }
-
-    /// Whether [`Self::end_changes`] has returned. The peers may not hear of a change that ends afterwards.
-    #[must_use]
-    pub fn has_ended_changes(&self) -> bool {
-        self.0.changes.is_closed()
-    }
-
     /// Charges a cost that is known only afterwards, in full. Returns the tokens that are left, which may be below zero.
     ///
     /// # Errors
@@ -264,7 +241,7 @@ impl Driver {
         };
         let Some(store) = self.active_store() else { return finish(None) };
         let mut abandoned = Abandoned(Some(|| _ = finish(None)));
-        let stored = store.carry_out(self, check, op).await;
+        let stored = self.unless_given_up(store.carry_out(self, check, op)).await.unwrap_or(Ok(None));
         abandoned.0 = None;
         finish(stored?)
     }

@@ -32,7 +32,7 @@ use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::recording::Recorder;
 use clock::Clock;
@@ -92,8 +92,8 @@ struct Shared {
     closing: AtomicBool,
     /// Tells the requests that wait outside the node of `closing`.
     closed: Notify,
-    /// Has a permit for each change of a count that may be under way. It is closed once the node leaves its cluster.
-    changes: Semaphore,
+    /// Whether the node is stopping, and waits for its store no longer.
+    has_given_up_store: watch::Sender<bool>,
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,
     /// See [`Driver::decide_early`].
@@ -158,7 +158,7 @@ impl Driver {
             idle: idle::State::default(),
             closing: AtomicBool::new(false),
             closed: Notify::new(),
-            changes: Semaphore::new(counts::CHANGES_MAX as usize),
+            has_given_up_store: watch::Sender::new(false),
             durations: Durations::default(),
             store: OnceLock::new(),
             early_checks: Mutex::new(()),

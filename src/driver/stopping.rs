@@ -9,7 +9,7 @@ use spillgate_core::decision::{Decision, Reason};
 use spillgate_core::internals::deadlines::next;
 use spillgate_core::time::{Instant, Nanos};
 
-use super::Driver;
+use super::{Driver, StoreFuture};
 
 /// When a caller without another address should try again.
 const RETRY_AFTER: Nanos = Nanos::SECOND;
@@ -50,9 +50,28 @@ impl Driver {
     }
 
     /// Sleeps for `pause`. Returns false, and does so at once, if the node stops.
-    pub(super) async fn sleep_unless_stopping(&self, pause: Nanos) -> bool {
+    pub async fn sleep_unless_stopping(&self, pause: Nanos) -> bool {
         let closed = self.0.closed.notified();
         !self.0.closing.load(Relaxed) && tokio::time::timeout(pause.into(), closed).await.is_err()
+    }
+
+    /// Lets the node do what its store has not done yet, as if the store had failed.
+    pub fn give_up_store(&self) {
+        self.0.has_given_up_store.send_replace(true);
+    }
+
+    /// Awaits a `response` of the store. Returns `None` after [`Self::give_up_store`].
+    pub(super) async fn unless_given_up<T>(&self, response: StoreFuture<'_, T>) -> Option<T> {
+        let mut has_given_up = self.0.has_given_up_store.subscribe();
+        if *has_given_up.borrow() {
+            return None;
+        }
+
+        tokio::select! {
+            biased;
+            response = response => Some(response),
+            _ = has_given_up.changed() => None,
+        }
     }
 
     /// Whether only the node's stop keeps a request with these `decisions` from the rest of its `wait`.
@@ -63,9 +82,6 @@ impl Driver {
 
         let now = self.now().at;
         let would_wait = now < start.plus(wait) && next(decisions, start, wait, now).is_some();
-        // see `ask_store`
-        let may_be_late_grant =
-            self.has_ended_changes() && self.may_have_asked_store() && decisions.iter().any(Decision::is_unavailable);
-        would_wait && !may_be_late_grant && decisions.iter().any(|decision| !decision.allowed)
+        would_wait && decisions.iter().any(|decision| !decision.allowed)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use spillgate_core::decision::{Check, CheckError, Decision, Reason};
+use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::internals::store::{StoreOp, StoreResult};
 use spillgate_core::node::Attempt;
 
@@ -62,10 +62,7 @@ impl Driver {
         }
     }
 
-    /// Calls [`CentralStore::decide`]. A node that stops waits for the response, so that its peers hear of the grants.
-    ///
-    /// A grant that comes too late for that becomes unavailable. No bill would have it, and Redis would later take the
-    /// cluster's count, and grant those tokens again.
+    /// Calls [`CentralStore::decide`]. A node that [gives up](Self::give_up_store) decides the checks itself.
     pub(super) async fn ask_store(
         &self,
         store: &dyn CentralStore,
@@ -73,16 +70,10 @@ impl Driver {
         attempts: &[Attempt],
         all: bool,
     ) -> StoreDecisions {
-        let _under_way = self.admit_change();
-        let mut decisions = store.decide(self, checks, attempts, all).await?;
-
-        if self.has_ended_changes() {
-            for grant in decisions.iter_mut().flatten().filter(|decision| decision.allowed) {
-                grant.allowed = false;
-                grant.reason = Some(Reason::Unavailable);
-            }
-        }
-        Ok(decisions)
+        self.unless_given_up(store.decide(self, checks, attempts, all)).await.unwrap_or_else(|| {
+            checks.iter().for_each(|check| store.note_skipped(self, check));
+            Ok(vec![None; checks.len()])
+        })
     }
 
     /// Lets the node `decide` if it has just started and still awaits its store. Returns `None` otherwise.

@@ -333,7 +333,7 @@ tests:
         eval_time: 16m
         exp_alerts:
           - exp_labels: { severity: warning, job: spillgate, instance: a }
-            exp_annotations: { summary: "a is drained, and rejects applications' checks" }
+            exp_annotations: { summary: "a is drained, and sends its clients away" }
 
   - name: one node can't be scraped, one restarts, and targets of another job are of no interest
     interval: 15s

@@ -90,7 +90,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is drained, and rejects applications' checks"
+          summary: "{{ $labels.instance }} is drained, and sends its clients away"
 
       - alert: SpillgateUnconfirmedDenials
         expr: |

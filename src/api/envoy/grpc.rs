@@ -47,7 +47,7 @@ pub fn of_problem(problem: Problem) -> Failure {
         Kind::Unauthorized => Code::Unauthenticated,
         Kind::Forbidden => Code::PermissionDenied,
         Kind::UnknownLimit => Code::NotFound,
-        Kind::Draining | Kind::Joining | Kind::Unavailable | Kind::BodyTimeout => Code::Unavailable,
+        Kind::Joining | Kind::Unavailable | Kind::BodyTimeout => Code::Unavailable,
         _ => Code::InvalidArgument,
     };
     (code, problem.detail)

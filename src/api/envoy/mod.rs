@@ -43,8 +43,6 @@ pub async fn should_rate_limit(
         return Err((Code::InvalidArgument, text));
     }
 
-    // Envoy has its own setting for requests that get no decision
-    let _permit = api.admit_gateway().map_err(of_problem)?;
     let gateways = api.control.gateways();
     let admitted = api.admit(Operation::Check);
     let asked = find(api, &gateways.domains, &request)?;
@@ -152,8 +150,6 @@ fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision
 
 /// Returns a decision for each descriptor that has a limit.
 async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Decision>>, Failure> {
-    // a node that stops waits for the refunds and charges too
-    let _under_way = api.driver.admit_change();
     let mut decisions = vec![None; asked.len()];
     let readings = refund_and_read_rule_counts(api, asked).await?;
 
@@ -178,7 +174,6 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
         }
     }
 
-    api.reject_if_unreported().map_err(of_problem)?;
     Ok(decisions)
 }
 

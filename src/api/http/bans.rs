@@ -49,7 +49,6 @@ pub async fn save(api: &Api) -> Result<bool, Problem> {
 
 /// Builds the record that bans exactly this key.
 fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author) -> Result<Record, Problem> {
-    api.reject_if_draining()?;
     let node = api.driver.node();
     bans::prepare(&node.limits(), node.records(), limit, key, time, author, api.driver.now()).map_err(|error| {
         match error {
@@ -145,7 +144,6 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let time = time_in(&body)?;
-    api.reject_if_draining()?;
 
     let found = api.resolve(&limit, &key, Freshness::Now).await?;
     let network = api.network_to_ban(found.as_ref(), &key);
@@ -183,7 +181,6 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> HandlerRe
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>, uri: Uri) -> HandlerResult {
     let (limit, key) = parameters::limit_and_key(path)?;
     let query = ExplainQuery::of(&uri)?;
-    api.reject_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
     if api.network_ban(&limit, &key).is_none() && !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {

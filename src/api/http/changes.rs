@@ -47,7 +47,6 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> HandlerResult
     let body = body::read(request).await?;
     let id = id?;
     let target = request::tokens(&body, CAPACITY_MAX)?;
-    let _admitted = api.admit_change()?;
 
     let turn = take_turn(&api, id.as_deref(), &target, false).await?;
     let Target { limit, key, cost } = &target;
@@ -56,7 +55,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> HandlerResult
     if let Some(turn) = turn {
         turn.end(charged.is_ok().then_some(*cost));
     }
-    let (decision, left) = api.confirm(charged)?;
+    let (decision, left) = charged.map_err(|error| api.problem(&error))?;
     api.record_charge(limit.as_ref(), key, &decision);
 
     let decided = Decided { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
@@ -83,7 +82,6 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
     let limit = target.limit.as_ref();
     let key = &target.key;
     api.reject_if_protected(limit, rights)?;
-    let _admitted = api.admit_change()?;
 
     let turn = take_turn(api, idempotency_key, target, true).await?;
     let done = turn.as_ref().and_then(|turn| turn.done);
@@ -95,7 +93,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
         turn.end(refunded.as_ref().ok().map(|refunded| refunded.refunded));
     }
 
-    let mut refunded = api.confirm(refunded)?;
+    let mut refunded = refunded.map_err(|error| api.problem(&error))?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
     Ok(replayed_if(done.is_some(), respond(limit, key, refunded, api.key_warnings(limit, key))))
 }
@@ -150,7 +148,6 @@ async fn fill(
     if !is_administrator && is_by_name && is_kept_out {
         return Err(needs_administrator("an administrator has banned this key"));
     }
-    let _admitted = api.admit_change()?;
 
     // stores reset a key after each login, and before each block
     let lifts_any_ban = is_administrator && (is_by_name || api.administrators_inline_ban(limit.name(), key).is_none());
@@ -170,7 +167,6 @@ async fn fill(
         _ => {}
     }
 
-    api.reject_if_unreported()?;
     if was_banned {
         bans::save(api).await?;
     }

@@ -63,15 +63,14 @@ pub async fn one(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Resul
     Ok(respond(api, &wanted, &decision))
 }
 
-/// Like [`one`], but also while the node drains. The plugins of gateways ask so, because they have no other node.
+/// Like [`one`], for a check with the query `gateway`. The plugins of gateways ask so, because they have no other node.
 pub async fn one_for_gateway(
     api: &Api,
     body: &[u8],
     hold: Hold,
     eof: Option<&Eof>,
 ) -> Result<Response<Bytes>, Problem> {
-    let _permit = api.admit_gateway()?;
-    let first = api.begin_admitted_check(&request::check(body)?, hold)?;
+    let first = api.begin_check(&request::check(body)?, hold)?;
 
     let (wanted, decision) = decide(api, body, hold, Some(first), eof).await?;
     Ok(respond(api, &wanted, &decision))
@@ -92,7 +91,6 @@ pub(super) async fn decide<'b>(
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
     let mut wanted = request::check(body)?;
     if needs_resolving(api, &wanted) {
-        api.reject_if_draining()?;
         api.admit(Operation::Check)?;
         // boxed, because a connection's task is as large as the largest future in it
         wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
@@ -115,7 +113,6 @@ pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
 /// Handles the batch of checks in `body`; `eof` works as in [`one`].
 pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
-    api.reject_if_draining()?;
     let wait = |i: usize| batch.checks[i].wait;
     let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
     if hold == Hold::Never && batch.checks.iter().all(|wanted| wanted.wait == Nanos::ZERO) {
@@ -134,8 +131,6 @@ pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Resu
 }
 
 /// Decides one check.
-///
-/// With the query `gateway`, a drained node decides it too.
 #[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>, params(Headers),
     responses((status = 200, body = responses::Decision), (status = 404), (status = 409), (status = 503)))]
 pub async fn check(State(api): Shared, request: Request<Body>) -> HandlerResult {
@@ -163,12 +158,10 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult 
     let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
 
-    // a node that stops waits for the charge of a denial too
-    let _under_way = api.driver.admit_change();
     let mut decision = api.finish_check(&wanted, api.begin_check(&wanted, hold)?, None).await?;
     let countable = api.countable(&wanted.check(), decision);
     if let Some(denial) = countable.filter(|decision| decision.reason.is_some() && cost > 0) {
-        decision = api.confirm(api.driver.count_denied(&wanted.check(), &denial).await)?;
+        decision = api.driver.count_denied(&wanted.check(), &denial).await.map_err(|e| api.problem(&e))?;
     }
     let decision = api.conclude_count(&wanted.check(), decision);
 

@@ -321,7 +321,6 @@ fn prepare(
 
 /// Applies records at all nodes. Returns whether they are saved on this node's disk.
 pub(super) fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
-    api.reject_if_draining()?;
     let merged = api.driver.merge(records, Source::Own);
     let is_persistent = api.control.save_records();
     merged.map(|()| is_persistent).map_err(|error| invalid(error.to_string()))

@@ -72,7 +72,6 @@ const fn millis(time: Nanos) -> u64 {
 /// Handles the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
 pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Option<&Eof>) -> HandlerResult {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
-    api.reject_if_draining()?;
 
     let mut request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
     let _guard;

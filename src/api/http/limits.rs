@@ -82,7 +82,6 @@ pub async fn delete_limit(
 /// # Errors
 /// A [`Problem`] that names the field and the value.
 fn set(api: &Api, rights: Rights, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit, Problem> {
-    api.reject_if_draining()?;
     let before = api.driver.limits();
     let fields = parse(body)?;
     let names_history = names_history(&fields, before.find(name));
@@ -120,7 +119,6 @@ fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
 /// # Errors
 /// A [`Problem`] if no such limit was set.
 fn delete(api: &Api, rights: Rights, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
-    api.reject_if_draining()?;
     let deleted = api.control.delete_limit(name, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None, api.driver.on_partition()));

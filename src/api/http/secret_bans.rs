@@ -53,7 +53,6 @@ pub async fn set(State(api): Shared, limit: PathResult<String>, request: Request
 pub async fn delete(State(api): Shared, limit: PathResult<String>, uri: Uri) -> HandlerResult {
     let limit = parameters::limit(limit)?;
     let query = ExplainQuery::of(&uri)?;
-    api.reject_if_draining()?;
     let key = api.find_by_handle(&limit, &handle_in(&uri)?).await?;
 
     let limit = LimitRef::Named(&limit);

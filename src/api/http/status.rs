@@ -13,7 +13,6 @@ use spillgate_gateways::GatewayRule;
 use utoipa::ToSchema;
 
 use super::{HandlerResult, Shared, cluster, history, parameters, run_blocking, view};
-use crate::api::decide::draining;
 use crate::api::incidents::{Freshness, Query};
 use crate::api::problem::{Kind, Problem};
 use crate::api::{Api, Readiness, render};
@@ -134,7 +133,7 @@ struct Status {
     status: &'static str,
 }
 
-/// Makes the node unready, and reject applications' checks.
+/// Makes the node unready, and closes its clients' connections. It goes on deciding.
 #[utoipa::path(post, path = "/v1/drain", responses((status = 200, body = Status)))]
 pub async fn drain(State(api): Shared) -> Response<Body> {
     api.control.drain();
@@ -164,7 +163,9 @@ pub async fn readyz(State(api): Shared) -> HandlerResult {
             Kind::Joining,
             "this node is joining its cluster, can't reach all of it, or is waiting for Redis; `spillgate doctor` says which",
         )),
-        Readiness::Draining => Err(draining()),
+        Readiness::Draining => {
+            Err(Problem::new(Kind::Draining, "this node is draining; send requests to another node"))
+        }
     }
 }
 

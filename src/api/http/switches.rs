@@ -79,7 +79,6 @@ pub async fn on(State(api): Shared, name: PathResult<String>, uri: Uri) -> Handl
 
 /// Applies switches at all nodes. Returns whether they are saved on this node's disk.
 async fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
-    api.reject_if_draining()?;
     api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))?;
 
     let control = Arc::clone(&api.control);

@@ -226,7 +226,6 @@ pub async fn raise(
     }
     let UsedBody { used, plan } = request::read(&body, r#"{"used":420}"#)?;
     let used = used.whole("used", USAGE_MAX)?;
-    api.reject_if_draining()?;
     run_blocking(move || {
         let import = Import { key: &key, plan: plan.as_deref(), used };
         api.import(&limit, &[import]).map_err(|(_, error)| api.usage_problem(&error))?;
@@ -253,7 +252,6 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", usage.len())));
     }
     api.reject_unmetered(limit)?;
-    api.reject_if_draining()?;
     let checked = |Object(KeyUsedBody { key, used, plan })| -> Result<_, Problem> {
         Ok((checked_key(key.into())?, used.whole("used", USAGE_MAX)?, plan))
     };

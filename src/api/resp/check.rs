@@ -17,6 +17,7 @@ use super::reply::Reply;
 use super::wire::Args;
 use crate::api::Api;
 use crate::api::decide::retry_after;
+use crate::api::gate::Operation;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{CheckRequest, Limit, WAIT_MS_MAX};
 use crate::api::unavailable::unavailable;
@@ -289,8 +290,8 @@ pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]]
             }
             [option, ..] => return Err(malformed(format!("{} has no meaning there", shown(option)), CHARGE)),
         };
-        let _admitted = api.admit_change()?;
-        let charged = api.confirm(api.driver.charge(named, key, cost).await)?;
+        api.admit(Operation::Change)?;
+        let charged = api.driver.charge(named, key, cost).await.map_err(|error| api.problem(&error))?;
         api.record_charge(named, key, &charged.0);
         Ok((limit, key, charged))
     };
@@ -303,7 +304,6 @@ pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]]
 /// Writes a problem as an error.
 pub fn error(problem: &Problem, reply: &mut Reply<'_>) {
     let code = match problem.kind {
-        Kind::Draining => "DRAINING",
         Kind::Unavailable => "UNAVAILABLE",
         _ => "ERR",
     };

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
 use super::Resp;
@@ -55,13 +55,13 @@ pub async fn serve<S>(
         output: Vec::new(),
         owed_since: None,
         asked: false,
-        stops_at: None,
+        is_stopping: false,
     };
 
     let stop = pin!(wait_for_shutdown(&mut shutdown));
     if let Err(e) = connection.run(stop).await {
         debug!("closing a connection of the Redis protocol: {e}");
-        connection.held.enter(Phase::Stopped);
+        connection.held.enter(Phase::Broken);
         connection.held.pipeline.finish().await;
     }
 }
@@ -97,8 +97,8 @@ struct Connection<S> {
     owed_since: Option<Instant>,
     /// Whether the client has sent a whole command.
     asked: bool,
-    /// Once the daemon is stopping, the time until which replies may be held.
-    stops_at: Option<Instant>,
+    /// Whether the daemon stops. The connection then reads no further commands.
+    is_stopping: bool,
 }
 
 /// How a batch ended.
@@ -116,20 +116,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn run(&mut self, mut stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<()> {
         let mut batch = Batch::Done;
         loop {
-            let is_stopped = self.held.phase() == Phase::Stopped;
-            if batch != Batch::Last && !is_stopped {
+            if batch != Batch::Last {
                 batch = self.run_batch();
             }
             self.held.take(&mut self.output);
             self.send().await?;
-            if batch == Batch::More && !is_stopped && !self.held.is_full() {
+            if batch == Batch::More && !self.held.is_full() {
                 // a connection with more pipelined commands than fit in one pass yields to the others
                 yield_now().await;
             } else if !self.held.is_empty() {
                 self.held.pipeline.report_hold_up(&self.session.resp.api, batch == Batch::More);
                 self.hold(stop.as_mut()).await;
             } else if batch == Batch::Last {
-                return self.part().await;
+                return self.part(stop).await;
             } else if !self.read_more(stop.as_mut()).await? {
                 return Ok(());
             } else if self.read.end == self.input.len() {
@@ -183,17 +182,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         batch
     }
 
-    /// Waits until the first held reply is ready, more input has come, or the time for held replies has changed.
+    /// Waits until the first held reply is ready, more input has come, or the daemon stops.
     async fn hold(&mut self, stop: Pin<&mut impl Future<Output = ()>>) {
         make_room(&mut self.input, &mut self.read);
-        let phase = self.held.phase();
-        let stops_at = self.stops_at;
-        let may_read = phase == Phase::Open && self.read.end < self.input.len();
-        let grace_is_over = async { sleep_until(stops_at.unwrap_or_else(Instant::now)).await };
+        let may_read = self.held.phase() == Phase::Open && !self.is_stopping && self.read.end < self.input.len();
         tokio::select! {
             biased;
-            () = stop, if stops_at.is_none() => self.stops_at = Some(Instant::now() + self.timeouts.grace),
-            () = grace_is_over, if stops_at.is_some() && phase != Phase::Stopped => self.held.enter(Phase::Stopped),
+            () = stop, if !self.is_stopping => self.is_stopping = true,
             read = self.stream.read(&mut self.input[self.read.end..]), if may_read => match read {
                 Ok(0) | Err(_) => self.held.enter(Phase::Ended),
                 Ok(n) => self.read.end += n,
@@ -226,8 +221,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// when a connection ends. TCP keep-alive finds clients that have vanished. But a client that has sent only a part
     /// of a command must send the rest in time.
     async fn read_more(&mut self, stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<bool> {
-        if self.stops_at.is_some() {
-            return Ok(false);
+        if self.is_stopping {
+            return self.stream.shutdown().await.map(|()| false);
         }
 
         make_room(&mut self.input, &mut self.read);
@@ -249,7 +244,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
         let n = tokio::select! {
             biased;
-            () = stop => return Ok(false),
+            () = stop => return self.stream.shutdown().await.map(|()| false),
             n = reading => n?,
         };
         self.read.end += n;
@@ -258,8 +253,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Ends the connection. Closes only the sending side at first and discards what still comes, because a client that
     /// is still sending would otherwise get a connection reset instead of the last reply.
-    async fn part(&mut self) -> io::Result<()> {
+    async fn part(&mut self, stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<()> {
         self.stream.shutdown().await?;
+        if self.is_stopping {
+            return Ok(());
+        }
+
         let discard = async {
             for _ in 0..PARTING_READS_MAX {
                 if self.stream.read(&mut self.input).await.unwrap_or(0) == 0 {
@@ -268,7 +267,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         };
         // it doesn't matter whether all of it came
-        let _ = timeout(PARTING, discard).await;
+        tokio::select! {
+            _ = timeout(PARTING, discard) => {}
+            () = stop => {}
+        }
         Ok(())
     }
 }

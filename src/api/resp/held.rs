@@ -12,11 +12,13 @@ use super::check::{self, Form};
 use super::counts::BatchCounts;
 use super::reply::Reply;
 use crate::api::Api;
-use crate::api::decide::{FirstResult, draining};
+use crate::api::decide::FirstResult;
+use crate::api::gate::Operation;
 use crate::api::hold::Hold;
 use crate::api::pipeline::{KeyUse, Pipeline, Size};
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
+use crate::api::unavailable::unavailable;
 use crate::driver::Held;
 
 /// The most replies that one connection holds at once.
@@ -56,8 +58,8 @@ pub enum Phase {
     Open,
     /// As long as their limits require, because the client has closed its side.
     Ended,
-    /// No longer. Their last decisions count.
-    Stopped,
+    /// No longer, because the connection has broken.
+    Broken,
 }
 
 /// The replies of one connection from the first held one on.
@@ -210,15 +212,15 @@ async fn decide(
         tokio::select! {
             biased;
             () = api.finish_each(&mut held, reached(phase.clone(), Phase::Ended)) => {}
-            () = reached(phase.clone(), Phase::Stopped) => {}
+            () = reached(phase.clone(), Phase::Broken) => {}
         }
     }
 
     for ((index, _permit), held) in open.into_iter().zip(held) {
         decided[index] = held.outcome.map(|outcome| outcome.map_err(|e| api.problem(&e)));
     }
-    // a check has no decision if the daemon has stopped waiting for it
-    decided.into_iter().map(|decided| decided.unwrap_or_else(|| Err(draining()))).collect()
+    // a check has no decision if its connection has broken
+    decided.into_iter().map(|decided| decided.unwrap_or_else(|| Err(unavailable()))).collect()
 }
 
 async fn reached(mut phase: watch::Receiver<Phase>, wanted: Phase) {
@@ -237,10 +239,8 @@ async fn refund(resp: Arc<Resp>, tokens: u64, waiting: Waiting, phase: watch::Re
 }
 
 async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<(), Problem> {
-    // a client that is sent to another node must not have given the tokens back here already
-    api.reject_if_draining()?;
-    let _admitted = api.admit_change()?;
-    api.confirm(api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await).map(drop)
+    api.admit(Operation::Change)?;
+    api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await.map(drop).map_err(|error| api.problem(&error))
 }
 
 async fn charge(resp: Arc<Resp>, args: [Vec<u8>; 3], options: Vec<Vec<u8>>, resp3: bool) -> Vec<u8> {

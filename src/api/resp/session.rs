@@ -10,6 +10,7 @@ use super::reply::Reply;
 use super::transaction::Transaction;
 use super::wire::Args;
 use super::{Resp, about, data_commands};
+use crate::api::Readiness;
 use crate::api::decide::FirstResult;
 use crate::api::hold::Hold;
 use crate::api::problem::Problem;
@@ -86,12 +87,12 @@ impl Session {
 
     /// Whether the connection ends after this batch, so that the client's next one can lead to another node.
     ///
-    /// Only a rejected check ends it. A library that connects again at once would otherwise never finish its handshake.
+    /// Only a check ends it. A library that connects again at once would otherwise never finish its handshake.
     pub fn is_sent_away(&self) -> bool {
         let [checks @ .., _others] = self.counts.commands;
         checks.iter().any(|count| *count > 0)
             && self.transaction.is_none()
-            && self.resp.api.reject_if_draining().is_err()
+            && self.resp.api.control.readiness() == Readiness::Draining
     }
 
     /// Runs the command whose arguments are in `bytes`. Appends its reply to `out`, unless the reply is held.

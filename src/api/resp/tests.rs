@@ -286,10 +286,14 @@ async fn invalid_requests_get_an_error_and_change_nothing() {
     client.expect("-ERR the key has 1025 bytes, it must have 1 to 1024\r\n").await;
     client.send("*3\r\n$15\r\nSPILLGATE.CHECK\r\n$3\r\napi\r\n$1\r\n\u{7f}\r\n").await;
     client.expect("*20\r\n$7\r\nallowed\r\n:1\r\n").await;
+}
 
-    let mut other = Client::of(&resp(Readiness::Draining, None));
-    let text = "-DRAINING this node is draining and decides no more; ask another node\r\n";
-    other.ask("CL.THROTTLE k 2 1 60", text).await;
+#[tokio::test]
+async fn a_drained_node_decides_a_check_and_then_closes_the_connection() {
+    let mut client = Client::of(&resp(Readiness::Draining, None));
+    client.ask("PING", "+PONG\r\n").await;
+    client.ask("CL.THROTTLE k 2 1 60", "*5\r\n:0\r\n:3\r\n:2\r\n:-1\r\n:60\r\n").await;
+    assert_eq!(client.rest().await, "");
 }
 
 #[tokio::test]

@@ -16,6 +16,9 @@ use axum::http::Version;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep};
 
+/// How long a node that stops gives a new connection to send its first request. Few clients would send that again.
+pub const FIRST_REQUEST_WITHIN: Duration = Duration::from_millis(250);
+
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
@@ -26,7 +29,7 @@ pub struct Timeouts {
     /// The longest silence while the client doesn't read a response, and the longest time for the first request to
     /// arrive. A busy client may not get to send that for many seconds, and can't repeat it if the connection is closed.
     pub stalled: Duration,
-    /// The longest time for the requests in progress, once the listener shuts down.
+    /// How long connections may stay open once their listener shuts down. During a restart, new requests wait that long too.
     pub grace: Duration,
 }
 
@@ -39,7 +42,7 @@ impl Default for Timeouts {
             // version 20
             idle: Duration::from_secs(25 * 60),
             stalled: Duration::from_secs(75),
-            grace: Duration::from_secs(10),
+            grace: Duration::from_millis(500),
         }
     }
 }
@@ -95,6 +98,11 @@ impl Activity {
     pub fn note_request(&self) {
         self.requests.fetch_add(1, Relaxed);
         self.partial.store(false, Relaxed);
+    }
+
+    /// Whether any request's head has arrived.
+    pub fn has_had_request(&self) -> bool {
+        self.requests.load(Relaxed) > 0
     }
 
     /// Records that a part of a request has been read, and that its rest is awaited.

@@ -15,13 +15,13 @@ use spillgate_cluster::private_file::warn_if_public;
 use spillgate_cluster::{Validity, crypto_provider};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::debug;
 
 use super::listen::{Protocol, Remote};
-use super::timeouts::Timeouts;
+use super::timeouts::{FIRST_REQUEST_WITHIN, Timeouts};
 use crate::shutdown::wait_for_shutdown;
 
 /// The first byte of a connection with TLS: the type of a handshake record (RFC 8446, section 5.1).
@@ -187,9 +187,15 @@ impl<P: Protocol> Protocol for WithTls<P> {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        let began = Instant::now();
+        let is_too_late = async {
+            wait_for_shutdown(&mut shutdown).await;
+            sleep_until(began + FIRST_REQUEST_WITHIN).await;
+        };
+
         // the handshake and the stream are boxed, because a task is as large as everything that it may hold at once
         let accepted = tokio::select! {
-            () = wait_for_shutdown(&mut shutdown) => return,
+            () = is_too_late => return,
             accepted = timeout(timeouts.head, Box::pin(self.accept(stream))) => {
                 accepted.unwrap_or_else(|late| Err(late.into())).map(Box::new)
             }

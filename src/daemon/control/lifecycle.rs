@@ -26,8 +26,10 @@ impl DaemonControl {
         self.driver.node().summary().is_ready() || !self.driver.decides_alone()
     }
 
+    /// Notes that the node closes its connections, because it stops.
     pub(in crate::daemon) fn begin_draining(&self) {
         self.readiness.store(DRAINING, Relaxed);
+        self.is_leaving.store(true, Relaxed);
     }
 }
 
@@ -47,7 +49,7 @@ impl Lifecycle for DaemonControl {
     }
 
     fn drain(&self) {
-        tracing::info!("draining: applications' checks are rejected from now on");
+        tracing::info!("draining: the node is not ready, and sends its clients away");
         self.is_drained.store(true, Relaxed);
     }
 

@@ -180,7 +180,7 @@ fn certificate(sample: &Sample<'_>) {
 }
 
 fn troubles(sample: &Sample<'_>) {
-    describe_gauge!("spillgate_draining", "Whether the node rejects applications' checks");
+    describe_gauge!("spillgate_draining", "Whether the node is drained or is being stopped");
     describe_gauge!("spillgate_configuration_refused", "Whether a changed file has an error, and is not in force");
     describe_gauge!("spillgate_members_away", "Peers that vanished in the last day, and are neither back nor replaced");
     describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster responds");

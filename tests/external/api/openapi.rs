@@ -123,7 +123,7 @@ async fn responses_to_generated_requests_match_the_openapi_description() {
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
     let mut command = python(&directory);
     command.args(["-m", "schemathesis.cli", "run", "--checks", checks, "--max-examples", "50", "--seed", "1"]);
-    // after a drain, all other requests would be rejected; other tests cover it
+    // after a drain, the node would close each connection; other tests cover it
     command.args(["--exclude-path", "/v1/drain", "--no-color"]);
     command.args(["openapi.json", "--url"]).arg(format!("http://{}", daemon.http));
     let ended = timeout(20 * DEADLINE, command.output()).await.expect("it ends").unwrap();

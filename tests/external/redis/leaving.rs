@@ -36,56 +36,39 @@ async fn stop_during_request(redis: &Redis, path: &str, cost: u64) -> (Vec<Daemo
     (daemons, connection)
 }
 
-/// Lets Redis reply while the node stops, and waits until the peer bills `cost`. Returns false if the node has
-/// responded with 503. It waits for only a second, which a busy machine can miss.
-async fn is_billed_after_stop(path: &str, cost: u64) -> bool {
+/// Stops a node while Redis has its request, and checks that the peer bills `cost` once. If Redis `replies`, it does so
+/// while the node stops. Otherwise the node decides by itself.
+async fn assert_billed_after_stop(path: &str, cost: u64, replies: bool) {
     let redis = Redis::start().await;
-    let (daemons, mut connection) = stop_during_request(&redis, path, cost).await;
-    until("the node drains", async || !daemons[0].ready().await).await;
-    redis.signal("CONT");
-
-    let response = connection.response().await;
-    if response.status == 503 {
-        return false;
+    let (mut daemons, mut connection) = stop_during_request(&redis, path, cost).await;
+    if replies {
+        until("the node's port is closed", async || TcpStream::connect(daemons[0].http).await.is_err()).await;
+        redis.signal("CONT");
     }
 
-    assert_eq!(response.json()["allowed"], cost <= 100);
-    let is_billed = async || daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"] == cost;
-    until("the peer has the tokens", is_billed).await;
-    true
+    let response = connection.response().await;
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    assert!(path == "/v1/charge" || response.json()["allowed"] == (cost <= 100), "{path}: {}", response.text());
+    assert_eq!(daemons[0].ended().await, Some(0));
+    redis.signal("CONT");
+    assert_eq!(daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"], cost, "{path}");
 }
 
 #[tokio::test]
 async fn a_stopping_node_reports_the_grant_that_redis_is_deciding() {
-    until("Redis replies in time", async || is_billed_after_stop("/v1/check", 100).await).await;
+    assert_billed_after_stop("/v1/check", 100, true).await;
 }
 
 #[tokio::test]
 async fn a_stopping_node_reports_the_denied_count_that_redis_is_deciding() {
-    until("Redis replies in time", async || is_billed_after_stop("/v1/count", 101).await).await;
+    assert_billed_after_stop("/v1/count", 101, true).await;
 }
 
 #[tokio::test]
-async fn a_grant_that_redis_sends_after_the_node_has_left_gets_status_503() {
-    assert_unconfirmed_after_leaving("/v1/check", 100).await;
-}
-
-#[tokio::test]
-async fn a_change_that_redis_makes_after_the_node_has_left_gets_status_503() {
-    for path in ["/v1/charge", "/v1/count", "/v1/refund"] {
-        assert_unconfirmed_after_leaving(path, 101).await;
+async fn a_stopping_node_decides_and_reports_what_redis_leaves_open() {
+    for (path, cost) in [("/v1/check", 10), ("/v1/count", 101), ("/v1/charge", 101)] {
+        assert_billed_after_stop(path, cost, false).await;
     }
-}
-
-async fn assert_unconfirmed_after_leaving(path: &str, cost: u64) {
-    let redis = Redis::start().await;
-    let (daemons, mut connection) = stop_during_request(&redis, path, cost).await;
-    until("the node has left", async || daemons[1].peers("alive").await.is_empty()).await;
-    redis.signal("CONT");
-
-    let response = connection.response().await;
-    response.assert_problem(503, "unavailable", &[]);
-    assert!(response.json()["taken"].is_null(), "{path}: Redis has it, so no client may send it again");
 }
 
 #[tokio::test]

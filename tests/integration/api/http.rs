@@ -382,7 +382,7 @@ async fn healthz_and_readyz_succeed_on_a_single_node() {
 }
 
 #[tokio::test]
-async fn a_draining_node_fails_checks_and_readiness_but_serves_status_and_refunds() {
+async fn a_drained_node_is_not_ready_but_serves_all_requests() {
     let mut daemon = start().await;
     daemon.check("k", 30).await;
     let mut kept = daemon.connect().await;
@@ -392,18 +392,19 @@ async fn a_draining_node_fails_checks_and_readiness_but_serves_status_and_refund
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}]}"#),
         ("/v1/checks", r#"{"checks":[{"limit":"api","key":"k"}],"mode":"all"}"#),
     ] {
-        let rejected = daemon.post_raw(path, body).await;
-        rejected.assert_problem(503, "draining", &["ask another node"]);
-        assert_eq!(rejected.header("retry-after"), Some("1"));
+        let decided = daemon.post_raw(path, body).await;
+        assert_eq!(good(&decided)["allowed"], true);
+        assert_eq!(decided.header("connection"), Some("close"));
     }
     daemon.get_raw("/readyz").await.assert_problem(503, "draining", &[]);
     assert_eq!(daemon.get_raw("/healthz").await.status, 200);
     let cluster = daemon.get("/v1/cluster").await;
     assert_eq!(cluster["state"], "draining");
-    // refunds still work: the requests that took these tokens were never made
     let refunded = kept.post("/v1/refund", r#"{"limit":"api","key":"k","cost":10}"#).await;
-    assert_eq!(good(&refunded)["remaining"], 80);
-    assert_eq!(daemon.level("k").await.round(), 80.0);
+    assert_eq!(good(&refunded)["remaining"], 77);
+    assert_eq!(daemon.level("k").await.round(), 77.0);
+    assert_eq!(daemon.send("PUT", "/v1/bans/api/k", json!({"for": "1h"})).await.status, 200);
+    assert_eq!(daemon.check("k", 1).await["reason"], "banned");
     daemon.stop().await;
 }
 

@@ -163,7 +163,7 @@ async fn commands_are_counted_in_metrics_and_a_draining_node_replies_with_an_err
     daemon.post("/v1/drain", json!({})).await.unwrap();
     let mut raw = Raw::connect(daemon.resp.unwrap()).await;
     raw.ask("PING\r\n", "+PONG\r\n").await;
-    raw.ask("CL.THROTTLE k 1 1 60\r\nPING\r\n", "-DRAINING this node is draining").await;
+    raw.ask("CL.THROTTLE k 1 1 60\r\nPING\r\n", "*5\r\n:0\r\n:2\r\n:0\r\n").await;
     assert!(raw.rest().await.ends_with("+PONG\r\n"), "the connection ends after all replies");
 }
 

@@ -64,8 +64,8 @@ async fn a_drained_node_closes_each_connection_after_its_pipelined_requests() {
     client.send(check_bytes("k").repeat(3)).await;
     for header in [None, None, Some("close")] {
         let response = client.response().await;
-        assert_eq!((response.status, response.header("connection")), (503, header));
-        assert_eq!(response.json()["taken"], false);
+        assert_eq!((response.status, response.header("connection")), (200, header));
+        assert_eq!(response.json()["allowed"], true);
     }
     client.assert_end().await;
 
@@ -73,7 +73,7 @@ async fn a_drained_node_closes_each_connection_after_its_pipelined_requests() {
     gateway.assert_end().await;
 
     let check = Request::post("http://localhost/v1/check").body(Body::from(r#"{"limit":"api","key":"k"}"#));
-    assert_eq!(send.send_request(check.unwrap()).await.unwrap().status(), 503);
+    assert_eq!(send.send_request(check.unwrap()).await.unwrap().status(), 200);
     timeout(DEADLINE, connection).await.expect("it is told to go away").unwrap().unwrap();
 
     daemon.client().delete("/v1/drain").await.unwrap();

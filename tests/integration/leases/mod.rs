@@ -73,9 +73,10 @@ async fn a_lease_is_taken_listed_renewed_and_released() {
     assert_eq!((&listed["leases"][0]["lease"], &listed["leases"][0]["holder"]), (&first["lease"], &body["holder"]));
     assert_eq!(sample(&daemon, "spillgate_leases{limit=\"jobs\"}").await, 3.0);
 
-    // a node that drains lets its holders finish
+    // a drained node grants, renews and releases leases
     daemon.post("/v1/drain", json!({})).await.unwrap();
-    daemon.post_raw("/v1/leases", body.to_string()).await.assert_problem(503, "draining", &[]);
+    let further = daemon.post("/v1/leases", json!({"limit": "jobs", "key": "further"})).await.unwrap();
+    assert_eq!(daemon.client().delete(&path(&further, "")).await.unwrap()["state"], "released");
     assert_eq!(renew(&daemon, &first).await.json()["expires_in_ms"], 600_000);
     assert_eq!(daemon.client().delete(&path(&first, "")).await.unwrap()["state"], "released");
     daemon.client().delete("/v1/drain").await.unwrap();

@@ -82,7 +82,6 @@ impl Visit<'_> {
 
     /// Takes the cost of each entry that matches the request and the `status` of its response.
     pub(super) async fn count_report(&self, status: u16) -> Result<(), Problem> {
-        let _permit = self.api.admit_gateway()?;
         self.api.admit(Operation::Check)?;
         if self.rule.listed(self.client).is_some() {
             return Ok(());
@@ -142,8 +141,7 @@ impl Visit<'_> {
     async fn charge_what_is_left(&self, check: &Check<'_>, cost: u64) -> Result<(), Problem> {
         let cost = cost.min(self.peek(check).await?.remaining);
         if cost > 0 {
-            let _permit = self.api.admit_change()?;
-            self.api.confirm(self.api.driver.charge(check.limit, check.key, cost).await)?;
+            self.api.driver.charge(check.limit, check.key, cost).await.map_err(|e| self.api.problem(&e))?;
         }
         Ok(())
     }

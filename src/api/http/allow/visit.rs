@@ -13,7 +13,6 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::{
     Effect, Forwarded, GatewayRule, Gateways, KeyError, Listed, Statuses, UNKNOWN_ADDRESS, Unavailable,
 };
-use tokio::time::timeout;
 
 use crate::api::decide::reached;
 use crate::api::hold::Hold;
@@ -178,7 +177,6 @@ impl<'r> Visit<'r> {
 
     async fn respond_by_checks(&self, wanted: &Checks<'_>, eof: Option<&Eof>) -> Result<Response<Bytes>, Undecided> {
         let Self { api, rule, .. } = *self;
-        let permit = api.admit_gateway().map_err(|_| Undecided)?;
         // a node that waits for Redis can grant, but knows only its own counts
         let awaits_store = || api.control.readiness() != Readiness::Ready && api.driver.store_status().is_awaited;
         if rule.unavailable == Unavailable::Deny && awaits_store() {
@@ -193,8 +191,6 @@ impl<'r> Visit<'r> {
         }
 
         let decisions = self.decide(&wanted.now, eof).await?;
-        // a node that stops must not wait for a delay
-        drop(permit);
         Ok(self.respond_to(&wanted.now, &decisions, eof).await)
     }
 
@@ -205,7 +201,7 @@ impl<'r> Visit<'r> {
         let decisions = match wanted {
             [] => return Ok(Vec::new()),
             [one] => {
-                let first = api.begin_admitted_check(one, Hold::default()).map_err(|_| Undecided)?;
+                let first = api.begin_check(one, Hold::default()).map_err(|_| Undecided)?;
                 api.finish_check(one, first, eof).await.ok().map(|decision| vec![decision])
             }
             _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
@@ -237,8 +233,11 @@ impl<'r> Visit<'r> {
         render::describe_all(response.headers_mut(), &results, Mode::All, |limit| self.kind_of(limit));
 
         if allowed && rule.delays == Some(true) && delay > Nanos::ZERO {
-            // ends early if the gateway has given up
-            let _ = timeout(delay.into(), reached(eof)).await;
+            // ends early if the gateway has given up, or the node stops
+            tokio::select! {
+                _ = self.api.driver.sleep_unless_stopping(delay) => {}
+                () = reached(eof) => {}
+            }
         }
         response
     }

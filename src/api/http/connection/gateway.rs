@@ -5,15 +5,14 @@
 //! uncounted.
 
 use std::io;
-use std::time::Duration;
 
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Version};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::time::timeout;
 
 use super::fast_path::Stopping;
+use super::part;
 use super::wire::Writer;
 use crate::api::Api;
 use crate::api::http::allow::{self, GatewayRequest, Route};
@@ -28,9 +27,6 @@ const HEAD_BYTES_MAX: usize = 128 << 10;
 const READ_BYTES: usize = 4 << 10;
 /// A request with a longer method is left to hyper.
 const METHOD_BYTES_MAX: usize = 32;
-/// How long unread input is discarded before the connection is closed. Closing at once would reset it, and the gateway
-/// would take spillgate for gone.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles requests for rules up to the first other request. `input` has been read already. Returns the bytes that it
 /// has not handled, or `None` if the connection has ended.
@@ -79,12 +75,10 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         drop(in_progress);
         stream.write_all(&output).await?;
 
-        if next != Next::Request {
-            stream.shutdown().await?;
-            if next == Next::Unknown {
-                let _ = timeout(DISCARD_TIMEOUT, tokio::io::copy(stream, &mut tokio::io::sink())).await;
-            }
-            return Ok(None);
+        match next {
+            Next::Request => {}
+            Next::End => return stream.shutdown().await.map(|()| None),
+            Next::Unknown => return part(stream, stopping.seen()).await.map(|()| None),
         }
 
         input.drain(..end.unwrap_or_default());

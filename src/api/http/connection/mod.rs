@@ -6,6 +6,8 @@ mod gateway;
 mod wire;
 
 use std::convert::Infallible;
+use std::future::pending;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +21,9 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tower::ServiceExt;
 use tracing::debug;
 
@@ -30,7 +32,7 @@ use self::fast_path::{Stopping, length_of_request};
 use crate::api::Api;
 use crate::api::server::cork::{Cork, Corked, cork};
 use crate::api::server::listen::{Protocol, Remote};
-use crate::api::server::timeouts::{Activity, ResponseInProgress, Timeouts, Watched};
+use crate::api::server::timeouts::{Activity, FIRST_REQUEST_WITHIN, ResponseInProgress, Timeouts, Watched};
 use crate::driver::WAITING_MAX;
 use crate::shutdown::wait_for_shutdown;
 
@@ -49,6 +51,10 @@ const _: () = assert!(STREAMS_MAX as usize > WAITING_MAX);
 const WINDOW_BYTES: u32 = 2 * 256 * (2 * STREAMS_MAX);
 /// How often the server pings an HTTP/2 client.
 const PING_EVERY: Duration = Duration::from_secs(20);
+/// How long the open requests of an HTTP/2 connection may take once its client has been sent away.
+const GO_AWAY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long unread input is discarded before a connection is closed.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Protocol for Router {
     async fn serve<S>(self, stream: S, _: Remote, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
@@ -90,10 +96,32 @@ pub async fn serve<S, A, F, B>(
             return;
         }
         let served = Box::pin(serve_by_hyper(&respond, api, &corked, &cork, &activity, &mut shutdown, timeouts));
-        if !(served.await && corked.resume()) {
+        if !served.await {
             return;
         }
+        if !corked.resume() {
+            break;
+        }
     }
+
+    // the client may have pipelined further requests before it learned that the connection ends
+    if api.is_some_and(|api| api.control.is_leaving()) {
+        let _ = Box::pin(part(&mut corked, wait_for_shutdown(&mut shutdown))).await;
+    }
+}
+
+/// Closes the sending half, and discards what still comes, at most until `stop`. Closing at once would reset the
+/// connection, and the client could lose its last responses.
+async fn part<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, stop: impl Future<Output = ()>) -> io::Result<()> {
+    stream.shutdown().await?;
+
+    let mut sink = tokio::io::sink();
+    tokio::select! {
+        biased;
+        _ = timeout(DISCARD_TIMEOUT, tokio::io::copy(stream, &mut sink)) => {}
+        () = stop => {}
+    }
+    Ok(())
 }
 
 /// Lets hyper read requests until `corked` ends. Returns whether it has served them without an error.
@@ -140,11 +168,11 @@ where
     let builder = builder();
     let mut served = Box::pin(builder.serve_connection(TokioIo::new(corked.clone()), service));
     let ended = tokio::select! {
-        // if the whole process was paused, it reads what has arrived meanwhile before it closes a connection as idle
+        // it reads what has arrived before it closes a connection as idle, at a shutdown or after a pause of the process
         biased;
+        ended = cork.run(served.as_mut()) => Some(ended),
         () = wait_for_shutdown(shutdown) => None,
         () = go_away.notified() => None,
-        ended = cork.run(served.as_mut()) => Some(ended),
         why = activity.watch(timeouts) => {
             debug!("closing a connection: {why}");
             return false;
@@ -155,7 +183,7 @@ where
         Some(ended) => ended,
         None => {
             served.as_mut().graceful_shutdown();
-            timeout(timeouts.grace, cork.run(served)).await.unwrap_or(Ok(()))
+            timeout(GO_AWAY_TIMEOUT, cork.run(served)).await.unwrap_or(Ok(()))
         }
     };
 
@@ -179,10 +207,14 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let stopping = Stopping::default();
-    let grace_is_over = async {
+    let began = Instant::now();
+    let notice_shutdown = async {
         wait_for_shutdown(shutdown).await;
+        if !activity.has_had_request() {
+            sleep_until(began + FIRST_REQUEST_WITHIN).await;
+        }
         stopping.begin();
-        sleep(timeouts.grace).await;
+        pending::<Infallible>().await
     };
     let served = async {
         match fast_path::serve(handlers, corked, activity, &stopping).await? {
@@ -194,9 +226,9 @@ where
     };
 
     let ended = tokio::select! {
-        // in this order for the same reason as above, and so that `fast_path::serve` notices a shutdown at once
+        // in this order so that `fast_path::serve` notices a shutdown at once, and reads before it counts as idle
         biased;
-        () = grace_is_over => return false,
+        never = notice_shutdown => match never {},
         ended = cork.run(served) => ended,
         why = activity.watch(timeouts) => {
             debug!("closing a connection: {why}");

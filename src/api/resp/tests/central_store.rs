@@ -105,9 +105,10 @@ async fn the_node_decides_at_once_while_the_central_store_does_not() {
 }
 
 #[tokio::test]
-async fn a_shutdown_does_not_wait_for_the_central_store_forever() {
+async fn a_stopping_node_decides_the_check_for_which_it_has_given_up_its_store() {
     let store = Arc::new(Strict { slow: true, ..Strict::default() });
-    let mut client = Client::of(&with_store(&store));
+    let resp = with_store(&store);
+    let mut client = Client::of(&resp);
     client.send("PING\r\nTHROTTLE yes 1 1 60\r\n").await;
     let asked = async {
         while store.asked.lock().is_empty() {
@@ -116,7 +117,8 @@ async fn a_shutdown_does_not_wait_for_the_central_store_forever() {
     };
     timeout(Duration::from_secs(10), asked).await.expect("nobody is asked");
     client.shutdown.send(true).unwrap();
+    resp.api.driver.give_up_store();
     let rest = client.rest().await;
-    assert!(rest.starts_with("+PONG\r\n-DRAINING "), "{rest}");
+    assert!(rest.starts_with("+PONG\r\n*5\r\n:1\r\n:1\r\n:0\r\n"), "{rest}");
     client.ended().await;
 }

@@ -171,6 +171,7 @@ async fn a_shutdown_disconnects_idle_clients_and_answers_waiting_ones() {
     while resp.counts.commands().nth(2) != Some(("spillgate.check", 3)) {
         tokio::task::yield_now().await;
     }
+    resp.api.driver.respond_to_waiting();
     for client in [&idle, &waiting] {
         client.shutdown.send(true).unwrap();
     }

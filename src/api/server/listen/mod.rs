@@ -2,12 +2,16 @@
 //!
 //! A listener survives all errors of its connections, and a lack of file descriptors. If it has no room for another
 //! connection, it still serves a few spare ones for a moment each, so that the node answers its probes.
+//!
+//! At the shutdown, it stops accepting. Its connections are served for [`LINGER`] more, and the idle ones are then closed.
+//! Those that are still open after [`Timeouts::grace`] are dropped, so no request is decided once the listener has ended.
 
 mod descriptors;
 
+use std::convert::Infallible;
 use std::fmt;
 use std::fs;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
@@ -17,10 +21,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::{JoinSet, coop::unconstrained};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
@@ -42,6 +48,10 @@ const PROBE_EVERY: Duration = Duration::from_secs(100);
 const PROBES_MAX: u32 = 3;
 /// How long a listener pauses if the system has no file descriptor or memory for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long an idle connection stays open after the shutdown. A request that is on its way gets its response in that time,
+/// and a busy client learns from it that the connection ends.
+const LINGER: Duration = Duration::from_millis(50);
 
 /// How many new connections may wait to be accepted. The system lowers this to its maximum, `net.core.somaxconn` on
 /// Linux. A connection that finds no room is retried only after a second.
@@ -117,23 +127,17 @@ pub async fn serve_tcp(listener: TcpListener, protocol: impl Protocol, shutdown:
     Server::new(protocol, shutdown, Timeouts::default(), CONNECTIONS_MAX).tcp(listener).await;
 }
 
-/// Serves on a Unix socket like [`serve_tcp`], and removes the socket file at the end.
+/// Serves on a Unix socket like [`serve_tcp`]. The socket's file stays.
 pub async fn serve_unix(listener: UnixListener, protocol: impl Protocol, shutdown: watch::Receiver<bool>) {
     Server::new(protocol, shutdown, Timeouts::default(), CONNECTIONS_MAX).unix(listener).await;
-}
-
-fn remove_socket(listener: &UnixListener) {
-    let Ok(address) = listener.local_addr() else { return };
-    let Some(path) = address.as_pathname() else { return };
-    if let Err(e) = fs::remove_file(path) {
-        debug!(?path, "can't remove the socket file: {e}");
-    }
 }
 
 /// What all connections of one listener share.
 struct Server<H> {
     protocol: H,
     shutdown: watch::Receiver<bool>,
+    /// Tells the connections to end as soon as they are idle.
+    close: watch::Sender<bool>,
     timeouts: Timeouts,
     connections_max: u32,
     connections: Arc<Semaphore>,
@@ -154,7 +158,8 @@ impl<H: Protocol> Server<H> {
         let connections = Arc::new(Semaphore::new(connections_max as usize));
         let descriptors = Descriptors::of_process();
         let warnings = RecentErrors::default();
-        Self { protocol, shutdown, timeouts, connections_max, connections, descriptors, warnings }
+        let close = watch::Sender::new(false);
+        Self { protocol, shutdown, close, timeouts, connections_max, connections, descriptors, warnings }
     }
 
     async fn tcp(self, listener: TcpListener) {
@@ -165,50 +170,38 @@ impl<H: Protocol> Server<H> {
             }
             Poll::Ready(Ok((stream, Remote { address: Some(address), ..Remote::default() })))
         };
-        self.accept_all(accept).await;
+        let open = self.accept_all(accept).await;
         drop(listener);
-        self.finish().await;
+        self.finish(open).await;
     }
 
     async fn unix(self, listener: UnixListener) {
-        self.accept_all(|cx: &mut Context<'_>| {
-            listener.poll_accept(cx).map_ok(|(stream, _)| (stream, Remote::default()))
-        })
-        .await;
-        remove_socket(&listener);
+        let accept = |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| (stream, Remote::default()));
+        let open = self.accept_all(accept).await;
         drop(listener);
-        self.finish().await;
+        self.finish(open).await;
     }
 
-    /// Accepts connections until the shutdown, and spawns a task for each.
-    async fn accept_all<S, A>(&self, mut accept: A)
+    /// Accepts connections until the shutdown, and spawns a task for each. Returns the tasks.
+    async fn accept_all<S, A>(&self, mut accept: A) -> JoinSet<()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         A: FnMut(&mut Context<'_>) -> Poll<io::Result<(S, Remote)>>,
     {
         let mut shutdown = self.shutdown.clone();
         let mut ended = pin!(wait_for_shutdown(&mut shutdown));
+        let mut open = JoinSet::new();
 
         loop {
-            let next = async {
-                let (stream, remote) = poll_fn(&mut accept).await?;
-                io::Result::Ok((stream, remote, self.find_room().await?))
-            };
             let accepted = tokio::select! {
                 biased;
-                () = &mut ended => return,
-                next = next => next,
+                () = &mut ended => break,
+                next = self.next(&mut accept) => next,
+                never = free_ended(&mut open) => match never {},
             };
 
             match accepted {
-                Ok((stream, remote, Room::Regular(permits))) => {
-                    let served = self.protocol.clone().serve(stream, remote, self.shutdown.clone(), self.timeouts);
-                    tokio::spawn(async move {
-                        let _permits = permits;
-                        served.await;
-                    });
-                }
-                Ok((stream, remote, Room::Spare(permit))) => self.serve_spare(stream, remote, permit),
+                Ok((stream, remote, room)) => self.spawn(stream, remote, room, &mut open),
                 Err(e) if concerns_one_connection(&e) => debug!("a connection ended before it was accepted: {e}"),
                 Err(e) => {
                     if self.warnings.note("accept", Instant::now()) {
@@ -218,6 +211,22 @@ impl<H: Protocol> Server<H> {
                 }
             }
         }
+
+        // closing the socket would reset the connections in its queue
+        for _ in 0..self.connections_max {
+            let Some(Ok((stream, remote, room))) = unconstrained(self.next(&mut accept)).now_or_never() else { break };
+            self.spawn(stream, remote, room, &mut open);
+        }
+        open
+    }
+
+    /// The next connection, and its room.
+    async fn next<S, A>(&self, accept: &mut A) -> io::Result<(S, Remote, Room)>
+    where
+        A: FnMut(&mut Context<'_>) -> Poll<io::Result<(S, Remote)>>,
+    {
+        let (stream, remote) = poll_fn(accept).await?;
+        Ok((stream, remote, self.find_room().await?))
     }
 
     /// Waits until there is room for a connection. Further ones wait in the system's queue meanwhile.
@@ -254,30 +263,63 @@ impl<H: Protocol> Server<H> {
         room.map_err(io::Error::other)
     }
 
-    /// Serves a connection that is told to shut down after [`SPARE_FOR`]. The listener does not wait for it at its end.
-    fn serve_spare<S>(&self, stream: S, remote: Remote, permit: OwnedSemaphorePermit)
+    /// Serves a connection in a task of `open`. A spare one is told to shut down after [`SPARE_FOR`].
+    fn spawn<S>(&self, stream: S, remote: Remote, room: Room, open: &mut JoinSet<()>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (end, ended) = watch::channel(false);
-        let timeouts = Timeouts { grace: SPARE_FOR, ..self.timeouts };
-        let mut served =
-            Box::pin(self.protocol.clone().serve(stream, Remote { is_spare: true, ..remote }, ended, timeouts));
-        tokio::spawn(async move {
-            let _permit = permit;
-            if timeout(SPARE_FOR, &mut served).await.is_err() {
-                end.send_replace(true);
-                served.await;
+        // a listener that always has another connection to accept frees the ended tasks only here
+        while open.try_join_next().is_some() {}
+
+        let protocol = self.protocol.clone();
+        match room {
+            Room::Regular(permits) => {
+                let served = protocol.serve(stream, remote, self.close.subscribe(), self.timeouts);
+                open.spawn(async move {
+                    let _permits = permits;
+                    served.await;
+                });
             }
-        });
+            Room::Spare(permit) => {
+                let (end, ended) = watch::channel(false);
+                let remote = Remote { is_spare: true, ..remote };
+                let mut served = Box::pin(protocol.serve(stream, remote, ended, self.timeouts));
+                open.spawn(async move {
+                    let _permit = permit;
+                    if timeout(SPARE_FOR, &mut served).await.is_err() {
+                        end.send_replace(true);
+                        let _ = timeout(SPARE_FOR, served).await;
+                    }
+                });
+            }
+        }
     }
 
-    /// Waits until all regular connections have ended. Each one notices the shutdown itself, and ends within its grace
-    /// period.
-    async fn finish(&self) {
-        // fails only if the semaphore is closed, and nothing closes it
-        let _ = self.connections.acquire_many(self.connections_max).await;
+    /// Returns when all `open` connections have ended.
+    async fn finish(&self, mut open: JoinSet<()>) {
+        let closing = async {
+            let _ = timeout(LINGER, join_all(&mut open)).await;
+            self.close.send_replace(true);
+            join_all(&mut open).await;
+        };
+        if timeout(self.timeouts.grace, closing).await.is_err() {
+            warn!(
+                connections = open.len(),
+                "closing connections whose requests are unfinished, because the node stops"
+            );
+            open.shutdown().await;
+        }
     }
+}
+
+async fn join_all(tasks: &mut JoinSet<()>) {
+    while tasks.join_next().await.is_some() {}
+}
+
+/// Frees the memory of each task that ends.
+async fn free_ended(tasks: &mut JoinSet<()>) -> Infallible {
+    join_all(tasks).await;
+    pending().await
 }
 
 fn set_options(stream: &TcpStream) -> io::Result<()> {

@@ -314,8 +314,8 @@ async fn a_listener_survives_a_full_table_of_descriptors() {
     let (shutdown, seen) = watch::channel(false);
     let server = Server::new(router(Arc::default(), Arc::default()), seen, SHORT, 10);
     let task = tokio::spawn(async move {
-        server.accept_all(accept).await;
-        server.finish().await;
+        let open = server.accept_all(accept).await;
+        server.finish(open).await;
     });
     client.write_all(GET).await.unwrap();
     read_to(&mut client, "hello").await;
@@ -324,7 +324,7 @@ async fn a_listener_survives_a_full_table_of_descriptors() {
 }
 
 #[tokio::test]
-async fn a_unix_socket_is_served_and_removed_in_the_end() {
+async fn a_unix_socket_is_served_and_not_taken_from_its_listener() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("spillgate.sock");
     let listener = bind_unix(&path).await.unwrap();
@@ -337,7 +337,7 @@ async fn a_unix_socket_is_served_and_removed_in_the_end() {
     assert_eq!(bind_unix(&path).await.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     shutdown.send(true).unwrap();
     timeout(DEADLINE, task).await.expect("the listener must end").unwrap();
-    assert!(!path.exists());
+    assert!(UnixStream::connect(&path).await.is_err());
 }
 
 #[tokio::test]
