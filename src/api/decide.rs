@@ -20,6 +20,7 @@ use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
 use super::server::rights::{Need, Rights};
+use super::unavailable::unavailable;
 use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
 
 /// The first result of a check.
@@ -148,7 +149,13 @@ impl Api {
         if has_timed_out {
             self.driver.count_abandoned(checks, &decisions);
         }
-        Ok(checks.iter().zip(decisions).map(|(check, decision)| self.driver.conclude(check, decision)).collect())
+
+        // the dry runs of a denied batch have allowed nothing
+        let is_denied = mode == Mode::All && decisions.iter().any(|decision| !decision.allowed);
+        let conclude = |(check, decision): (_, Decision)| {
+            if is_denied && decision.allowed { decision } else { self.driver.conclude(check, decision) }
+        };
+        Ok(checks.iter().zip(decisions).map(conclude).collect())
     }
 
     async fn each(
@@ -297,10 +304,13 @@ impl Api {
 
     /// Converts an error of the driver. An unknown limit is also noted for `spillgate doctor`.
     ///
-    /// A starting node can't tell a wrong name, because the cluster may have other limits and plans than its file.
+    /// A node without a share can't tell a wrong name, because the cluster may have limits and plans that it lacks.
     pub(super) fn problem(&self, error: &CheckError) -> Problem {
         if let Err(unavailable) = self.admit(Operation::Check) {
             return unavailable;
+        }
+        if matches!(error, CheckError::UnknownLimit(_) | CheckError::UnknownPlan(_)) && self.driver.lacks_share() {
+            return unavailable().untaken();
         }
         if let CheckError::UnknownLimit(name) = error {
             self.control.note_unknown_limit(name);

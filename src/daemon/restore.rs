@@ -21,6 +21,7 @@ use crate::config::{Config, Storage};
 use crate::driver::Driver;
 use crate::responses::Hold;
 use crate::storage::directory::{DataDir, InUse};
+use crate::storage::provisional::ProvisionalFile;
 use crate::storage::records::RecordLog;
 use crate::storage::snapshot::{self, Identity, Keyring, SnapshotFile};
 use crate::storage::unusable::{Cause, Needed, UnusableFile};
@@ -119,6 +120,15 @@ impl Opened {
             None => self.unusable.iter().for_each(|file| tracing::warn!("{file}; this node starts without that data")),
         }
 
+        let has_stored_data = self.last_run.is_some() || driver.node().records().has_data();
+        if has_stored_data && hold.is_none() {
+            driver.node().provisional().note_stored_records();
+        }
+        if self.is_readable {
+            // the writer of the usage tries again, and reports the error
+            let _ = snapshots.provisional.lock().read(driver.node(), driver.now());
+        }
+
         let disk = Disk::start(self.records, limits, snapshots, reports).context("cannot start a thread")?;
         Ok((disk, hold))
     }
@@ -134,6 +144,7 @@ impl Opened {
             directory: Arc::clone(&self.directory),
             file: SnapshotFile::new(directory, identity, config.node.max_keys + leases_max),
             usage: UsageWriter::new(UsageLog::new(directory), driver).into(),
+            provisional: ProvisionalFile::new(directory, self.cluster.as_deref(), node).into(),
             driver: driver.clone(),
             keyring,
             every,

@@ -14,6 +14,7 @@ use spillgate_core::node::TableOrigin;
 use super::usage::UsageWriter;
 use crate::driver::Driver;
 use crate::storage::directory::{DataDir, Part};
+use crate::storage::provisional::ProvisionalFile;
 use crate::storage::snapshot::{Keyring, SnapshotFile};
 use crate::storage::unusable::UnusableFile;
 
@@ -22,6 +23,7 @@ pub(super) struct Snapshots {
     pub(super) directory: Arc<DataDir>,
     pub(super) file: SnapshotFile,
     pub(super) usage: Mutex<UsageWriter>,
+    pub(super) provisional: Mutex<ProvisionalFile>,
     pub(super) driver: Driver,
     pub(super) keyring: Keyring,
     pub(super) every: Duration,
@@ -62,11 +64,28 @@ impl Snapshots {
         usage.note_restored(&self.driver);
     }
 
-    /// Writes the changes of metered usage, or the whole log if that is due.
+    /// Writes the changes of metered usage, and the provisional grants that have yet to be billed.
     pub(super) fn write_usage(&self, is_new_directory: bool) -> io::Result<()> {
+        let node = self.driver.node();
+        let mut provisional = self.provisional.lock();
         if is_new_directory {
             self.usage.lock().note_new_directory();
+            provisional.note_new_directory();
         }
+
+        // a provisional grant leaves its file only when the log has its tokens
+        let billed = node.provisional().billed();
+        let logged = self.write_log();
+        if logged.is_ok() && self.usage.lock().is_complete() {
+            provisional.forget_billed(node, billed);
+        }
+
+        let now = self.driver.now();
+        logged.and(provisional.read(node, now).and_then(|()| provisional.write(node, now)))
+    }
+
+    /// Appends to the log of usage, or writes it anew if that is due.
+    fn write_log(&self) -> io::Result<()> {
         loop {
             let mut usage = self.usage.lock();
             usage.write(&self.driver, self.file.identity(), &self.keyring)?;

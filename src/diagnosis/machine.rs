@@ -286,7 +286,7 @@ fn memory(health: &Health) -> Check {
     });
     let forgotten = health.forgotten_tokens.iter().map(|(limit, tokens)| {
         Finding::new(
-            format!("{tokens} tokens are missing from the usage of limit {}, because a table was full", printable(limit)),
+            format!("{tokens} tokens are missing from the usage of limit {}, because a table was full or provisional grants were lost", printable(limit)),
             "Raise `max_keys` in [node]. Exports of those periods need `--allow-incomplete`. Another node may have more of the usage.",
         )
     });

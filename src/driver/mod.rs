@@ -9,6 +9,7 @@ mod idempotency;
 mod idle;
 mod leases;
 mod outcomes;
+mod provisional;
 mod recording;
 mod records;
 mod room;
@@ -359,6 +360,7 @@ impl Driver {
     pub fn tick(&self) {
         self.0.node.set_clock(self.0.clock.look());
         self.0.node.tick(self.now(), &mut &*self.0);
+        self.bill_provisional();
         self.wake_if_urgent();
     }
 
@@ -382,6 +384,7 @@ impl Driver {
 
     /// Sends the node's last counts and changes to its peers. The node grants nothing afterwards.
     pub fn leave(&self) {
+        while self.bill_provisional() {}
         self.0.node.flush(self.now(), &mut &*self.0);
         self.0.node.leave(self.now(), &mut &*self.0);
         self.wake_if_busy();

@@ -1,7 +1,7 @@
 //! Changes limits, settings and bans, and keeps their records until the daemon saves them.
 
 use parking_lot::Mutex;
-use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::internals::records::{Author, Kind, Merged, Record, RecordError, Source, Subject};
 use spillgate_core::view::ReplicaId;
 use tokio::sync::Notify;
@@ -116,12 +116,15 @@ impl Driver {
         }
     }
 
-    /// Must follow the final decision on a check. Counts a denial toward a ban.
+    /// Must follow the final decision on a check. Counts a denial toward a ban, and bills what a dry run has allowed
+    /// although the node was unavailable.
     #[inline]
     pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
-        if !decision.allowed
-            && let Some(records) = self.0.node.note_denial_with_steps(check, &mut decision, self.now())
-        {
+        if decision.allowed {
+            if decision.reason == Some(Reason::Unavailable) {
+                self.0.node.provisional().note_dry_run(check, self.now());
+            }
+        } else if let Some(records) = self.0.node.note_denial_with_steps(check, &mut decision, self.now()) {
             self.keep_automatic_ban(records);
         }
         decision

@@ -8,6 +8,7 @@ pub(crate) mod journal;
 mod json_log;
 mod log_reader;
 pub mod migrations;
+pub(crate) mod provisional;
 pub mod records;
 pub mod snapshot;
 pub mod unusable;

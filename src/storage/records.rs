@@ -9,7 +9,7 @@ use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use spillgate_core::internals::records::{Kind, Record, Records, Source, batches, decode, encode};
+use spillgate_core::internals::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::node::Node;
 use spillgate_core::time::Now;
 

@@ -24,9 +24,10 @@ use self::message::{
 };
 use self::rule_count::{Reading, RuleCount, denied_check};
 use super::Api;
+use super::hold::Hold;
 use super::request::{CHECKS_MAX, Mode};
 use super::server::rights::Rights;
-use super::unavailable::unavailable;
+use super::unavailable::{Fallback, unavailable};
 use crate::api::gate::Operation;
 use crate::recording::Action;
 
@@ -48,10 +49,10 @@ pub async fn should_rate_limit(
     let asked = find(api, &gateways.domains, &request)?;
     api.journal.has_served_envoy.store(true, Relaxed);
 
-    let is_plain_check = |one: &MatchedDescriptor| {
-        check(one, 0).is_some() && !one.gives_back && !one.has_cost && one.rule_count.is_none()
-    };
-    if admitted.is_err() && !asked.iter().all(is_plain_check) {
+    // a starting node has no counts to give tokens back to, and its cluster may have a limit with the domain's name
+    let may_lack_limit =
+        |one: &MatchedDescriptor| matches!(one.rule, MatchedRule::Nothing) && !gateways.domains.has(&request.domain);
+    if admitted.is_err() && asked.iter().any(|one| one.gives_back || may_lack_limit(one)) {
         if gateways.shadow_mode {
             let statuses = asked.iter().map(|one| status(one, None)).collect();
             return Ok(RateLimitResponse { overall_code: OK, response_headers_to_add: Vec::new(), statuses });
@@ -209,12 +210,13 @@ async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<
         let Some(check) = check(one, 0) else { continue };
         let Some(decision) = decision else { continue };
 
-        // a dry run allows what it has not charged
-        let is_charged = decision.allowed && decision.reason.is_none();
+        // a dry run allows what it has not charged, unless it is metered
+        let rule = || api.driver.node().table().rule_of(check.limit, check.key, api.driver.now());
+        let is_charged =
+            decision.allowed && (decision.reason.is_none() || rule().is_some_and(|rule| rule.counts_all()));
         let cost = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
         if cost > 0 {
-            let (charged, _) =
-                api.driver.charge(check.limit, check.key, cost).await.map_err(|e| of_problem(api.problem(&e)))?;
+            let charged = take_in_full(api, &Check { cost, ..check }).await?;
             decision.remaining = charged.remaining;
             decision.reset_after = charged.reset_after;
         }
@@ -222,7 +224,18 @@ async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<
     Ok(())
 }
 
-/// Decides the descriptors that have one of the `checks`.
+/// Takes the cost of `check` even if its key has fewer tokens. A starting node does that provisionally.
+async fn take_in_full(api: &Api, check: &Check<'_>) -> Result<Decision, Failure> {
+    let charged = if api.admit(Operation::Change).is_ok() {
+        api.driver.charge(check.limit, check.key, check.cost).await.map(|(decision, _)| decision)
+    } else {
+        api.driver.node().provisional().charge(check, api.driver.now())
+    };
+    charged.map_err(|error| of_problem(api.problem(&error)))
+}
+
+/// Decides the descriptors that have one of the `checks`. By default, Envoy lets a request pass that gets no decision. So a
+/// node without a share decides provisionally.
 async fn ask(
     api: &Api,
     checks: Vec<Option<Check<'_>>>,
@@ -234,8 +247,13 @@ async fn ask(
     if checks.is_empty() {
         return Ok(());
     }
-    let decided = api.checks(&checks, mode, |_| Nanos::ZERO, Nanos::ZERO, None).await;
-    for (i, decision) in places.into_iter().zip(decided.map_err(|e| of_problem(api.problem_of_item(&e)))?) {
+
+    let waited = api.hold_for(Fallback::Provisional, Hold::default()).waited();
+    let decided = api.checks(&checks, mode, |_| Nanos::ZERO, waited, None).await;
+    let mut decided = decided.map_err(|e| of_problem(api.problem_of_item(&e)))?;
+    api.fall_back_for_batch(Fallback::Provisional, &checks, &mut decided, mode);
+
+    for (i, decision) in places.into_iter().zip(decided) {
         decisions[i] = Some(decision);
     }
     Ok(())

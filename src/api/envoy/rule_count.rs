@@ -11,6 +11,7 @@ use spillgate_core::limit::{Algorithm, Origin, Rule, RuleSpec};
 use spillgate_core::time::Nanos;
 
 use super::grpc::{Failure, of_problem};
+use super::take_in_full;
 use crate::api::Api;
 
 /// The count that a descriptor with its own limit has under the configured rule.
@@ -89,8 +90,7 @@ impl RuleCount {
     /// `own`, with the `reading` from before.
     pub async fn settle(&self, api: &Api, taken: u64, reading: &Reading, own: &mut Decision) -> Result<(), Failure> {
         if taken > 0 {
-            let charged = api.driver.charge(self.limit(), &self.key, taken).await;
-            charged.map_err(|e| of_problem(api.problem(&e)))?;
+            take_in_full(api, &Check { limit: self.limit(), key: &self.key, cost: taken, priority: "normal" }).await?;
         }
 
         let remaining = reading.remaining.saturating_sub(taken);

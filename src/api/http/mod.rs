@@ -53,6 +53,7 @@ use super::server::rights::Need;
 use super::server::timeouts::Timeouts;
 use super::server::{foreign_page, host};
 use crate::api::hold::Hold;
+use crate::api::unavailable::Fallback;
 
 pub use self::connection::Reader;
 
@@ -129,11 +130,10 @@ impl Http {
 
         let eof = request.extensions().get::<Eof>().cloned();
         let hold = Hold::of(request.headers());
-        let is_of_gateway = request.uri().query() == Some("gateway");
+        let fallback = Fallback::of(request.uri());
         let response = match body::read(request).await {
-            Ok(body) if many => checks::many(&self.api, &body, hold, eof.as_ref()).await,
-            Ok(body) if is_of_gateway => Box::pin(checks::one_for_gateway(&self.api, &body, hold, eof.as_ref())).await,
-            Ok(body) => checks::one(&self.api, &body, hold, eof.as_ref()).await,
+            Ok(body) if many => checks::many(&self.api, &body, hold, fallback, eof.as_ref()).await,
+            Ok(body) => checks::one(&self.api, &body, hold, fallback, eof.as_ref()).await,
             Err(problem) => Err(problem),
         };
         response.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))

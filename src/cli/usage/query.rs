@@ -87,7 +87,8 @@ impl Gaps {
              request or setting, and another node may have them"
         );
         let forgotten = format!(
-            "tokens that are missing here because a full table has forgotten them: {forgotten_tokens}; raise max_keys in [node]"
+            "tokens that are missing here because a full table has forgotten them, or a node has lost its provisional grants: \
+             {forgotten_tokens}; raise max_keys in [node]"
         );
         [(unnamed_keys, unnamed), (forgotten_tokens, forgotten)]
             .into_iter()

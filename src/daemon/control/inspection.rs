@@ -71,6 +71,7 @@ impl Inspection for DaemonControl {
             webhooks,
             thresholds,
             tallies,
+            provisional: self.driver.node().provisional().tally(),
             leases: self.driver.node().lease_tallies(self.driver.now()),
             crowds: self.driver.crowds(),
             gateways: &self.gateways(),

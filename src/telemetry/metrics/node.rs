@@ -99,6 +99,12 @@ fn deciding(sample: &Sample<'_>) {
     for mode in ["local", "redis", "memcached", "degraded"] {
         gauge!("spillgate_mode", "mode" => mode).set(f64::from(u8::from(mode == sample.mode)));
     }
+
+    describe_counter!("spillgate_provisional_checks_total", "Checks that were decided without a share, by outcome");
+    for (outcome, n) in [("allowed", sample.provisional.allowed), ("denied", sample.provisional.denied)] {
+        counter!("spillgate_provisional_checks_total", "outcome" => outcome).absolute(n);
+    }
+
     sample.memcached.iter().for_each(memcached);
     let Some(redis) = &sample.redis else { return };
     describe_counter!("spillgate_redis_requests_total", "Requests to Redis by outcome");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_cluster::Validity;
 use spillgate_core::internals::records::Counts;
 use spillgate_core::lease::LeaseTally;
-use spillgate_core::node::Tally;
+use spillgate_core::node::{ProvisionalTally, Tally};
 use spillgate_core::view::PeerView;
 use spillgate_gateways::{Gateways, RuleCounts};
 
@@ -22,6 +22,8 @@ pub struct Sample<'a> {
     /// For each limit: its name, its counts, and the most tokens that the cluster may grant beyond it. The last is NaN
     /// if the limit is not configured.
     pub tallies: Vec<(String, Tally, f64)>,
+    /// The checks that the node has decided without a share.
+    pub provisional: ProvisionalTally,
     /// The leases of each limit.
     pub leases: Vec<(String, LeaseTally)>,
     /// The keys for which requests wait.

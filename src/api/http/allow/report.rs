@@ -17,6 +17,7 @@ use crate::api::gate::Operation;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
 use crate::api::server::cork::Eof;
+use crate::api::unavailable::{Fallback, unavailable};
 use crate::recording::Action;
 
 /// In a response, the statuses that the gateway must report.
@@ -54,8 +55,8 @@ impl Visit<'_> {
             if !decisions[0].allowed {
                 return Ok(Some(self.respond_to(wanted, &decisions, eof).await));
             }
-            if decisions[0].reason.is_none() {
-                // the tokens have come back since the peek
+            if decisions[0].reason.is_none() && !self.api.driver.lacks_share() {
+                // the tokens have come back since the peek, and the node's own table has granted them
                 let Check { limit, key, cost, .. } = wanted[0].check();
                 self.api.driver.refund(limit, key, cost).await.map_err(|_| Undecided)?;
             }
@@ -82,7 +83,9 @@ impl Visit<'_> {
 
     /// Takes the cost of each entry that matches the request and the `status` of its response.
     pub(super) async fn count_report(&self, status: u16) -> Result<(), Problem> {
-        self.api.admit(Operation::Check)?;
+        if self.fallback() == Fallback::Error {
+            self.api.admit(Operation::Check)?;
+        }
         if self.rule.listed(self.client).is_some() {
             return Ok(());
         }
@@ -153,7 +156,12 @@ impl Visit<'_> {
     /// Asks for `cost` tokens of the key of `check`, whatever its priority. A denial does not count toward a ban.
     async fn take(&self, check: &Check<'_>, cost: u64) -> Result<Decision, Problem> {
         let check = Check { cost, priority: "normal", ..*check };
+        if self.api.skips_wait(self.fallback()) {
+            return self.api.fall_back(self.fallback(), &check, unavailable());
+        }
+
         let decision = self.api.check_without_ban(check, Nanos::ZERO, None, None).await;
-        self.api.require_decision(decision.map_err(|error| self.api.problem(&error))?)
+        let exact = self.api.require_decision(decision.map_err(|error| self.api.problem(&error))?);
+        exact.or_else(|problem| self.api.fall_back(self.fallback(), &check, problem))
     }
 }

@@ -19,6 +19,7 @@ use crate::api::hold::Hold;
 use crate::api::render::{self, Decided, LimitKind};
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::cork::Eof;
+use crate::api::unavailable::Fallback;
 use crate::api::{Api, Readiness};
 
 /// A client's request, with the rule that a gateway has named for it.
@@ -198,16 +199,18 @@ impl<'r> Visit<'r> {
     pub async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Result<Vec<Decision>, Undecided> {
         let api = self.api;
         let checks: SmallVec<Check<'_>, 2> = wanted.iter().map(CheckRequest::check).collect();
+        let fallback = self.fallback();
         let decisions = match wanted {
             [] => return Ok(Vec::new()),
-            [one] => {
-                let first = api.begin_check(one, Hold::default()).map_err(|_| Undecided)?;
-                api.finish_check(one, first, eof).await.ok().map(|decision| vec![decision])
+            [one] => api.check_or_fall_back(one, Hold::default(), fallback, eof).await.ok().map(|one| vec![one]),
+            _ => {
+                let waited = api.hold_for(fallback, Hold::default()).waited();
+                api.checks(&checks, Mode::All, |_| Nanos::ZERO, waited, eof).await.ok()
             }
-            _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
         };
 
         let mut decisions = decisions.ok_or(Undecided)?;
+        api.fall_back_for_batch(fallback, &checks, &mut decisions, Mode::All);
         api.require_decisions(&mut decisions, Mode::All).map_err(|_| Undecided)?;
         self.record_decisions(wanted, &decisions);
         Ok(decisions)
@@ -244,6 +247,11 @@ impl<'r> Visit<'r> {
 
     fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {
         self.api.kind_among(limit, self.limits)
+    }
+
+    /// A provisional decision takes the place of "allow", and of nothing else.
+    pub fn fallback(&self) -> Fallback {
+        if self.rule.unavailable == Unavailable::Allow { Fallback::Provisional } else { Fallback::Error }
     }
 
     /// The response that the rule has for requests that can't be decided.

@@ -211,9 +211,13 @@ impl Records {
             Kind::Settings | Kind::Limit | Kind::Off | Kind::SecretMark => {
                 ends.max(now.wall_millis()) + REMOVAL_REMEMBERED
             }
-            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::BanStep | Kind::TopUp | Kind::Import | Kind::BilledBatch => {
-                ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
-            }
+            Kind::Ban
+            | Kind::InlineBan
+            | Kind::NetworkBan
+            | Kind::BanStep
+            | Kind::TopUp
+            | Kind::Import
+            | Kind::BilledBatch => ends.max(known.and_then(|known| known.kept_until).unwrap_or(0)),
         });
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
     }

@@ -35,7 +35,7 @@ impl Provisional<'_> {
     pub fn can_bill(&self) -> bool {
         let summary = self.0.summary();
         let has_joined = summary.is_ready() && summary.knowledge == Knowledge::Leases;
-        has_joined && !self.0.provisional.lock().ledger.is_empty()
+        has_joined && !self.0.provisional.lock().ledger.is_empty() && self.0.lock().replication.has_table()
     }
 
     /// Bills some of the provisional grants, if it [can](Self::can_bill). Must follow each tick.

@@ -2,7 +2,7 @@
 
 use super::Provisional;
 use crate::model::decision::{Check, LimitRef};
-use crate::model::time::Now;
+use crate::model::time::{Now, WallNanos};
 use crate::requests::provisional::ProvisionalGrants;
 
 impl Provisional<'_> {
@@ -24,12 +24,15 @@ impl Provisional<'_> {
         }
     }
 
-    /// Notes that the disk has lost an unknown part of the grants that were made until the wall-clock time `saved`. The
-    /// periods of that time then lack usage under each metered limit.
-    pub fn note_damage(&self, saved: Now) {
+    /// Notes that the disk has lost an unknown part of the grants between two wall-clock times. The periods of that time
+    /// then lack usage under each metered limit.
+    pub fn note_damage(&self, from: WallNanos, until: WallNanos) {
         let ledger = &mut self.0.provisional.lock().ledger;
         for (_, limit) in self.0.limits().iter().filter(|(_, limit)| limit.rule().is_metered()) {
-            ledger.add_loss(limit.rule().for_counting().as_ref().unwrap_or(limit.rule()), 1, saved);
+            let rule = limit.rule().for_counting();
+            let rule = rule.as_ref().unwrap_or(limit.rule());
+            ledger.add_loss(rule, 1, from);
+            ledger.add_loss(rule, 0, until);
         }
     }
 

@@ -38,7 +38,8 @@ impl Leases {
         let tokens = grants.tokens.saturating_sub(record.requested());
 
         let catalog = Arc::clone(&cx.table().catalog());
-        let has_plan = |plan: &&str| catalog.limits.find(&grants.limit).is_some_and(|all| all.find_plan(plan).is_some());
+        let has_plan =
+            |plan: &&str| catalog.limits.find(&grants.limit).is_some_and(|all| all.find_plan(plan).is_some());
         let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref().filter(has_plan));
         let rule = catalog.rule(limit, key, now)?.into_owned();
         let rule = rule.for_counting().unwrap_or(rule);

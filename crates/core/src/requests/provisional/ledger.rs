@@ -104,15 +104,15 @@ impl Ledger {
         let id = match self.latest(&new) {
             Some((id, sum)) if sum.ends == ends && !is_split(id) => id.clone(),
             _ if self.unbilled.len() < self.sums_max => new,
-            _ => return self.add_loss(rule, check.cost, now),
+            _ => return self.add_loss(rule, check.cost, now.wall),
         };
         self.add_to(id, Sum { ends, tokens: check.cost });
     }
 
-    /// Notes that `tokens` are missing from the period in which the metered `rule` is at `now`.
-    pub fn add_loss(&mut self, rule: &Rule, tokens: u64, now: Now) {
-        let ends = rule.period(rule.part_at(now.wall)).ends;
-        let new = SumId { batch: self.open_batch, limit: rule.limit().to_owned(), first: now.wall, ..SumId::default() };
+    /// Notes that `tokens` are missing from the period in which the metered `rule` is at the wall-clock time `at`.
+    pub fn add_loss(&mut self, rule: &Rule, tokens: u64, at: WallNanos) {
+        let ends = rule.period(rule.part_at(at)).ends;
+        let new = SumId { batch: self.open_batch, limit: rule.limit().to_owned(), first: at, ..SumId::default() };
         let id = self.latest(&new).map(|(id, _)| id.clone()).unwrap_or(new);
         self.add_to(id, Sum { ends, tokens });
     }

@@ -27,6 +27,7 @@ use crate::api::request::{self, CheckRequest, Limit};
 use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
+use crate::api::unavailable::Fallback;
 
 /// What handles the fast-path requests of one connection.
 #[derive(Clone, Copy)]
@@ -133,7 +134,7 @@ impl Handlers<'_> {
                 }
                 Err(problem) => Err(problem),
             },
-            Kind::Many => checks::many(api, request.body, request.hold, Some(eof)).await,
+            Kind::Many => checks::many(api, request.body, request.hold, Fallback::Error, Some(eof)).await,
             // boxed, because a connection's task is as large as the largest of these
             Kind::Lease if request.idempotency_key.is_some() => {
                 Ok(Box::pin(self.route("/v1/leases", request, eof)).await)

@@ -28,7 +28,11 @@ impl Replication {
 
         // that is so if the cluster has met the same backup before
         let may_overlap = addition == Addition::Both && previous.lineage.has_cells_for_totals_of(&self.lineage);
-        if may_overlap && previous.shards.iter().flat_map(TakenEntries::all).any(Entry::is_billed) { Addition::Usage } else { addition }
+        if may_overlap && previous.shards.iter().flat_map(TakenEntries::all).any(Entry::is_billed) {
+            Addition::Usage
+        } else {
+            addition
+        }
     }
 
     /// Whether the totals of the `previous` table may have tokens that a reset has cancelled, although the cluster no
