@@ -47,6 +47,17 @@ pub enum BillingEvent<'a> {
         /// The length of the customer's running period at that node, in nanoseconds.
         period: u64,
     },
+    /// The node has granted tokens provisionally. It counts them when it has joined.
+    GrantedProvisionally {
+        /// The customer's number.
+        customer: u32,
+        /// The number of the grant.
+        grant: u32,
+    },
+    /// The node's disk has all its provisional grants.
+    SavedProvisional,
+    /// The node has counted its provisional grants, including those from its disk.
+    BilledProvisional,
     /// The node has given the tokens of a grant back.
     Refunded {
         /// The customer's number.

@@ -2,8 +2,9 @@
 //!
 //! Times count from the start of the workload. During the warm-up only faults and changes of links are observed.
 
+use spillgate_core::decision::Decision;
 use spillgate_core::node::SliceView;
-use spillgate_core::time::Nanos;
+use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::Explanation;
 
 use crate::billing::BillingEvent;
@@ -342,6 +343,17 @@ pub enum Observation<'a> {
         was_ready: bool,
         /// The tokens of the key that other requests wait for, at all nodes.
         awaited: u64,
+    },
+    /// A node has decided a request provisionally, after it was unavailable for it.
+    Provisional {
+        /// When it was decided.
+        at: Nanos,
+        /// The request.
+        request: &'a Request,
+        /// The node's clocks.
+        now: Now,
+        /// The decision.
+        decision: &'a Decision,
     },
     /// Grants that have died with a node, because no survivor had their counts.
     Forgotten {

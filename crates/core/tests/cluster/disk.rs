@@ -1,7 +1,7 @@
 //! What a node keeps in its data directory.
 
 use spillgate_core::internals::records::{Record, Source};
-use spillgate_core::node::{Node, TableOrigin, UsageCursor};
+use spillgate_core::node::{Node, ProvisionalGrants, TableOrigin, UsageCursor};
 use spillgate_core::time::Now;
 
 use crate::network::Cluster;
@@ -13,6 +13,7 @@ pub struct Snapshot {
     pub records: Vec<Record>,
     pub usage: Vec<Vec<u8>>,
     pub parts: Vec<Vec<u8>>,
+    pub provisional: Vec<ProvisionalGrants>,
 }
 
 impl Snapshot {
@@ -26,6 +27,11 @@ impl Snapshot {
         self.usage.iter().for_each(|part| _ = node.metering().restore(part, now).expect("a part"));
         self.parts.iter().for_each(|part| _ = node.restore(part, now).expect("a part"));
         node.renew_rules(&self.records, now);
+
+        if self.origin.is_some() {
+            node.provisional().note_stored_records();
+        }
+        self.provisional.iter().for_each(|grants| node.provisional().restore(grants, now));
     }
 }
 
@@ -39,6 +45,7 @@ impl Cluster {
             records: node.records().chunks().flatten().collect(),
             usage: std::iter::from_fn(|| node.metering().save(&mut cursor, now)).collect(),
             parts: std::iter::from_fn(|| parts.next(now)).collect(),
+            provisional: node.provisional().all(),
         }
     }
 }

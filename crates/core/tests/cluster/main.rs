@@ -46,6 +46,7 @@ mod outages;
 mod owed;
 mod own_trouble;
 mod plans;
+mod provisional;
 mod quota;
 mod recount;
 mod refilled;

@@ -17,6 +17,7 @@ mod nothing_lost;
 mod overshoot;
 mod own_trouble;
 mod promise;
+mod provisional;
 mod same_records;
 mod tally;
 mod with_redis;
@@ -143,7 +144,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         ];
     }
 
-    vec![
+    let mut checkers: Vec<Box<dyn Checker>> = vec![
         Box::new(promise::Promise::new(scenario, strategy)),
         Box::new(live_bound::LiveBound::new(scenario, strategy)),
         Box::new(ledger::Ledger::new(scenario, strategy)),
@@ -158,7 +159,11 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(own_trouble::OwnTrouble::new(scenario, strategy)),
         Box::new(memory::Memory::new(scenario)),
         Box::new(same_records::SameRecords::new(scenario)),
-    ]
+    ];
+    if scenario.nodes.has_gateways {
+        checkers.push(Box::new(provisional::Provisional::new(scenario)));
+    }
+    checkers
 }
 
 #[cfg(test)]

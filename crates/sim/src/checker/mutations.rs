@@ -52,6 +52,31 @@ node = 'n2'
 for = '200ms'
 ";
 
+/// A node restarts while it is cut off. It gets a third of the requests, and that is twice the limit.
+const HELD: &str = "
+duration = '3s'
+[nodes]
+count = 3
+traffic = 'gateway'
+[[limit]]
+rate = '100/s'
+[[workload]]
+load = 6
+[[workload]]
+load = 0.1
+keys = 50
+[[event]]
+at = '500ms'
+kind = 'isolate'
+node = 'n1'
+for = '2s'
+[[event]]
+at = '600ms'
+kind = 'crash'
+node = 'n1'
+for = '20ms'
+";
+
 /// Five nodes share four tokens, so some nodes have none of their own.
 const SMALL: &str = "
 duration = '1s'
@@ -184,6 +209,8 @@ fn cases() -> Vec<Case> {
         case(TrustsGuests, &restless, "available", "without a share in its reach"),
         case(TrustsGuests, OUTAGE, "available", "less than half"),
         case(SaysNo, &JOIN.replace("count = 3", "count = 3\ntraffic = 'running'"), "own-trouble", "n4 has no share"),
+        case(AllowsAll, HELD, "provisional", "allows more than the limit"),
+        case(DeniesAll, HELD, "provisional", "denies a key that has its tokens"),
         case(Doubles, BILLS, "bills", "no sum of grants"),
         case(Deaf, BILLS, "bills", "in no row"),
         case(CopiesNoEndedPeriods, BILLS, "bills", "n4 lists grant"),
@@ -226,7 +253,7 @@ fn each_mutation_is_caught_and_sound_nodes_are_not_blamed() {
 
 #[test]
 fn each_checker_has_a_mutation() {
-    let scenarios = [QUOTA, LEASES, BILLS].map(scenario);
+    let scenarios = [QUOTA, LEASES, BILLS, HELD].map(scenario);
     let checkers = scenarios.iter().flat_map(|scenario| all(scenario, "strict")).map(|checker| checker.name());
     let with_mutation: BTreeSet<_> = cases().iter().map(|case| case.checker).collect();
     assert_eq!(checkers.collect::<BTreeSet<_>>(), with_mutation);

@@ -34,6 +34,8 @@ pub struct Nodes {
     /// Whether a node gets requests even while it is not ready, as from an application beside it. Otherwise they go to
     /// other nodes, as behind a load balancer.
     pub asks_unready: bool,
+    /// Whether such a node also decides provisionally, as it does for a gateway.
+    pub has_gateways: bool,
 }
 
 /// One node.
@@ -133,6 +135,7 @@ pub(super) fn read_nodes(root: &Table<'_>) -> Nodes {
     let of_group = groups.iter().enumerate().flat_map(|(g, (_, n))| std::iter::repeat_n(Some(g), *n));
     let of_group: Vec<Option<usize>> =
         if groups.is_empty() { vec![None; count] } else { of_group.take(NODES_MAX as usize).collect() };
+    let traffic = table.choice("traffic", &["ready", "running", "gateway"]).unwrap_or(0);
     let mut nodes = Nodes {
         all: of_group.into_iter().enumerate().map(|(i, group)| node(i, group, true)).collect(),
         groups: groups.into_iter().map(|(name, _)| name).collect(),
@@ -142,7 +145,8 @@ pub(super) fn read_nodes(root: &Table<'_>) -> Nodes {
         join_timeout: table.duration("join_timeout").unwrap_or(Nanos::from_secs(5)),
         max_keys: table.count("max_keys", 1, 1_000_000_000).unwrap_or(1_000_000) as usize,
         client_timeout: table.duration("client_timeout").unwrap_or(Nanos::SECOND),
-        asks_unready: table.choice("traffic", &["ready", "running"]) == Some(1),
+        asks_unready: traffic >= 1,
+        has_gateways: traffic == 2,
     };
     table.close();
 

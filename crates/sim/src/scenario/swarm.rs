@@ -29,6 +29,8 @@ pub struct Swarm {
     pub algorithm: Option<Algorithm>,
     /// What the customers of a metered limit and their administrator may do. If it is empty, there is no such limit.
     pub billing: Vec<Action>,
+    /// Whether a node also restarts while it is cut off, and the callers take provisional decisions.
+    pub has_held_node: bool,
     /// Whether the nodes have a Redis, whose mode and faults are drawn too.
     pub has_redis: bool,
     /// Whether there is also a small limit for each user, whose requests come in bursts.
@@ -71,6 +73,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         rate_max: table.count("rate_max", 10, 1_000_000).unwrap_or(2000),
         algorithm: table.choice("algorithm", &Algorithm::ALL.map(Algorithm::as_str)).map(|i| Algorithm::ALL[i]),
         billing: billing::read_actions(&table, "billing").unwrap_or_default(),
+        has_held_node: table.flag("held").unwrap_or(false),
         has_redis: table.flag("redis").unwrap_or(false),
         has_users: table.flag("users").unwrap_or(false),
         continues: table.flag("continue").unwrap_or(false),

@@ -8,6 +8,7 @@ mod definitions;
 mod engine;
 mod floods;
 mod flush;
+mod held;
 mod lower_rates;
 mod matrix;
 mod matrix_cells;

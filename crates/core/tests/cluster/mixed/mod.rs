@@ -9,6 +9,7 @@ mod crowd;
 mod definitions;
 mod faults;
 mod leases;
+mod provisional;
 mod reference;
 mod switches;
 

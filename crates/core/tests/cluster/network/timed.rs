@@ -55,6 +55,7 @@ impl Cluster {
                 self.machines[i].ticks = at + TICK;
                 self.node(i).set_clock(self.clock(i));
                 self.call(i, Node::tick);
+                self.bill_provisional(i);
                 self.machines[i].ticks = at + self.sleep(i).unwrap_or(TICK);
                 self.ticks += 1;
                 match self.machines[i].ends_by {
@@ -67,6 +68,14 @@ impl Cluster {
             }
         }
         self.now = end;
+    }
+
+    fn bill_provisional(&mut self, i: usize) {
+        if self.node(i).provisional().can_bill()
+            && let Some(record) = self.call(i, |node, now, output| node.provisional().bill(now, output))
+        {
+            self.publish(vec![record]);
+        }
     }
 
     /// Lets time pass until the condition holds, which must be within a second.

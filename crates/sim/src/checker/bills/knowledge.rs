@@ -29,6 +29,8 @@ pub(super) struct Knowledge<'s> {
     stopped: BTreeMap<Endpoint, Nanos>,
     /// When each node has last written to its disk.
     saved: BTreeMap<Endpoint, Nanos>,
+    /// When each node has last written provisional grants to it.
+    saved_provisional: BTreeMap<Endpoint, Nanos>,
     /// When the administrator has last changed something.
     changed: Option<Nanos>,
     /// The wall-clock time of the first change since all nodes have last had the same records.
@@ -56,6 +58,7 @@ impl<'s> Knowledge<'s> {
             started: BTreeMap::new(),
             stopped: BTreeMap::new(),
             saved: BTreeMap::new(),
+            saved_provisional: BTreeMap::new(),
             changed: None,
             first_changed: 0,
             troubled: Nanos::ZERO,
@@ -94,6 +97,7 @@ impl<'s> Knowledge<'s> {
     pub fn note_billing(&mut self, at: Nanos, node: Endpoint, wall: u64, event: BillingEvent<'_>) {
         match event {
             BillingEvent::Saved => _ = self.saved.insert(node, at),
+            BillingEvent::SavedProvisional => _ = self.saved_provisional.insert(node, at),
             BillingEvent::Changed => {
                 self.first_changed = self.oldest_unheard(at).map_or(wall, |first| first.min(wall));
                 self.changed = Some(at);
@@ -110,13 +114,19 @@ impl<'s> Knowledge<'s> {
 
     /// Whether the posting has had time to reach all nodes in a calm cluster.
     pub fn has_spread(&self, posting: &Posting) -> bool {
-        let counted =
-            if posting.is_settlement { posting.at.plus(SETTLED_WITHIN).plus(self.state.way()) } else { posting.at };
+        let at = posting.counted_at;
+        let counted = if posting.is_settlement { at.plus(SETTLED_WITHIN).plus(self.state.way()) } else { at };
         counted < self.state.reported_before(self.is_slow)
     }
 
     /// Notes what the end of the process of `node` means for a posting. Must precede [`Self::note`].
     pub fn note_end(&self, node: Endpoint, posting: &mut Posting) {
+        if posting.awaits_join() {
+            let is_saved = self.saved_provisional.get(&node).is_some_and(|saved| posting.at <= *saved);
+            posting.may_be_lost |= posting.node == node && !is_saved;
+            return;
+        }
+
         let is_own = posting.node == node && !posting.is_settlement;
         let has_witness = self.started.keys().any(|other| *other != node && self.has_caught_up(*other));
         let is_at_risk = if self.has_spread(posting) { !has_witness } else { is_own || posting.is_settlement };
@@ -124,7 +134,7 @@ impl<'s> Knowledge<'s> {
             return;
         }
         let saved = self.saved.get(&node).copied().unwrap_or_default();
-        if is_own && posting.at < saved
+        if is_own && posting.counted_at < saved
             || self.has_caught_up(node) && self.has_spread(posting) && self.state.calm() <= saved
         {
             posting.on_disks.push(node);
@@ -144,7 +154,13 @@ impl<'s> Knowledge<'s> {
 
     /// Whether the node of `list` must have counted the posting.
     pub fn must_have(&self, posting: &Posting, list: List<'_>) -> bool {
-        let has_made_it = posting.node == list.node && self.started.get(&list.node).is_some_and(|at| *at <= posting.at);
+        if posting.awaits_join() {
+            return false;
+        }
+
+        let has_run_since = self.started.get(&list.node).is_some_and(|started| *started <= posting.counted_at);
+        let may_have_died_unbilled = posting.may_be_lost && posting.counted_at > posting.at;
+        let has_made_it = posting.node == list.node && has_run_since && !may_have_died_unbilled;
         if has_made_it && !posting.is_settlement {
             return true;
         }

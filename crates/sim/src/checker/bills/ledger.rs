@@ -14,7 +14,9 @@ pub(super) type GrantId = (u32, u32);
 #[derive(Clone, Debug)]
 pub(super) struct Posting {
     pub at: Nanos,
-    /// The wall clock of `node` at that time.
+    /// When `node` has counted it. That is later than `at` for a provisional grant, and `Nanos::MAX` until then.
+    pub counted_at: Nanos,
+    /// The wall clock of `node` at the time `at`.
     pub wall: u64,
     pub node: Endpoint,
     pub is_settlement: bool,
@@ -22,6 +24,13 @@ pub(super) struct Posting {
     pub may_be_lost: bool,
     /// The nodes whose disks may be the only ones that have it.
     pub on_disks: Vec<Endpoint>,
+}
+
+impl Posting {
+    /// Whether it is a provisional grant that its node has yet to count.
+    pub fn awaits_join(&self) -> bool {
+        self.counted_at == Nanos::MAX
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -76,20 +76,27 @@ impl<'s> Bills<'s> {
         self.latest_wall = self.latest_wall.max(wall);
         self.knowledge.note_billing(at, node, wall, event);
 
-        let posting =
-            |is_settlement| Posting { at, wall, node, is_settlement, may_be_lost: false, on_disks: Vec::new() };
+        let posting = |is_settlement| Posting {
+            at,
+            counted_at: at,
+            wall,
+            node,
+            is_settlement,
+            may_be_lost: false,
+            on_disks: Vec::new(),
+        };
         match event {
             BillingEvent::Granted { customer, grant, is_settlement, period } => {
-                let ends_after = self.knowledge.oldest_unheard(at).map_or(wall, |changed| changed.min(wall));
-                // tokens that were counted under a clock that is ahead move to the true period when it returns
-                let true_wall = if self.knowledge.has_clock_jumps { WALL_AT_START + at.0 } else { wall };
-                let ends_after = ends_after.min(true_wall);
                 // another node counts a settlement, under its own rule and for the plan of the lease
                 let shortest = if is_settlement { self.knowledge.shortest_period } else { period };
-                let mut new = Grant::new(posting(is_settlement), ends_after, shortest);
-                new.may_be_reset = self.resets.is_spreading(&self.knowledge, customer);
-                self.grants.insert((customer, grant), new);
+                self.add_grant((customer, grant), posting(is_settlement), shortest);
             }
+            BillingEvent::GrantedProvisionally { customer, grant } => {
+                // it counts under the rule that the cluster has for the key
+                let granted = Posting { counted_at: Nanos::MAX, ..posting(false) };
+                self.add_grant((customer, grant), granted, self.knowledge.shortest_period);
+            }
+            BillingEvent::BilledProvisional => self.note_billed(at, node),
             BillingEvent::Repeated { customer, grant } => {
                 self.grants.get_mut(&(customer, grant)).expect("it was granted").repeated = Some(posting(true));
             }
@@ -114,7 +121,27 @@ impl<'s> Bills<'s> {
                     self.found.get_or_insert(Finding { at, key: Some(format!("{BILLED_LIMIT}/{customer}")), what });
                 }
             }
-            BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved => {}
+            BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved | BillingEvent::SavedProvisional => {}
+        }
+    }
+
+    fn add_grant(&mut self, id: GrantId, granted: Posting, shortest: u64) {
+        let Posting { at, wall, .. } = granted;
+        let ends_after = self.knowledge.oldest_unheard(at).map_or(wall, |changed| changed.min(wall));
+        // tokens that were counted under a clock that is ahead move to the true period when it returns
+        let true_wall = if self.knowledge.has_clock_jumps { WALL_AT_START + at.0 } else { wall };
+
+        let mut new = Grant::new(granted, ends_after.min(true_wall), shortest);
+        new.may_be_reset = self.resets.is_spreading(&self.knowledge, id.0);
+        self.grants.insert(id, new);
+    }
+
+    /// Notes that `node` has counted its provisional grants.
+    fn note_billed(&mut self, at: Nanos, node: Endpoint) {
+        let is_own = |grant: &Grant| grant.granted.node == node && grant.granted.awaits_join();
+        for ((customer, _), grant) in self.grants.iter_mut().filter(|(_, grant)| is_own(grant)) {
+            grant.granted.counted_at = at;
+            grant.may_be_reset |= self.resets.is_spreading(&self.knowledge, *customer);
         }
     }
 
@@ -148,9 +175,11 @@ impl<'s> Bills<'s> {
         self.grants.range((customer, 0)..(customer + 1, 0)).map(|(_, grant)| grant)
     }
 
-    /// The sum of the customer's grants that a forgotten node may still add or refund.
+    /// The sum of the customer's grants that a forgotten node may still add or refund. A node that has granted
+    /// provisionally may be unknown to the members too.
     fn on_forgotten_disks(&self, customer: u32, at: Nanos) -> u64 {
-        let is_open = |grant: &Grant| grant.postings().any(|one| self.knowledge.may_be_on_forgotten_disk(one, at));
+        let is_late = |one: &Posting| one.counted_at > one.at || self.knowledge.may_be_on_forgotten_disk(one, at);
+        let is_open = |grant: &Grant| grant.postings().any(is_late);
         (0..).zip(self.of(customer)).filter(|(_, grant)| is_open(grant)).map(|(number, _)| cost_of(number)).sum()
     }
 

@@ -61,6 +61,10 @@ pub(super) enum Mutation {
     Hoards,
     /// A node denies a request when it should say that it is unavailable.
     SaysNo,
+    /// A node without a share allows everything.
+    AllowsAll,
+    /// A node without a share denies everything.
+    DeniesAll,
     /// A joining node gets only the running period of each metered key.
     CopiesNoEndedPeriods,
     /// A node does not learn the texts of metered keys from its peers.
@@ -96,6 +100,11 @@ impl Broken {
         }
         let mut sound = Spillgate::new(name, &scenario);
         sound.denies_when_unavailable = how == SaysNo;
+        match how {
+            AllowsAll => sound.alter_provisional = |decision| Decision { allowed: true, ..decision },
+            DeniesAll => sound.alter_provisional = |decision| Decision { allowed: false, ..decision },
+            _ => {}
+        }
         if how == NeverAgrees {
             sound.alter_query = |query| {
                 query.agreement = Agreement::Never;

@@ -1,6 +1,7 @@
 //! Draws a scenario's text from a seed.
 
 mod billing;
+mod held;
 mod outages;
 mod redis;
 mod uneven;
@@ -63,7 +64,7 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\""));
     draw.changes(seed % CHANGES_EVERY == 1 || !swarm.billing.is_empty());
 
-    draw.cluster();
+    draw.cluster(if swarm.has_held_node { "gateway" } else { "running" });
     draw.network();
     let limits = draw.limits();
     // a long run has no more requests than a short one
@@ -72,6 +73,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let windowed = limits.iter().any(|limit| limit.windowed);
     for n in 0..draw.random.between(swarm.faults.0.max(has_outages.into()), swarm.faults.1) {
         if has_outages && n % 2 == 0 { draw.outage() } else { draw.fault(windowed) }
+    }
+    if swarm.has_held_node {
+        draw.held_node();
     }
     draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
 
@@ -145,9 +149,9 @@ impl Draw {
         }
     }
 
-    fn cluster(&mut self) {
+    fn cluster(&mut self, traffic: &str) {
         let nodes = self.nodes;
-        self.line(format_args!("\n[nodes]\ncount = {nodes}\ntraffic = \"running\""));
+        self.line(format_args!("\n[nodes]\ncount = {nodes}\ntraffic = \"{traffic}\""));
         let interval = self.one_of(&[5, 10, 10, 10, 20]);
         self.line(format_args!("gossip_interval = \"{interval}ms\""));
         if self.until == OUTAGES_UNTIL {

@@ -1,7 +1,7 @@
 //! The data directory of a node. Only the nodes of a scenario with `[billing]` have one.
 
 use spillgate_core::internals::records::{Record, Source};
-use spillgate_core::node::{Node, TableOrigin, UsageCursor};
+use spillgate_core::node::{Node, ProvisionalGrants, TableOrigin, UsageCursor};
 use spillgate_core::time::{Nanos, Now};
 
 use super::billing::{follow_records, tell};
@@ -20,6 +20,7 @@ pub(super) struct Disk {
     records: Vec<Record>,
     usage: File,
     snapshot: File,
+    provisional: Vec<ProvisionalGrants>,
     /// The table that the log of usage belongs to, and whether a limit was metered. The log is written anew if they
     /// change.
     logged: Option<(TableOrigin, bool)>,
@@ -56,6 +57,27 @@ impl Disk {
         }
         node.renew_rules(&self.records, now);
         self.logged = table_of(node);
+
+        node.provisional().track_changes();
+        if self.usage.head.is_some() {
+            node.provisional().note_stored_records();
+        }
+        self.provisional.iter().for_each(|grants| node.provisional().restore(grants, now));
+    }
+
+    /// Writes the provisional grants. `has_usage` says whether the log of usage has those that are billed. Returns whether
+    /// there were new ones.
+    fn save_provisional(&mut self, node: &Node, has_usage: bool) -> bool {
+        let provisional = node.provisional();
+        let unsaved = provisional.take_unsaved();
+        let has_new = !unsaved.is_empty();
+        self.provisional.extend(unsaved);
+
+        if has_usage && provisional.billed() > 0 {
+            provisional.forget_billed(provisional.billed());
+            self.provisional = provisional.all();
+        }
+        has_new
     }
 
     /// Takes the records of a process that ends. The daemon writes each record at once.
@@ -90,8 +112,12 @@ impl Spillgate {
     pub(super) fn save(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, is_stopping: bool) {
         let (Some(process), Some(disk)) = (&self.processes[at], self.disks.get_mut(at)) else { return };
         let now = time(world, at, &process.node);
-        if disk.save(&process.node, is_stopping, now) {
+        let has_usage = disk.save(&process.node, is_stopping, now);
+        if has_usage {
             tell(world, at, now, BillingEvent::Saved);
+        }
+        if disk.save_provisional(&process.node, has_usage) {
+            tell(world, at, now, BillingEvent::SavedProvisional);
         }
     }
 }

@@ -7,6 +7,7 @@ mod disk;
 mod evictions;
 mod holders;
 mod processes;
+mod provisional;
 mod reach;
 mod records;
 mod redis;
@@ -120,6 +121,8 @@ pub(crate) struct Spillgate {
     join_timeout: Nanos,
     /// Whether a node that can't decide denies the request. Only a test of the checkers sets this.
     pub(crate) denies_when_unavailable: bool,
+    /// Changes each provisional decision. Only a test of the checkers sets this.
+    pub(crate) alter_provisional: fn(Decision) -> Decision,
     /// Changes each query on its way to Redis. Only a test of the checkers sets this.
     pub(crate) alter_query: fn(&mut StoreQuery),
 }
@@ -200,6 +203,7 @@ impl Strategy for Spillgate {
             max_keys: nodes.max_keys,
             join_timeout: nodes.join_timeout,
             denies_when_unavailable: false,
+            alter_provisional: |decision| decision,
             alter_query: |_| {},
         }
     }
@@ -270,6 +274,7 @@ impl Strategy for Spillgate {
                     process.node.set_clock(world.clock(node));
                 }
                 self.call(world, node, Node::tick);
+                self.bill_provisional(world, node);
                 self.route_traffic(world, node);
                 world.timer(node, self.pace.interval, TICK);
             }
@@ -301,6 +306,7 @@ impl Strategy for Spillgate {
             Fault::Up(node) => self.start(world, node),
             Fault::Crashed(node) | Fault::Gone(node) => self.end(world, node),
             Fault::Leaving(node) => {
+                self.bill_provisional(world, node);
                 self.detach_redis(world, node);
                 self.save(world, node, true);
                 let now = world.clock(node).at;

@@ -45,6 +45,9 @@ impl Spillgate {
         if verdict.allowed {
             return;
         }
+        if decision.is_unavailable() {
+            self.decide_provisionally(world, request);
+        }
 
         let Some(process) = &mut self.processes[request.node] else { return };
         process.standing.note(process.node.summary(), at);

@@ -104,6 +104,12 @@ impl Order {
         })
     }
 
+    /// Decides a check provisionally, if the node has no share. Returns `None` otherwise.
+    fn grant_provisionally(&self, node: &Node, now: Now) -> Option<bool> {
+        let lacks_share = self.wish == Wish::Check && !node.summary().is_ready();
+        lacks_share.then(|| node.provisional().check(&self.check(), now).is_ok_and(|decision| decision.allowed))
+    }
+
     /// Does the node's part of a refund.
     fn refund(&self, node: &Node, ruling: Option<Ruling>, now: Now) -> bool {
         node.finish_refund(Node::refund, &self.check(), ruling.and_then(Ruling::result), now).is_ok()
@@ -193,8 +199,14 @@ impl Spillgate {
         let Order { wish, customer, grant, plan, .. } = *order;
         let is_repeated = grant < self.callers.customers[customer as usize].grants;
         let mut told = None;
+        let may_be_provisional = world.scenario().nodes.has_gateways && ruling.is_none();
         self.call(world, at, |node, now, out| {
-            told = apply_order(node, order, ruling, is_repeated, now, out).map(|event| (now, event));
+            let provisional = may_be_provisional && order.suits(node, now);
+            let event = match provisional.then(|| order.grant_provisionally(node, now)).flatten() {
+                Some(is_allowed) => is_allowed.then_some(BillingEvent::GrantedProvisionally { customer, grant }),
+                None => apply_order(node, order, ruling, is_repeated, now, out),
+            };
+            told = event.map(|event| (now, event));
         });
 
         let own = &mut self.callers.customers[customer as usize];
@@ -203,6 +215,8 @@ impl Spillgate {
         tell(world, at, now, event);
 
         match wish {
+            // no row has such a grant yet
+            Wish::Check if matches!(event, BillingEvent::GrantedProvisionally { .. }) => {}
             Wish::Check | Wish::Charge => own.refundable.push((grant, plan)),
             Wish::Lease => own.leased = Some(grant),
             Wish::ChargeOnce if !is_repeated => own.retriable = Some((grant, plan)),
