@@ -25,7 +25,7 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 10] = [
+const SAMPLES: [Sample; 11] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
@@ -36,6 +36,7 @@ const SAMPLES: [Sample; 10] = [
     Sample { folder: "0.7.0", time: "2027-01-03T12:59:00Z", holds: in_0_7_0 },
     Sample { folder: "0.8.0", time: "2027-01-04T13:12:00Z", holds: in_0_8_0 },
     Sample { folder: "0.9.0", time: "2027-01-05T09:59:00Z", holds: in_0_9_0 },
+    Sample { folder: "0.10.0", time: "2027-01-09T01:07:00Z", holds: in_0_10_0 },
 ];
 
 /// Only a snapshot.
@@ -96,6 +97,18 @@ fn in_0_8_0(bob: i64) -> Vec<Fact> {
 fn in_0_9_0(bob: i64) -> Vec<Fact> {
     let bans = [ban("2037-01-02T09:53"), network_ban("2037-01-02T09:54"), growing_ban("2035-03-24T09:54")];
     with_import("2027-01-05T09:54:00Z", &bans, bob)
+}
+
+/// `spillgate.journal` has denials and changes.
+fn in_0_10_0(bob: i64) -> Vec<Fact> {
+    let bans = [ban("2037-01-06T01:01"), network_ban("2037-01-06T01:02"), growing_ban("2035-03-28T01:02")];
+    let denial = json!({"limit": "guesses", "key": "trudy", "reason": "banned", "count": 2});
+    let change = json!({"action": "usage extra", "limit": "billed", "key": "alice", "after": "7 used, 500 extra"});
+
+    let mut facts = with_import("2027-01-09T01:02:00Z", &bans, bob);
+    facts.push(Fact::get("/v1/denials", json!({"denials": [denial, "..."]})));
+    facts.push(Fact::get("/v1/changes", json!({"changes": [change, "..."]})));
+    facts
 }
 
 fn with_import(turn: &str, bans: &[Value], bob: i64) -> Vec<Fact> {
@@ -208,7 +221,7 @@ impl Sample {
     async fn open(&self, nodes: &[&str], used_by_bob: i64, late: Option<&str>) {
         // The other parts of the configuration have fixed ports.
         let config = fs::read_to_string(self.path().join(format!("{}.toml", nodes[0]))).unwrap();
-        let limits = &config[config.find("[[limit]]").unwrap()..];
+        let limits = &config[config.find("[[limit]]").unwrap()..config.find("[[webhook]]").unwrap_or(config.len())];
         let program = Path::new(program());
         let mut fleet = Fleet::start_late(self.copy(nodes), nodes, limits, program, self.time, late).await;
         let mut facts = (self.holds)(used_by_bob);
@@ -240,7 +253,7 @@ async fn a_cluster_has_all_that_each_release_has_stored() {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn stored_rows_are_final_although_a_node_starts_late() {
-    let samples = SAMPLES.iter().filter(|sample| ["0.4.0", "0.9.0"].contains(&sample.folder));
+    let samples = SAMPLES.iter().filter(|sample| ["0.4.0", "0.9.0", "0.10.0"].contains(&sample.folder));
     join_all(samples.map(|sample| sample.open(&["a", "b", "c"], 250, Some("c")))).await;
 }
 
