@@ -65,8 +65,9 @@ const MEMBERSHIP_INTERVAL_MIN: Duration = connections::watchdog::POLL_INTERVAL;
 const MEMBERSHIP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How many membership messages, and how many events of connections, can wait to be processed.
 const QUEUE: usize = 1024;
-/// How long [`Cluster::leave`] waits for the connections to close.
-const CLOSING: Duration = Duration::from_secs(3);
+/// How long [`Cluster::leave`] gives the connections to send their last packet. The peers have confirmed the goodbye by then,
+/// and a restart should not wait for QUIC's draining period.
+const CLOSING: Duration = Duration::from_millis(10);
 
 /// Receives what the cluster reports. The cluster's tasks call these methods. They must not block for long, and may
 /// call the [`Cluster`].
@@ -372,7 +373,7 @@ impl Cluster {
     }
 
     /// Leaves the cluster and closes the port. All peers are told, and count this node as gone at once. They pass its
-    /// counts on among themselves. Takes at most four seconds.
+    /// counts on among themselves. Takes at most about a second.
     pub async fn leave(&self) {
         let mesh = &self.shared.mesh;
         mesh.endpoint.set_server_config(None);
