@@ -226,7 +226,8 @@ impl<H: Protocol> Server<H> {
         A: FnMut(&mut Context<'_>) -> Poll<io::Result<(S, Remote)>>,
     {
         let (stream, remote) = poll_fn(accept).await?;
-        Ok((stream, remote, self.find_room().await?))
+        // a shutdown drops this future, so it must not yield with a connection for which there is room
+        Ok((stream, remote, unconstrained(self.find_room()).await?))
     }
 
     /// Waits until there is room for a connection. Further ones wait in the system's queue meanwhile.
