@@ -10,6 +10,9 @@ use clap::Parser as _;
 use spillgate::cli::{self, Cli, Exit};
 
 fn main() -> ExitCode {
+    // first, because a wrong flag ends the process too
+    spillgate::daemon::empty_socket_store();
+
     match cli::run(Cli::parse()) {
         Ok(exit) => exit.into(),
         Err(error) => {

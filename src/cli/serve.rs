@@ -14,7 +14,7 @@ use spillgate_core::time::Nanos;
 
 use super::{Exit, duration, variables};
 use crate::config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
-use crate::daemon::{CouldNotStart, Daemon, check_tokens, check_webhooks};
+use crate::daemon::{CouldNotStart, Daemon, StoredSockets, check_tokens, check_webhooks};
 use crate::telemetry::logs;
 
 const EXAMPLES: &str = "\
@@ -169,6 +169,8 @@ fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
 
 /// Runs the daemon until it is stopped.
 pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
+    // SAFETY: a process runs one command, and this is its first step
+    let stored = unsafe { StoredSockets::take() };
     let _log = logs::start();
     for warning in variables::check()? {
         tracing::warn!("{warning}");
@@ -190,7 +192,7 @@ pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
     let ended = runtime.block_on(async {
         let file = args.config.clone();
         let stop_delay = args.stop_delay.unwrap_or_default();
-        let daemon = Daemon::bind(config, file, Arc::new(move || load_and_warn(&args))).await?;
+        let daemon = Daemon::bind(config, file, Arc::new(move || load_and_warn(&args)), stored).await?;
         daemon.run(stop_delay).await
     });
     // don't wait for blocked threads: reading a file from a network drive that is gone may never end

@@ -31,6 +31,7 @@ mod restore;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
+mod socket_store;
 mod stop;
 mod store;
 mod systemd;
@@ -69,6 +70,7 @@ use store::{Store, StoreTask};
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, check_tokens, check_webhooks, credentials};
 pub use restore::hold_of_single_node;
+pub use socket_store::{StoredSockets, empty_socket_store};
 
 /// Reads the configuration again.
 pub type LoadConfig = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
@@ -92,21 +94,33 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Binds every socket of `config`. `file` is the configuration file to watch, and `load` reads it again.
+    /// Binds every socket of `config` that is not `stored`. `file` is the configuration file to watch, and `load` reads it again.
     ///
     /// # Errors
     /// A port is taken, or a file can't be used. The error names it. Its contexts include [`CouldNotStart`] if the
     /// configuration is not the cause.
-    pub async fn bind(config: Config, file: Option<std::path::PathBuf>, load: LoadConfig) -> anyhow::Result<Self> {
-        Self::try_bind(config, file, load).await.inspect_err(|error| systemd::tell_status(&format!("{error:#}")))
+    pub async fn bind(
+        config: Config,
+        file: Option<std::path::PathBuf>,
+        load: LoadConfig,
+        stored: StoredSockets,
+    ) -> anyhow::Result<Self> {
+        Self::try_bind(config, file, load, stored)
+            .await
+            .inspect_err(|error| systemd::tell_status(&format!("{error:#}")))
     }
 
-    async fn try_bind(config: Config, file: Option<std::path::PathBuf>, load: LoadConfig) -> anyhow::Result<Self> {
+    async fn try_bind(
+        config: Config,
+        file: Option<std::path::PathBuf>,
+        load: LoadConfig,
+        stored: StoredSockets,
+    ) -> anyhow::Result<Self> {
         // without a handler, SIGHUP ends the process, and reading a large snapshot takes time
         let hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP").context(CouldNotStart)?;
         let access = Arc::new(access(&config)?);
         check_webhooks(&config)?;
-        let listeners = Listeners::bind(&config).await?;
+        let listeners = Listeners::bind(&config, stored).await?;
 
         let mut opened = Opened::new(&config).await.context(CouldNotStart)?;
         let last_run = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
@@ -203,8 +217,7 @@ impl Daemon {
         tasks.spawn(sampling::run(self.driver.clone(), self.control.clone(), stopped.clone()));
         let events = EventTasks::start(&api, self.control.records.disk.as_deref()).context("cannot start a thread")?;
         self.start_gossip(api.clone(), &mut tasks, &stopped);
-        // afterwards, so that a single node is ready at its first request
-        self.listeners.serve(api, &self.control);
+        self.listeners.serve(&api, &self.control);
         if let Some(task) = self.store_task.take() {
             tasks.spawn(task.run(self.driver.clone(), stopped.clone()));
         }
@@ -218,6 +231,9 @@ impl Daemon {
         }
 
         events.stop().await;
+        if ended.is_ok() {
+            self.listeners.store();
+        }
         self.close_connections().await;
         let end_tasks = async {
             stop.send_replace(true);

@@ -17,6 +17,9 @@ mod limits;
 mod reality;
 mod relay;
 mod releases;
+// its stand-in for systemd needs MSG_CMSG_CLOEXEC
+#[cfg(target_os = "linux")]
+mod restarts;
 mod security;
 mod tuning;
 mod webhooks;
