@@ -93,8 +93,8 @@ pub(super) static RULE: &[Key] = &[
     key(
         "unavailable",
         Kind::Choice(&[Unavailable::Allow.as_str(), Unavailable::Deny.as_str()]),
-        "Whether a request is allowed when the node can't decide it. That happens while the node joins or stops. If \
-         one of the rule's limits doesn't exist, allow leaves the decision to the others.",
+        "What happens while the node has no share of the limits, for example before it has joined. With allow, it \
+         decides provisionally. If one of the rule's limits doesn't exist, allow leaves the decision to the others.",
     )
     .defaults_to("\"allow\""),
     key(

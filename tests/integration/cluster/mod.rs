@@ -12,6 +12,7 @@ mod outages;
 pub mod outdated;
 pub mod overload;
 mod persistence;
+mod provisional;
 mod returning;
 mod stopping;
 mod unavailable;

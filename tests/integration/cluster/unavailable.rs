@@ -71,7 +71,6 @@ async fn a_503_is_marked_as_not_taken_unless_a_batch_has_kept_a_grant() {
 async fn a_joining_node_responds_with_503_to_all_that_it_cannot_decide() {
     let (daemon, _relay) = joining().await;
     let batch = |mode: &str, other: &str| json!({"mode": mode, "checks": [check("api"), check(other)]});
-    let descriptors = json!({"domain": "api", "descriptors": [{"entries": [{"key": "user", "value": "k"}]}]});
     for (path, body) in [
         ("/v1/check", check("api")),
         ("/v1/check", json!({"limit": "api", "key": "k", "wait_ms": 50})),
@@ -80,12 +79,11 @@ async fn a_joining_node_responds_with_503_to_all_that_it_cannot_decide() {
         ("/v1/checks", batch("each", "closed")),
         ("/v1/leases", check("api")),
         ("/v1/leases", check("jobs")),
-        ("/json", descriptors),
     ] {
         daemon.post_raw(path, body.to_string()).await.assert_problem(503, "unavailable", &["no share"]);
     }
     assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"jobs\"}").await, 1.0);
-    assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"api\"}").await, 7.0);
+    assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"api\"}").await, 6.0);
     assert_eq!(sample(&daemon, "spillgate_unconfirmed_denials_total{limit=\"api\"}").await, 0.0);
     until("the history has such responses", async || {
         daemon.post_raw("/v1/check", check("api").to_string()).await;
@@ -128,7 +126,7 @@ async fn status_and_doctor_explain_a_joining_node() {
 #[tokio::test]
 async fn a_joining_node_responds_to_a_gateway_by_the_unavailable_setting_of_the_rule() {
     let (daemon, _relay) = joining().await;
-    for (rule, status) in [("lenient", 200), ("both", 200), ("wary", 429)] {
+    for (rule, status) in [("lenient", 200), ("both", 429), ("wary", 429)] {
         let (path, client) = (format!("/v1/allow/{rule}"), [("X-Forwarded-For", "192.0.2.1")]);
         let response = Http1::tcp(daemon.http).await.ask("GET", &path, &client, b"").await;
         assert_eq!(response.status, status, "{rule}");
