@@ -42,7 +42,7 @@ pub(super) struct Join {
     pub(super) alone: bool,
     /// See [`holds::of_seeds`].
     pub(super) may_begin_alone: bool,
-    /// Whether the node has restored any count or record.
+    /// Whether the node has restored any count or record, or a snapshot that lists members.
     pub(super) has_data: bool,
     /// See [`holds::of_files`].
     pub(super) unusable_files: Option<Hold>,

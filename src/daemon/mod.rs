@@ -317,7 +317,8 @@ impl Daemon {
         tasks.spawn_on(run, gossip_thread.handle());
 
         // before the first peer can send its records
-        let has_data = self.restored_key.is_some() || self.driver.node().records().has_data();
+        let node = self.driver.node();
+        let has_data = self.restored_key.is_some() || node.has_saved_members() || node.records().has_data();
 
         let history = self.control.history();
         let records = early_records::EarlyRecords::new(self.driver.clone(), records);

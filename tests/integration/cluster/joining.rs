@@ -111,7 +111,7 @@ async fn nodes_begin_after_join_timeout_if_a_seed_never_comes_and_one_that_is_al
 }
 
 /// Runs a cluster of the first node alone, which uses `tokens`. Then starts it again with all its seeds.
-async fn restart_with_silent_seeds(tokens: u64) -> (Relay, Vec<Setup>, Daemon) {
+async fn restart_with_silent_seeds(tokens: u64) -> (Relay, Daemon) {
     let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
     let mut setups = behind(&mut relay, &directory, &["a", "b", "gone"], QUOTA).await;
     let first = Setup { node: keeping(&directory, "a").node, ..setups.remove(0) };
@@ -122,24 +122,30 @@ async fn restart_with_silent_seeds(tokens: u64) -> (Relay, Vec<Setup>, Daemon) {
     alone[0].stop().await;
 
     let a = start_behind(&relay, &directory, vec![first]).await.remove(0);
-    (relay, setups, a)
+    (relay, a)
 }
 
 #[tokio::test]
-async fn a_node_with_an_empty_snapshot_begins_only_with_a_majority_of_its_seeds() {
-    let (relay, mut setups, a) = restart_with_silent_seeds(0).await;
-    until_held(&a, &["has no data", &relay.address("gone").to_string(), "join_timeout"]).await;
+async fn a_node_without_a_snapshot_is_held_while_most_of_its_seeds_are_silent() {
+    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
+    let mut setups = behind(&mut relay, &directory, &["a", "gone"], QUOTA).await;
+    let first = Setup { node: keeping(&directory, "a").node, ..setups.remove(0) };
 
-    // the snapshot names only `a` as a member, so the two wait just three seconds for the third seed
-    let mut daemons = start_behind(&relay, &a.directory, vec![setups.remove(0)]).await;
-    daemons.push(a);
-    meet(&daemons).await;
-    assert_eq!(daemons[1].get("/v1/cluster").await["health"]["hold"], serde_json::Value::Null);
+    let a = start_behind(&relay, &directory, vec![first]).await.remove(0);
+    until_held(&a, &["has no data", &relay.address("gone").to_string(), "join_timeout"]).await;
+}
+
+#[tokio::test]
+async fn a_majority_of_the_members_in_a_snapshot_without_counts_begins_without_its_seeds() {
+    let (_relay, a) = restart_with_silent_seeds(0).await;
+
+    until("it is ready", async || a.ready().await).await;
+    assert_eq!(a.get("/v1/cluster").await["health"]["hold"], serde_json::Value::Null);
 }
 
 #[tokio::test]
 async fn a_node_with_data_begins_without_its_seeds() {
-    let (_relay, _, a) = restart_with_silent_seeds(60).await;
+    let (_relay, a) = restart_with_silent_seeds(60).await;
 
     until("it is ready", async || a.ready().await).await;
     assert_eq!(a.level("k").await.round(), 40.0);

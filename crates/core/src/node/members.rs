@@ -75,6 +75,13 @@ impl Node {
         !self.lock().peers.membership().may_begin()
     }
 
+    /// Whether this node has restored or written a snapshot that lists members.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn has_saved_members(&self) -> bool {
+        !self.lock().saved_members.is_empty()
+    }
+
     /// Whether a starting node may stop waiting for nodes that don't respond.
     ///
     /// It may if the nodes that it hears are a majority of the members in its snapshot. It also may if one of those
