@@ -1,6 +1,6 @@
 //! What a decision needs to know of the cluster. Checks read it without a lock.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
 
 use crate::model::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, OnPartition, Rule, RuleSpec};
 use crate::model::time::{Instant, Nanos};
@@ -20,6 +20,11 @@ const TRIP_MS_MAX: u16 = (1 << 14) - 1;
 
 /// The 11 bits in which a number of members is published. No cluster has that many.
 const MEMBERS_MASK: u16 = (1 << 11) - 1;
+
+/// The published bits of [`ClusterSummary::has_share`] and [`ClusterSummary::is_guest`].
+const MAY_GRANT_BITS: u64 = 0b11 << 49;
+/// The published bit of [`ClusterSummary::is_resuming`].
+const RESUMING_BIT: u64 = 1 << 31;
 
 /// The unit of [`ClusterSummary::stale_after`] and [`ClusterSummary::gossip_interval`].
 const TIME_UNIT: Nanos = Nanos::from_millis(10);
@@ -77,6 +82,9 @@ pub struct ClusterSummary {
     pub is_guest: bool,
     /// Whether this node is a guest, and hears a member that has a share to lend.
     pub has_lender: bool,
+    /// Whether this node is back from a pause, and has yet to hear whether its peers have granted the tokens in its slices.
+    /// Requests wait meanwhile. Only the summary for a decision says so.
+    pub is_resuming: bool,
     /// Whether some members have yet to finish the recount for the current list of members.
     pub is_recounting: bool,
     /// Whether this node's slices are closed for a recount, so that they neither give nor take pieces.
@@ -147,7 +155,9 @@ impl ClusterSummary {
     pub(crate) fn confirm_wait(self, spec: &RuleSpec, has_tokens: bool) -> Nanos {
         let base = spec.base_wait();
         let waits_for_search = spec.confirm_wait.is_none() && has_tokens && self.can_decide();
-        if waits_for_search {
+        if self.is_resuming && spec.confirm_wait.is_none() {
+            CONFIRM_WAIT_MAX
+        } else if waits_for_search {
             // a peer may pause for this long without counting as silent
             let pause = TIME_UNIT.times(self.stale_after.into());
             let search = self.trip().times(SEARCH_TRIPS).plus(BUSY_PEER).plus(pause);
@@ -170,6 +180,7 @@ impl ClusterSummary {
             | (self.has_takeover as u64) << 11
             | (self.has_overlapped as u64) << 23
             | (self.gossip_interval as u64) << 24
+            | (self.is_resuming as u64) << 31
             | (self.trip_ms.min(TRIP_MS_MAX) as u64) << 32
             | self.on_partition.map_or(0, |choice| choice as u64 + 1) << 46
             | (self.has_dead as u64) << 48
@@ -190,7 +201,8 @@ impl ClusterSummary {
             silent: (word >> 12) as u16 & MEMBERS_MASK,
             has_takeover: word >> 11 & 1 == 1,
             has_overlapped: word >> 23 & 1 == 1,
-            gossip_interval: (word >> 24) as u8,
+            gossip_interval: (word >> 24) as u8 & 0x7f,
+            is_resuming: word & RESUMING_BIT != 0,
             trip_ms: (word >> 32) as u16 & TRIP_MS_MAX,
             on_partition: match word >> 46 & 3 {
                 0 => None,
@@ -220,6 +232,8 @@ pub(crate) struct SharedSummary {
     /// If the process is paused for long, the other members end its run and take over its share. Without this bound,
     /// the node would grant from that share when it resumes.
     valid_until: AtomicU64,
+    /// Like `valid_until`, and never later. From then on, the node [is resuming](ClusterSummary::is_resuming).
+    current_until: AtomicU64,
     /// When the member that has been silent the longest sent its last message, in nanoseconds after the start.
     heard_all: AtomicU64,
 }
@@ -235,7 +249,13 @@ impl SharedSummary {
             ..ClusterSummary::default()
         };
         let packed = summary.pack();
-        Self { packed: packed.into(), continuing: packed.into(), valid_until: u64::MAX.into(), heard_all: 0.into() }
+        Self {
+            packed: packed.into(),
+            continuing: packed.into(),
+            valid_until: u64::MAX.into(),
+            current_until: u64::MAX.into(),
+            heard_all: 0.into(),
+        }
     }
 
     #[inline]
@@ -243,13 +263,24 @@ impl SharedSummary {
         ClusterSummary::unpack(self.packed.load(Relaxed))
     }
 
-    /// The summary for a decision at `now`. Once `valid_until` has passed, the node has no share and is no guest,
-    /// unless it is the only member.
+    /// The summary for a decision at `now`.
     #[inline]
     pub fn at(&self, now: Instant) -> ClusterSummary {
-        let summary = self.get();
-        let is_valid = now.since_start().0 < self.valid_until.load(Relaxed) || summary.members <= 1;
-        ClusterSummary { has_share: summary.has_share && is_valid, is_guest: summary.is_guest && is_valid, ..summary }
+        let is_current = now.since_start().0 < self.current_until.load(Acquire);
+        ClusterSummary::unpack(if is_current { self.packed.load(Relaxed) } else { self.packed_after_pause(now) })
+    }
+
+    /// The node is resuming, unless it is the only member. Once `valid_until` has passed, it has no share and is no guest.
+    #[cold]
+    fn packed_after_pause(&self, now: Instant) -> u64 {
+        let packed = self.packed.load(Relaxed);
+        if ClusterSummary::unpack(packed).members <= 1 {
+            packed
+        } else if now.since_start().0 < self.valid_until.load(Relaxed) && packed & MAY_GRANT_BITS != 0 {
+            packed | RESUMING_BIT
+        } else {
+            packed & !MAY_GRANT_BITS
+        }
     }
 
     /// The summary for the keys under `rule`. `usual` is the result of [`Self::get`] or [`Self::at`].
@@ -261,7 +292,12 @@ impl SharedSummary {
 
         let summary = ClusterSummary::unpack(self.continuing.load(Relaxed));
         let is_valid = usual.may_grant();
-        ClusterSummary { has_share: summary.has_share && is_valid, is_guest: summary.is_guest && is_valid, ..summary }
+        ClusterSummary {
+            has_share: summary.has_share && is_valid,
+            is_guest: summary.is_guest && is_valid,
+            is_resuming: usual.is_resuming,
+            ..summary
+        }
     }
 
     /// Like [`Self::get`], for the keys under `rule`.
@@ -289,9 +325,10 @@ impl SharedSummary {
         self.heard_all.store(at.since_start().0, Relaxed);
     }
 
-    /// Lets the node grant up to the instant `until` without another tick.
-    pub fn extend(&self, until: Instant) {
-        self.valid_until.store(until.since_start().0, Relaxed);
+    /// Sets until when the node may grant without another tick, and until when it keeps its share.
+    pub fn extend(&self, current_until: Instant, valid_until: Instant) {
+        self.valid_until.store(valid_until.since_start().0, Relaxed);
+        self.current_until.store(current_until.min(valid_until).since_start().0, Release);
     }
 }
 
@@ -316,8 +353,10 @@ mod tests {
             ..ClusterSummary::default()
         };
         shared.publish(summary);
-        shared.extend(at(60));
-        assert_eq!((shared.at(at(59)), shared.at(at(60)).may_grant()), (summary, false));
+        shared.extend(at(1), at(60));
+        assert_eq!(shared.at(at(0)), summary);
+        assert_eq!(shared.at(at(59)), ClusterSummary { is_resuming: true, ..summary });
+        assert_eq!(shared.at(at(60)), ClusterSummary { has_share: false, ..summary });
         assert_eq!(shared.publish(ClusterSummary { members: 1, ..summary }), summary);
         assert!(shared.at(at(60)).may_grant());
     }

@@ -21,7 +21,7 @@ pub(crate) mod throttle;
 pub use self::demand::Demand;
 pub use self::search::Search;
 use self::share::{Share, WHOLE, part_of};
-pub(crate) use self::steps::{NO_RECOUNT, Scope, Step, StepKind, Steps};
+pub(crate) use self::steps::{NO_RECOUNT, Reopened, Scope, Step, StepKind, Steps, is_worth_widening};
 use crate::model::algorithm::{Gauge, Span};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;

@@ -47,11 +47,43 @@ pub enum StepKind {
     /// The slice keeps only the fraction `share` of its share and of its tokens. So whatever it grants until the
     /// division, its new slice is sure to be able to pay for that.
     Close,
+    /// Like `Close`, after a close for the same shares that no member has divided. The tokens that this has cut off are
+    /// still in no slice. So a slice stays as it is, unless it has been reopened.
+    CloseAgain(Reopened),
     /// The slice gets back the share that it had before it was closed, up to `share`. This happens when the recount has
-    /// stalled.
+    /// stalled, and only under a rule that [gains from it](is_worth_widening).
     Widen,
     /// The slice is replaced with the fraction `share` of the tokens that are left of the whole limit.
     Divide,
+}
+
+impl StepKind {
+    /// Whether all slices are closed after the step.
+    pub const fn closes(self) -> bool {
+        matches!(self, Self::Close | Self::CloseAgain(_))
+    }
+}
+
+/// Whether a stalled recount widens the slices under `rule`.
+///
+/// A wider slice only refills faster, and the next close cuts its tokens again. A slow limit would lose more than it gains.
+pub fn is_worth_widening(rule: &Rule) -> bool {
+    !rule.is_slow() && !rule.is_concurrency()
+}
+
+/// The slices that have grown since they were closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reopened {
+    /// Whether the slices have been widened.
+    pub by_widening: bool,
+    /// The keys whose slices a takeover has replaced.
+    pub by_takeover: Option<Scope>,
+}
+
+impl Reopened {
+    pub fn includes(self, rule: &Rule) -> bool {
+        self.by_widening && is_worth_widening(rule) || self.by_takeover.is_some_and(|scope| scope.includes(rule))
+    }
 }
 
 /// A step of a recount.
@@ -114,7 +146,7 @@ impl Steps {
         } else {
             match step.change {
                 StepKind::Divide => self.takeover = Some(self.since.len()),
-                StepKind::Close | StepKind::Widen => self.is_closed = true,
+                StepKind::Close | StepKind::CloseAgain(_) | StepKind::Widen => self.is_closed = true,
             }
             self.since.push(step);
         }

@@ -7,7 +7,7 @@ use crate::model::time::{Nanos, Now};
 use crate::table::Urgency;
 
 /// The longest time between two ticks of a node that sleeps.
-const SLEEP_MAX: Nanos = Nanos::from_millis(500);
+pub(super) const SLEEP_MAX: Nanos = Nanos::from_millis(500);
 
 /// For how long the next [`Node::tick`] may be postponed. Any request ends that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

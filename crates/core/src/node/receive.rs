@@ -68,7 +68,9 @@ impl Node {
         }
 
         cluster.queues.wake(gained);
-        let may_have_steps_due = may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving;
+        let awaits_confirmations = cluster.is_leaving || cluster.peers.is_resuming();
+        let may_have_steps_due =
+            may_change_members || cluster.peers[peer].feed().is_under_way() || awaits_confirmations;
         if may_have_steps_due {
             self.advance_and_send(guard, now, outbox);
         } else {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use crate::cluster::membership::{Action, Continuing, List};
-use crate::escrow::{Scope, Step, StepKind};
+use crate::escrow::{Scope, Step};
 use crate::gossip::peers::PeerIndex;
 use crate::gossip::replication::Replication;
 use crate::model::time::{Instant, Now, WallNanos};
@@ -115,7 +115,7 @@ impl Cluster {
         self.must_retry = true;
         let is_takeover = matches!(step.scope, Scope::Continuing(_));
         let is_emptying = is_takeover && matches!(self.peers.membership().continuing(), Continuing::Closed(_));
-        let is_closing = step.change == StepKind::Close || is_emptying;
+        let is_closing = step.change.closes() || is_emptying;
         if is_closing {
             // Checks must learn that the slices are closed before the step, because a closed slice may overdraw by
             // less.

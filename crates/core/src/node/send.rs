@@ -21,7 +21,12 @@ impl Node {
 
         let has_standing_changed = cluster.publish(limiter, now.at);
         let have_slices_changed = std::mem::take(&mut cluster.must_retry);
-        if has_standing_changed || have_slices_changed {
+        let has_resumed = cluster.peers.advance_resuming(now.at);
+        if has_resumed {
+            cluster.extend_summary(limiter);
+        }
+
+        if has_standing_changed || have_slices_changed || has_resumed {
             cluster.queues.wake_all();
         }
         let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, &mut cluster.replication, now);

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::cluster::Cluster;
+use super::idle::SLEEP_MAX;
 use super::{Node, Outbox};
 use crate::gossip::replication::Replication;
-use crate::model::time::{Nanos, Now};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::{Limiter, Searcher, lend};
 use crate::table::{Entry, Sweep, Urgency};
 
@@ -64,9 +65,28 @@ impl Cluster {
                 self.leases.note_pause(now.at.plus(pace.stale_after.times(2)));
             }
         }
-        // If no tick comes for almost `forget_after`, the node stops granting. The other members may have ended this
-        // run by then.
-        limiter.summary().extend(now.at.plus(pace.forget_after).minus(pace.stale_after));
+
+        if passed >= self.risky_gap() && self.peers.membership().paying_division().is_some() {
+            self.peers.begin_resuming(now.at);
+        }
+        self.extend_summary(limiter);
+    }
+
+    /// The shortest time between two ticks after which the node must hear its peers before it grants.
+    fn risky_gap(&self) -> Nanos {
+        let sleep = if self.peers.are_watched() { Nanos::ZERO } else { SLEEP_MAX };
+        self.peers.risky_pause().plus(sleep)
+    }
+
+    /// Tells the checks for how long after the last tick they may grant.
+    pub(super) fn extend_summary(&self, limiter: &Limiter) {
+        let Some(tick) = self.last_tick else { return };
+        let pace = self.peers.pace();
+
+        let current_until = if self.peers.is_resuming() { Instant::START } else { tick.at.plus(self.risky_gap()) };
+        // after almost `forget_after`, the other members may have ended this run
+        let valid_until = tick.at.plus(pace.forget_after).minus(pace.stale_after);
+        limiter.summary().extend(current_until, valid_until);
     }
 
     /// Ends silent members, steps out if a link is broken, and comes back when the link works again.

@@ -315,7 +315,7 @@ impl Limiter {
         let is_grant = reason.is_none() && cost > 0;
         let delay = if is_grant { delay(entry, before) } else { Nanos::ZERO };
         let needs_search = reason.is_some_and(Reason::awaits_peers) && draft.ahead == 0;
-        if needs_search && summary.may_grant() && !summary.is_closed {
+        if needs_search && summary.may_grant() && !summary.is_closed && !summary.is_resuming {
             self.request_search(entry, needed(entry, Amount::tokens(cost + draft.earlier), reserved), now.at);
             let backlog =
                 policy::backlog_to_ask_for(entry.rule(), Amount::tokens(backlog), summary.members, summary.trip());

@@ -56,6 +56,9 @@ pub(super) fn decide(
     if !summary.may_grant() {
         return Err(Reason::Unavailable);
     }
+    if summary.is_resuming && rule.is_sliced() {
+        return Err(Reason::Unconfirmed);
+    }
 
     let amount = needed(entry, need, reserved);
     let own = entry.spendable(levels);

@@ -13,10 +13,10 @@ use crate::table::Entry;
 
 /// The key's estimate of the tokens in all slices, if it can be trusted.
 ///
-/// It can't while a peer is silent, during a recount, or while the entry has a central store's level. The estimate may
-/// then have missed grants or refunds.
+/// It can't while a peer is silent, during a recount, after a pause, or while the entry has a central store's level. The
+/// estimate may then have missed grants or refunds.
 fn throttle(entry: &Entry, summary: ClusterSummary) -> Option<&Throttle> {
-    let is_trusted = summary.silent == 0 && !summary.is_recounting && entry.stored().is_none();
+    let is_trusted = summary.silent == 0 && !summary.is_recounting && !summary.is_resuming && entry.stored().is_none();
     if is_trusted { entry.search().throttle() } else { None }
 }
 

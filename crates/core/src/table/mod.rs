@@ -63,7 +63,7 @@ pub use self::tallies::{Tallies, Tally};
 use crate::cluster::summary::ClusterSummary;
 use crate::escrow::portion::Portion;
 use crate::escrow::share::{Share, WHOLE};
-use crate::escrow::{Step, StepKind, Steps};
+use crate::escrow::{Step, Steps};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Catalog, Rule};
@@ -399,7 +399,7 @@ impl Shard {
             self.entries.wake_all();
             self.has_woken_all = true;
         }
-        if step.change == StepKind::Close {
+        if step.change.closes() {
             // a recount has begun, and will bring back the shares that were lost with evicted entries
             self.needs_recount = false;
         }

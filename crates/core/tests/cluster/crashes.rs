@@ -105,9 +105,10 @@ fn counts_survive_a_start_in_which_the_oldest_snapshot_comes_first() {
 }
 
 #[test]
-fn closed_slices_are_widened_if_a_member_dies_during_a_recount() {
-    let shares_after = |wait| {
-        let mut cluster = clusters().next().expect("a cluster");
+fn closed_slices_of_a_fast_limit_are_widened_if_a_member_dies_during_a_recount() {
+    let shares_after = |rate, wait| {
+        let mut cluster = Cluster::new(4, limits(limit(Algorithm::TokenBucket, rate, Accuracy::Strict)));
+        cluster.start_all(&vec![Default::default(); 3]);
         cluster.start(3);
         cluster.run_until(|cluster| cluster.node(0).summary().is_closed);
         cluster.hold(2, 0);
@@ -117,7 +118,8 @@ fn closed_slices_are_widened_if_a_member_dies_during_a_recount() {
             cluster.node(0).audit().slice(LimitRef::Named("api"), "customer", cluster.present(0)).expect("a limit");
         WHOLE / slice.share.min(WHOLE / 2).saturating_sub(10)
     };
-    assert_eq!([100 * MS, 2 * SECOND].map(shares_after), [12, 4]);
+    assert_eq!([100 * MS, 2 * SECOND].map(|wait| shares_after("1000/s", wait)), [12, 4]);
+    assert_eq!(shares_after("1000/365d", 2 * SECOND), 12);
 }
 
 /// Node 0 lends a share of each of the keys, and has room for only some of them.

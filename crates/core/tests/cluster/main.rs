@@ -45,6 +45,7 @@ mod options;
 mod outages;
 mod owed;
 mod own_trouble;
+mod pauses;
 mod plans;
 mod quota;
 mod recount;

@@ -91,6 +91,8 @@ impl Membership {
     }
 
     fn adopt_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+        self.note_division_of(status);
+
         // Most statuses come with the same list as before, which need not be merged again.
         let is_known = self.peers.get_mut(node).is_some_and(|peer| Arc::ptr_eq(&peer.list, theirs));
         if !is_known {

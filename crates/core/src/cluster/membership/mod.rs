@@ -19,6 +19,7 @@ mod members;
 mod recount;
 mod silence;
 mod status;
+mod steadiness;
 mod takeover;
 
 use std::sync::Arc;
@@ -71,8 +72,8 @@ enum Slices {
     /// The slices are closed for a recount, so they exchange no pieces.
     ///
     /// The recount will give the node `portion` in `division`. If it is still under way at the instant `widen`, the
-    /// slices are widened, see `recount.rs`.
-    Closed { recount: u32, division: u64, portion: Arc<Portion>, widen: Instant },
+    /// slices are widened, see `recount.rs`. `may_be_divided` is set once some member may have divided that recount.
+    Closed { recount: u32, division: u64, portion: Arc<Portion>, widen: Instant, may_be_divided: bool },
 }
 
 /// A node's run, table and divisions. A peer needs these to interpret the node's messages, so a change of them is sent
@@ -130,6 +131,8 @@ pub(crate) struct Membership {
     outnumbered: Option<(usize, Instant)>,
     /// Whether a recount has been requested, because some tokens are in no slice.
     wants_recount: bool,
+    /// From when all members count as steady, see `steadiness.rs`.
+    steady_from: Instant,
     /// Changes with every change of the list or the status.
     version: u64,
     /// What the driver has yet to log.
@@ -164,6 +167,7 @@ impl Membership {
             out_until: Instant::START,
             outnumbered: None,
             wants_recount: false,
+            steady_from: Instant::START,
             version: 1,
             events: Vec::new(),
         }
@@ -372,6 +376,11 @@ impl Membership {
     fn replace_list(&mut self, list: List, now: Instant) {
         let ended = self.peers.remove(|node, peer| !list.has(node, peer.status.run));
         self.recount_due = ended.iter().map(|peer| peer.heard).chain([self.recount_due.unwrap_or(now)]).min();
+        if let Slices::Closed { may_be_divided, .. } = &mut self.slices {
+            // a run that has ended may have divided without a word to this node
+            *may_be_divided |= !ended.is_empty();
+        }
+
         for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
             let peer = self.peers.get_or_add(node, || {
                 let status = Status { run, is_discovering: true, ..Status::default() };

@@ -17,20 +17,23 @@
 //! has a timeout for closing, `Status::closing_timeout`. A node that exceeds it does not close, but begins another
 //! round of the recount. Once the longest timeout has passed, no member can still close. The closed slices are then
 //! widened: each gets its share back, up to the share that the recount would give it.
+//!
+//! A new round can follow a close, so that a node closes twice without a division. If no other member has divided either,
+//! the slices still hold at most `1/n` of the tokens that are really left. The second close then cuts nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Membership, Peer, Phase, Slices, Stage};
+use super::{Membership, Peer, Phase, Slices, Stage, Status};
 use crate::cluster::events::Event;
 use crate::crdt::{Ancestor, Progress};
 use crate::escrow::portion::Portion;
-use crate::escrow::{Scope, Step, StepKind};
+use crate::escrow::{Reopened, Scope, Step, StepKind};
 use crate::model::key::fnv;
 use crate::model::limit::LimitId;
 use crate::model::time::{Instant, Nanos, Now};
 
-/// A node's initial timeout for closing, see [`super::Status::closing_timeout`]. The node doubles it after each
+/// A node's initial timeout for closing, see [`Status::closing_timeout`]. The node doubles it after each
 /// round in which it could not close in time.
 pub(super) const CLOSING_TIMEOUT: Nanos = Nanos::SECOND;
 const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
@@ -55,7 +58,7 @@ impl Membership {
     pub fn advance(&mut self, is_synced: bool, now: Now) -> Option<Action> {
         let action = match self.phase {
             Phase::Changed => Action::Prepare,
-            Phase::Prepared if is_synced && self.have_all(Stage::Prepared) => {
+            Phase::Prepared if is_synced && self.have_all(Stage::Prepared) && !self.puts_off_recount(now.at) => {
                 self.phase = Phase::Synced(now.at);
                 self.note_step("counts sent");
                 Action::Announce
@@ -85,7 +88,7 @@ impl Membership {
 
     /// Begins the recount for the current list.
     ///
-    /// The arguments become the fields of the same names in this node's [`super::Status`].
+    /// The arguments become the fields of the same names in this node's [`Status`].
     pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<Ancestor>, capacities: Vec<(LimitId, u64)>) {
         debug_assert_eq!(self.phase, Phase::Changed);
         self.own.ended = ended;
@@ -96,7 +99,7 @@ impl Membership {
         self.note_step("prepared");
     }
 
-    /// Returns this node's number for the current recount, and its [`super::Status::ended`]. `None` unless the node has
+    /// Returns this node's number for the current recount, and its [`Status::ended`]. `None` unless the node has
     /// prepared and has yet to close.
     pub fn preparation(&self) -> Option<(u32, &[Progress])> {
         matches!(self.phase, Phase::Prepared | Phase::Synced(_)).then_some((self.own.recount, &self.own.ended))
@@ -172,12 +175,35 @@ impl Membership {
         let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
         let recount = self.own.recount;
         let portion = self.portion();
-        self.slices = Slices::Closed { recount, division: self.next_division(), portion: Arc::clone(&portion), widen };
+        let change = self.kind_of_close(&portion);
+        let division = self.next_division();
+
+        self.slices = Slices::Closed { recount, division, portion: Arc::clone(&portion), widen, may_be_divided: false };
         self.phase = Phase::Closed;
         self.note_step("closed");
         self.wants_recount = false;
         self.takeover.end();
-        Action::Step(Step { change: StepKind::Close, portion, recount, scope: Scope::All, at: now })
+        Action::Step(Step { change, portion, recount, scope: Scope::All, at: now })
+    }
+
+    /// How the slices have to be closed for a recount that gives this node `next`.
+    ///
+    /// All members are synced, and statuses arrive in order. So this node knows if one has divided an earlier round.
+    fn kind_of_close(&self, next: &Arc<Portion>) -> StepKind {
+        match &self.slices {
+            Slices::Closed { portion, widen, may_be_divided: false, .. } if portion == next => {
+                let by_takeover = self.taken_over_with().map(|_| Scope::Continuing(self.on_partition));
+                StepKind::CloseAgain(Reopened { by_widening: *widen == Instant::NEVER, by_takeover })
+            }
+            _ => StepKind::Close,
+        }
+    }
+
+    /// Notes if a peer's status shows that the recount for which this node has closed is divided.
+    pub(super) fn note_division_of(&mut self, status: &Status) {
+        if let Slices::Closed { division, may_be_divided, .. } = &mut self.slices {
+            *may_be_divided |= status.division == Some(*division);
+        }
     }
 
     /// The portion of each key that the current list gives this node. All members must have prepared under that list.

@@ -242,12 +242,17 @@ impl Membership {
         let divided_among = table.map_or(0, |table| usize::from(table.members));
         let holders = self.peers.values().filter(|peer| now.since(peer.heard) < EARLY && peer.has_open_share()).count();
         let holders = holders + usize::from(self.has_share() && !self.is_closed());
-        let is_overdue = self.recount_due.is_some_and(|since| now.since(since) >= self.forget_after);
+        let is_overdue = self.is_recount_overdue(now);
         let hears_enough = 2 * heard + usize::from(self.breaks_tie(now)) > self.members();
         let has_too_few_shares = 2 * holders < divided_among.max(1);
 
         let cause = if has_too_few_shares { EndCause::TooFewShares } else { EndCause::OverdueRecount };
         (hears_enough && (has_too_few_shares || is_overdue)).then_some(cause)
+    }
+
+    /// Whether a recount has been due for `forget_after`.
+    pub(super) fn is_recount_overdue(&self, now: Instant) -> bool {
+        self.recount_due.is_some_and(|since| now.since(since) >= self.forget_after)
     }
 
     /// Whether half of the members are enough for this node. They are if it has joined beside a silent member, and has since

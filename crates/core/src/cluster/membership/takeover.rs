@@ -10,7 +10,7 @@
 //! 4. **Divide.** Once all have closed, each slice becomes an equal part of the key's level.
 //!
 //! Pieces then move only between the members of that division. Any change of the living members leads to another
-//! takeover. When no member is dead any more, an ordinary recount makes all slices anew.
+//! takeover. When all members are back and steady (`steadiness.rs`), an ordinary recount makes all slices anew.
 
 use std::sync::Arc;
 
@@ -136,15 +136,19 @@ impl Membership {
 
         let is_overlap = |(node, peer): (&Arc<str>, &Peer)| self.overlaps_with(peer) && !lists(dead, node);
         self.takeover.has_overlapped |= self.peers.iter().any(is_overlap);
+        self.watch_steadiness(dead, now.at);
 
-        if self.must_restart_recount(dead, now.at) {
+        let before = self.takeover.status;
+        self.propose(dead, now.at);
+        let may_agree = self.may_agree(dead, behind, now.at);
+        if may_agree && self.must_restart_recount(now.at) {
             self.restart_recount(now.at);
             return Some(Action::Prepare);
         }
 
-        let before = self.takeover.status;
-        let step = self.divide_if_all_closed(now).or_else(|| self.agree_and_close(dead, behind, now));
-        if dead.is_empty() && self.continuing() != Continuing::Recounted {
+        self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
+        let step = self.divide_if_all_closed(now).or_else(|| self.close_if_all_agreed(dead, now));
+        if self.are_all_steady(now.at) && self.continuing() != Continuing::Recounted {
             self.request_recount();
         }
 
@@ -159,28 +163,36 @@ impl Membership {
     ///
     /// A recount that has closed must never divide afterwards, because its peers assume that closed slices grant little.
     /// And a requested recount can't finish now. Its new round makes the living members take over again instead.
-    fn must_restart_recount(&mut self, dead: &[RunId], now: Instant) -> bool {
-        if dead.is_empty() {
-            return false;
-        }
-
+    fn must_restart_recount(&mut self, now: Instant) -> bool {
         let has_divided = matches!(self.continuing(), Continuing::Divided(_));
         let may_repeat = has_divided && now.since(self.takeover.closed_at) >= RECOUNT_PAUSE;
         self.phase == Phase::Closed || may_repeat && std::mem::take(&mut self.wants_recount)
     }
 
-    fn agree_and_close(&mut self, dead: &[RunId], behind: &[RunId], now: Now) -> Option<Step> {
-        let proposal = (!dead.is_empty()).then(|| self.hash_living(dead, |_| 0, 0));
+    /// Announces which members are living, if some are `dead`.
+    ///
+    /// During a recount, the node first waits until no peer hears those members. When many nodes start at once, they take
+    /// busy peers for dead all the time. Each proposal would go to all of them, and make them busier.
+    fn propose(&mut self, dead: &[RunId], now: Instant) {
+        let is_doubtful =
+            !self.is_settled() && dead.iter().any(|run| self.is_heard_elsewhere(&run.node, run.number, now));
+        let proposal = (!dead.is_empty() && !is_doubtful).then(|| self.hash_living(dead, |_| 0, 0));
+
         let status = &mut self.takeover.status;
         if status.proposal != proposal {
             status.proposal = proposal;
             status.proposals = status.proposals.wrapping_add(1);
         }
+    }
 
+    /// Whether all living members propose the same as this node, and have been sent all counts.
+    fn may_agree(&self, dead: &[RunId], behind: &[RunId], now: Instant) -> bool {
+        let proposal = self.takeover.status.proposal;
         let is_ready = |(node, peer): (&Arc<str>, &Peer)| peer.takeover().proposal == proposal && !lists(behind, node);
-        let may_agree = proposal.is_some() && self.living(dead).all(is_ready) && !self.has_witness(dead, now.at);
-        self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
+        proposal.is_some() && self.living(dead).all(is_ready) && !self.has_witness(dead, now)
+    }
 
+    fn close_if_all_agreed(&mut self, dead: &[RunId], now: Now) -> Option<Step> {
         let division = self.takeover.status.agreed?;
         let has_closed = self.continuing().takeover() == Some(division);
         let have_all_agreed = self.living(dead).all(|(_, peer)| peer.takeover().agreed == Some(division));

@@ -85,6 +85,16 @@ impl Channel {
         }
     }
 
+    /// The number of the message that will have the next queued item.
+    pub fn open_message(&self) -> u64 {
+        self.sent + self.full.len() as u64 + 1
+    }
+
+    /// Whether the peer has confirmed the message with that number.
+    pub fn is_confirmed(&self, number: u64) -> bool {
+        number + self.kept.len() as u64 <= self.sent
+    }
+
     /// The bytes of the items that the peer has not confirmed.
     pub const fn backlog(&self) -> usize {
         self.backlog

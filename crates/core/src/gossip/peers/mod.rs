@@ -15,6 +15,7 @@ mod feed;
 mod gone;
 mod link;
 mod names;
+mod resuming;
 mod sharers;
 mod silence;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use self::channel::Probing;
 pub use self::feed::{Flow, Gap, Wanted};
 use self::gone::GoneLinks;
 pub use self::link::Link;
+use self::resuming::Resuming;
 pub use self::sharers::Sharers;
 use crate::cluster::clock::Votes;
 use crate::cluster::events::{Event, Transfer};
@@ -80,6 +82,8 @@ pub struct Peers {
     hearing_updated: Instant,
     /// How many milliseconds this node adds to its wall clock to get the cluster's time. The peers are told this value.
     correction: i64,
+    /// Set while this node is back from a pause, and waits for its peers.
+    resuming: Option<Resuming>,
 }
 
 impl Index<PeerIndex> for Peers {
@@ -108,6 +112,7 @@ impl Peers {
             hearing: Arc::default(),
             hearing_updated: Instant::START,
             correction: 0,
+            resuming: None,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::model::time::{Instant, Nanos};
 const HEARING_PAUSE_PER_MEMBER: Nanos = Nanos::from_millis(20);
 /// No takeover leaves out a member that has owed a response for less than this time. A node that has been paused may
 /// find all its peers reported as dead, and needs a moment to reach them again.
-const TAKEOVER_AFTER: Nanos = Nanos::from_millis(500);
+pub(super) const TAKEOVER_AFTER: Nanos = Nanos::from_millis(500);
 
 impl Peers {
     /// Excludes `pause` from the peers' silence. This process was paused for that long, so it could not hear them.

@@ -41,7 +41,7 @@ impl Leases {
         ahead: Ahead,
         now: Now,
     ) -> Decision {
-        let summary = cx.limiter.summary().get();
+        let summary = cx.limiter.summary().at(now.at);
         if summary.is_starting() {
             return undecided(rule, check.cost, summary);
         }
@@ -61,7 +61,7 @@ impl Leases {
         } else {
             let mut shard = cx.table().lock(key);
             let levels = self.slots_of(cx, &mut shard, key, rule, now).levels(now);
-            verdict(rule, levels, cost, ahead, cx.limiter.summary().at(now.at)).err()
+            verdict(rule, levels, cost, ahead, summary).err()
         };
 
         let taken = if reason.is_none() && !rate.is_fixed() { Amount::tokens(cost) } else { Amount::ZERO };
@@ -165,6 +165,9 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
     let on_partition = rule.on_partition(summary.on_partition);
     if summary.silent > 0 && on_partition == OnPartition::Deny {
         return Err(Reason::Partition);
+    }
+    if summary.is_resuming && levels.total.covers(need) {
+        return Err(Reason::Unconfirmed);
     }
 
     let left = levels.own + rounding(summary) - need;

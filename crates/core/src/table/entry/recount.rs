@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Entry, Flag};
 use crate::escrow::share::Share;
-use crate::escrow::{NO_RECOUNT, Step, StepKind, Steps};
+use crate::escrow::{NO_RECOUNT, Step, StepKind, Steps, is_worth_widening};
 use crate::model::amount::Amount;
 use crate::model::time::Now;
 
@@ -76,7 +76,9 @@ impl Entry {
         let share = step.portion.share(self.key, &self.rule);
         let Step { recount, at, .. } = *step;
         match step.change {
-            StepKind::Close => self.slice.close(&self.rule, at, share),
+            StepKind::CloseAgain(reopened) if !reopened.includes(&self.rule) => {}
+            StepKind::Close | StepKind::CloseAgain(_) => self.slice.close(&self.rule, at, share),
+            StepKind::Widen if !is_worth_widening(&self.rule) => {}
             StepKind::Widen => self.slice.widen(&self.rule, at, share),
             StepKind::Divide => self.divide(recount, share, at),
         }
