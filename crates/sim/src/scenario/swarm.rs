@@ -35,6 +35,8 @@ pub struct Swarm {
     pub has_users: bool,
     /// Whether the drawn limits have `on_partition = "continue"`, also the daily ones.
     pub continues: bool,
+    /// Whether one node also stutters: it is paused and taken for dead again and again.
+    pub has_stutter: bool,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -74,6 +76,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         has_redis: table.flag("redis").unwrap_or(false),
         has_users: table.flag("users").unwrap_or(false),
         continues: table.flag("continue").unwrap_or(false),
+        has_stutter: table.flag("stutter").unwrap_or(false),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

@@ -97,6 +97,11 @@ fn random_faults_leave_each_side_one_limit_that_continues() {
 }
 
 #[test]
+fn random_stutters_break_no_promise() {
+    spillgate_seeds::run(0..40, |seed| _ = run_without_violations(&load("swarm-stutter"), &[seed], 1));
+}
+
+#[test]
 fn the_first_user_swarms_have_enough_checker_coverage() {
     let results = run_without_violations(&load("swarm-users"), &sample(0..40), 2);
 

@@ -3,6 +3,7 @@
 mod billing;
 mod outages;
 mod redis;
+mod stutter;
 mod uneven;
 mod users;
 
@@ -51,7 +52,7 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let mut random = Random::new(seed, Purpose::Swarm);
     let nodes = random.between(swarm.nodes.0, swarm.nodes.1);
     let has_outages = seed.is_multiple_of(OUTAGES_EVERY) && swarm.faults.1 > 0;
-    let until = if has_outages { OUTAGES_UNTIL } else { FAULTS_UNTIL };
+    let until = if has_outages || swarm.has_stutter { OUTAGES_UNTIL } else { FAULTS_UNTIL };
     let Swarm { algorithm, continues, .. } = *swarm;
     let mut draw = Draw { random, nodes, joiners: 0, algorithm, continues, until, text: String::new() };
 
@@ -89,6 +90,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     }
     if swarm.has_users {
         draw.uneven_users();
+    }
+    if swarm.has_stutter {
+        draw.stutter();
     }
     draw.text
 }
