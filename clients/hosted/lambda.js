@@ -25,7 +25,7 @@ export async function handler(event) {
   // API Gateway then responds with status 500
   if (status === 500) throw new Error(body);
 
-  const context = { retryAfter: headers['retry-after'] ?? '0' };
+  const context = { retryAfter: headers['retry-after'] ?? '' };
   if (event.version === '2.0') return { isAuthorized: allowed, context };
   return { principalId: 'spillgate', policyDocument: policy(event.methodArn, allowed), context };
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { Buffer } from 'node:buffer';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import http from 'node:http';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -119,11 +119,47 @@ test('a request waits for its turn under a leaky bucket', async (t) => {
   assert.ok(mock.calls[0].arguments[0] > 30_000);
 });
 
+/** Whether a policy's resource covers a request. A `*` also matches slashes. */
+function covers(resource, arn) {
+  return new RegExp(`^${resource.replaceAll('*', '.*')}$`).test(arn);
+}
+
 /** What an authorizer's policy says about a request, if anything. */
 function effectOn(methodArn, { policyDocument: { Statement: [{ Effect, Resource }, ...more] } }) {
   assert.deepEqual([Resource.length <= 512, more], [true, []]);
-  return new RegExp(`^${Resource.replaceAll('*', '.*')}$`).test(methodArn) ? Effect : undefined;
+  return covers(Resource, methodArn) ? Effect : undefined;
 }
+
+async function blockInManual(language) {
+  const page = await readFile(new URL('../../../docs/integrations/hosted.md', import.meta.url), 'utf8');
+  return page.split(`\`\`\`${language}\n`)[1].split('```')[0];
+}
+
+test('AWS: the resource policy in the manual admits only the public routes', async () => {
+  const resources = JSON.parse(await blockInManual('json')).Statement.flatMap(({ Resource }) => Resource);
+  const isAdmitted = (route) => resources.some((resource) => covers(resource, `execute-api:/${route}`));
+
+  const open = ['prod/GET/products', 'prod/GET/products/7'];
+  const closed = ['prod/GET/admin', 'prod/DELETE/products/7', 'prod/GET/products-internal', 'test/GET/products', 'prod/PUT/admin/GET/products'];
+  assert.deepEqual([...open, ...closed].filter(isAdmitted), open);
+});
+
+test('AWS: the gateway response in the manual tells a denial from a failed authorization', async (t) => {
+  const resource = await blockInManual('yaml');
+  assert.doesNotMatch(resource, /StatusCode/, 'each failed authorization would get it');
+
+  Object.assign(process.env, { SPILLGATE_URL: (await daemon(t, '--limit', 'api=1/h')).url, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: '20s' });
+  const { handler } = await import('../lambda.js');
+  const authorize = async () => (await handler({ methodArn: 'api/prod/GET/admin', requestContext: { identity: { sourceIp: '192.0.2.1' } } })).context;
+  // API Gateway only substitutes variables, and leaves out one that has no value
+  const body = (context) => JSON.parse(/application\/json: '(.*)'/.exec(resource)[1]
+    .replace('$context.error.messageString', '"Forbidden"')
+    .replaceAll(/\$context\.authorizer\.(\w+)/g, (_, name) => context[name] ?? ''));
+
+  assert.deepEqual(body({}), { message: 'Forbidden', retryAfter: '' }, 'rejected by IAM or another authorizer');
+  assert.equal(body(await authorize()).retryAfter, '', 'within the limit, and rejected by the resource policy');
+  assert.ok(Number(body(await authorize()).retryAfter) > 0);
+});
 
 test('AWS: authorizes calls of REST and HTTP APIs', async (t) => {
   const spillgate = await distant(t);
