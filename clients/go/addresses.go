@@ -10,6 +10,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 )
@@ -116,21 +117,24 @@ func newEndpoint(address string, options Options) (endpoint, error) {
 	base := name
 	// The request's timeout comes first. This one ends the attempts that newer versions of Go continue after it.
 	dialer := &net.Dialer{Timeout: options.Timeout + time.Minute}
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		return dialAny(ctx, dialer, address)
+	}
+	if isSocket {
+		base = "http://localhost"
+		dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "unix", parsed.Path)
+		}
+	}
+
+	hasClosed := &atomic.Bool{}
 	// Unlike the default transport, this one ignores HTTP_PROXY.
 	transport := &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return dialAny(ctx, dialer, address)
-		},
+		DialContext:         notingCloses(dial, hasClosed),
 		TLSClientConfig:     options.TLS,
 		TLSHandshakeTimeout: dialer.Timeout,
 		MaxIdleConnsPerHost: 100,
 		IdleConnTimeout:     10 * time.Minute,
 	}
-	if isSocket {
-		base = "http://localhost"
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", parsed.Path)
-		}
-	}
-	return endpoint{name: name, base: base, token: token, transport: transport}, nil
+	return endpoint{name: name, base: base, token: token, transport: transport, hasClosed: hasClosed}, nil
 }

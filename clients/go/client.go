@@ -170,8 +170,9 @@ func (c *Client) call(ctx context.Context, path string, request, result any) (ht
 		return nil, fmt.Errorf("spillgate: the request has %d bytes, but a node takes at most 1 MiB", len(body))
 	}
 
-	response, err := firstResponse(ctx, c.nodes, path, body)
-	if errors.Is(err, ErrUnavailable) && strings.HasPrefix(path, "/v1/check") {
+	isCheck := strings.HasPrefix(path, "/v1/check")
+	response, err := firstResponse(ctx, c.nodes, path, body, isCheck && c.unavailable == Allow)
+	if errors.Is(err, ErrUnavailable) && isCheck {
 		c.log.undecided(strings.TrimPrefix(err.Error(), ErrUnavailable.Error()+": "))
 	}
 	if err != nil {

@@ -87,6 +87,16 @@ func (d *daemon) start(token string) *daemon {
 	return d
 }
 
+// startWithoutShare runs the daemon as a node that waits for a silent seed.
+func (d *daemon) startWithoutShare() *daemon {
+	seed := must(net.ListenPacket("udp", "127.0.0.1:0"))
+	d.t.Cleanup(func() { seed.Close() })
+
+	secret := writeFile(d.t, string(must(exec.Command(os.Getenv("SPILLGATE"), "secret").Output())))
+	d.more = "[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = '" + secret + "'\nseeds = ['" + seed.LocalAddr().String() + "']\n"
+	return d.start("")
+}
+
 func (d *daemon) kill() {
 	_ = d.command.Process.Kill()
 	_ = d.command.Wait()

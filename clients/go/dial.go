@@ -3,11 +3,35 @@ package spillgate
 import (
 	"context"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
 // attemptPause is how long an address of a name has before the next one is tried beside it.
 const attemptPause = 100 * time.Millisecond
+
+type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
+
+// notingCloses makes connections that set hasClosed when they end. The transport does not tell that of an idle one.
+func notingCloses(dial dialFunc, hasClosed *atomic.Bool) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		connection, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return notedConn{connection, hasClosed}, nil
+	}
+}
+
+type notedConn struct {
+	net.Conn
+	hasClosed *atomic.Bool
+}
+
+func (c notedConn) Close() error {
+	c.hasClosed.Store(true)
+	return c.Conn.Close()
+}
 
 // dialAny connects to the first address of a name that responds.
 // The dialer alone waits at least 2 s for a silent one, so the call would time out before the next has its turn.

@@ -19,6 +19,8 @@ type endpoint struct {
 	base      string
 	token     string
 	transport *http.Transport
+	// hasClosed is set whenever a connection ends.
+	hasClosed *atomic.Bool
 }
 
 type response struct {
@@ -26,6 +28,7 @@ type response struct {
 	status int
 	header http.Header
 	body   []byte
+	closes bool
 }
 
 // failure is a request without a response, or with a status of 500 or more.
@@ -77,8 +80,13 @@ func (e endpoint) exchange(ctx context.Context, method, path string, body []byte
 	}
 	defer got.Body.Close()
 
+	// The transport may close the connection only after the next call has begun.
+	if got.Close {
+		e.hasClosed.Store(true)
+	}
+
 	content, err := io.ReadAll(got.Body)
-	return response{from: e.name, status: got.StatusCode, header: got.Header, body: content}, err
+	return response{from: e.name, status: got.StatusCode, header: got.Header, body: content, closes: got.Close}, err
 }
 
 // problem describes a response with an error, and says whether the request may have taken tokens.

@@ -11,3 +11,7 @@ func (c *Client) SuspectsFirstNode() bool {
 	defer c.nodes[0].mutex.Unlock()
 	return c.nodes[0].state == suspected
 }
+
+func (c *Client) HasClosedFirstNode() bool {
+	return c.nodes[0].hasClosed.Load()
+}

@@ -9,9 +9,11 @@ import (
 )
 
 // firstResponse sends a request to the first node that takes it, and returns a response with status 200.
-func firstResponse(ctx context.Context, nodes []*node, path string, body []byte) (response, error) {
+// If the request would pass without one, a provisional decision is the last resort.
+func firstResponse(ctx context.Context, nodes []*node, path string, body []byte, wouldPass bool) (response, error) {
 	var rejection error
 	var causes []string
+	var withoutShare []*node
 
 	unasked := append([]*node(nil), nodes...)
 	for len(unasked) > 0 && ctx.Err() == nil {
@@ -23,7 +25,11 @@ func firstResponse(ctx context.Context, nodes []*node, path string, body []byte)
 		if failed != nil {
 			causes = append(causes, fmt.Sprintf("%s: %v", next.name, failed.cause))
 			if failed.mayHaveCounted {
+				withoutShare = nil
 				break
+			}
+			if wouldPass && got.status == http.StatusServiceUnavailable {
+				withoutShare = append(withoutShare, next)
 			}
 			continue
 		}
@@ -43,10 +49,27 @@ func firstResponse(ctx context.Context, nodes []*node, path string, body []byte)
 	if rejection != nil {
 		return response{}, rejection
 	}
+	if got, isDecided := provisionalResponse(ctx, withoutShare, path, body); isDecided {
+		return got, nil
+	}
 	if ctx.Err() != nil {
 		return response{}, ctx.Err()
 	}
 	return response{}, fmt.Errorf("%w: %s", ErrUnavailable, strings.Join(causes, "; "))
+}
+
+// provisionalResponse repeats a check at nodes that have not taken it. Any response but a decision leaves it an outage.
+func provisionalResponse(ctx context.Context, nodes []*node, path string, body []byte) (response, bool) {
+	for _, next := range nodes {
+		got, failed := next.ask(ctx, path+"?gateway", body)
+		if failed == nil && got.status == http.StatusOK {
+			return got, true
+		}
+		if failed != nil && failed.mayHaveCounted {
+			break
+		}
+	}
+	return response{}, false
 }
 
 // preferred returns the index of the first node in the best state.
@@ -58,6 +81,10 @@ func preferred(ctx context.Context, nodes []*node) int {
 		if best == suspected {
 			// The suspicion may be false. So calls only move to a node that is known to respond.
 			nodes[index].suspect(ctx, time.Now().Add(-probeInterval))
+		}
+		if index+1 < len(nodes) && nodes[index].hasClosed.Swap(false) {
+			// The node may be drained, or between two processes. A new connection would then wait.
+			nodes[index].suspectIfUp(ctx)
 		}
 		if state := nodes[index].probedState(ctx); state < best {
 			bestIndex, best = index, state

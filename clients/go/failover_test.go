@@ -2,7 +2,6 @@ package spillgate_test
 
 import (
 	"errors"
-	"net/http"
 	"net/http/httptest"
 	"testing"
 
@@ -29,17 +28,6 @@ func TestTheLogHasEachNodeThatIsLeftAndEachReturn(t *testing.T) {
 	equal(t, first.used("bob"), 1)
 	equal(t, []int{lines.count(first.url + ": dial"), lines.count(second.url + ": dial")}, []int{1, 1})
 	equal(t, lines.count("\n"), 3)
-}
-
-func TestADrainingNodeCostsNoRequest(t *testing.T) {
-	first := unstarted(t).start("")
-	client, lines := newClient(t, spillgate.Options{}, first, unstarted(t).start(""))
-
-	first.drain(http.MethodPost)
-	equal(t, allowed(client, "ann", 20), 3)
-
-	first.drain(http.MethodDelete)
-	awaitReturn(t, client, lines, first)
 }
 
 func TestARequestThatMayHaveCountedIsNotSentAgain(t *testing.T) {

@@ -106,8 +106,7 @@ func TestOneSlowCheckDoesNotSwitchOtherKeysOff(t *testing.T) {
 }
 
 func TestASlowNodeThatIsNotReadyIsNotLeft(t *testing.T) {
-	node := unstarted(t).start("")
-	node.drain(http.MethodPost)
+	node := unstarted(t).startWithoutShare()
 	client, lines := newClient(t, spillgate.Options{URLs: []string{node.holding("/v1/check")}, Timeout: 3 * time.Second})
 
 	equal(t, must(client.Check(api("slow"))).Reason, "unavailable")

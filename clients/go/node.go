@@ -23,7 +23,7 @@ const (
 	up state = iota
 	// suspected is a node that may hang. Any response ends the suspicion.
 	suspected
-	// down is a node that fails quickly, for example because it refuses connections or drains.
+	// down is a node that fails quickly, for example because it refuses connections or has no share.
 	down
 	// silent is a node that lets requests time out. Only this state keeps all calls away.
 	silent
@@ -86,6 +86,16 @@ func (n *node) suspect(ctx context.Context, since time.Time) {
 	}
 }
 
+// suspectIfUp asks a node that calls would go to whether it still wants them.
+func (n *node) suspectIfUp(ctx context.Context) {
+	n.mutex.Lock()
+	isUp := n.state == up
+	n.mutex.Unlock()
+	if isUp {
+		n.suspect(ctx, time.Now())
+	}
+}
+
 // probedState returns the node's state. If a probe is due, it first starts one, and waits a moment for that.
 func (n *node) probedState(ctx context.Context) state {
 	n.mutex.Lock()
@@ -139,8 +149,9 @@ func (n *node) probe() {
 		return
 	}
 
-	if n.state < down && got.header.Get("Content-Type") == "application/problem+json" {
+	if n.state < down && got.header.Get("Content-Type") == "application/problem+json" && !got.closes {
 		// The node itself has responded, not a proxy. One that is cut off from some peers is not ready, but decides checks.
+		// One that also closes the connection is drained.
 		failed = nil
 	}
 	if n.state >= down && failed == nil {

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Spillgate;
 
 use Psr\Log\LoggerInterface;
-use Spillgate\Internal\{Addresses, Failover, Memory, Node, OutageLog};
+use Spillgate\Internal\{Addresses, Failover, Memory, Node, OutageLog, Response};
 
 /**
  * Asks the nodes of spillgate. A limit is the name of a configured limit, or a definition like
@@ -62,7 +62,7 @@ final class Client
         ?string $priority = null,
     ): Decision {
         try {
-            $response = $this->nodes->post('/v1/check', $this->body($limit, $key, $cost, $plan, $priority));
+            $response = $this->decide('/v1/check', $this->body($limit, $key, $cost, $plan, $priority));
         } catch (UnavailableException $outage) {
             return $this->decideByPolicy($outage);
         }
@@ -79,7 +79,7 @@ final class Client
     {
         $bodies = array_map(fn (#[\SensitiveParameter] array $check) => $this->body(...$check), array_values($checks));
         try {
-            $json = $this->nodes->post('/v1/checks', ['mode' => $mode, 'checks' => $bodies])->jsonWith('results');
+            $json = $this->decide('/v1/checks', ['mode' => $mode, 'checks' => $bodies])->jsonWith('results');
         } catch (UnavailableException $outage) {
             $decision = $this->decideByPolicy($outage);
             return new Decisions($decision->allowed, array_fill(0, count($checks), $decision));
@@ -112,6 +112,11 @@ final class Client
     public function reset(string|array $limit, #[\SensitiveParameter] string|int $key): Refunded
     {
         return $this->giveBack('/v1/reset', $this->body($limit, $key));
+    }
+
+    private function decide(string $path, #[\SensitiveParameter] array $body): Response
+    {
+        return $this->nodes->post($path, $body, wouldPass: $this->unavailable === Policy::Allow);
     }
 
     private function giveBack(string $path, #[\SensitiveParameter] array $body): Refunded

@@ -29,18 +29,6 @@ final class FailoverTest extends TestCase
         );
     }
 
-    public function testADrainingNodeCostsNoRequest(): void
-    {
-        $first = self::daemon();
-        $client = $this->client([$first, self::daemon()]);
-
-        $first->drain('POST');
-        self::assertSame(3, self::allowed($client, 'ann', 20));
-
-        $first->drain('DELETE');
-        $this->awaitReturn($client, $first);
-    }
-
     public function testAHangCostsOnlyTheRequestUnderWay(): void
     {
         [$first, $second] = [self::daemon(), self::daemon()];
@@ -180,13 +168,5 @@ final class FailoverTest extends TestCase
 
         self::assertSame(3, self::allowed($this->client([new Server(), self::daemon()], logger: $logger), 'ann', 4));
         self::assertStringContainsString('is unavailable at', file_get_contents($file));
-    }
-
-    private function awaitReturn(Client $client, Server $node): void
-    {
-        self::until('the client returns', function () use ($client, $node): bool {
-            $client->check('api', 'probe');
-            return $this->log->count("is back at $node->url") === 1;
-        });
     }
 }

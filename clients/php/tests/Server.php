@@ -28,6 +28,7 @@ final class Server
     public readonly string $address;
     public readonly string $url;
     private mixed $process = null;
+    private mixed $silentSeed = null;
     /** Keeps the port from other programs and later tests. It refuses connections. */
     private readonly mixed $reservation;
 
@@ -46,6 +47,16 @@ final class Server
         $more .= $token === '' ? '' : "\ntoken_file = '" . self::file($token) . "'";
         $config = self::file("[http]\nlisten = '$this->address'\n$more\n" . self::LIMITS);
         return $this->run([getenv('SPILLGATE'), 'serve', '--memory-only', '--config', $config]);
+    }
+
+    /** The daemon waits for a silent seed. */
+    public function startWithoutShare(): self
+    {
+        $this->silentSeed = stream_socket_server('udp://127.0.0.1:0', flags: STREAM_SERVER_BIND);
+        $seed = stream_socket_get_name($this->silentSeed, false);
+        $secret = self::file(shell_exec(escapeshellarg(getenv('SPILLGATE')) . ' secret'));
+
+        return $this->start(more: "[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = '$secret'\nseeds = ['$seed']");
     }
 
     public function mock(string $response, string $afterwards = 'close', string $readiness = '200 OK'): self

@@ -85,6 +85,14 @@ abstract class TestCase extends \PHPUnit\Framework\TestCase
         return count(array_filter(range(1, $checks), fn () => $client->check('api', $key)->allowed));
     }
 
+    protected function awaitReturn(Client $client, Server $node): void
+    {
+        self::until('the client returns', function () use ($client, $node): bool {
+            $client->check('api', 'probe');
+            return $this->log->count("is back at $node->url") === 1;
+        });
+    }
+
     protected static function assertFails(string $class, string $text, \Closure $call): void
     {
         try {

@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Spillgate\Tests;
 
-// Responds to each call with a fixed text, and to /readyz with another. Afterwards it can "close" the connection,
-// "keep" it, or "forget" it as a firewall does.
+// Responds to each call with a fixed text, to /readyz with another, and to a repeated check with 404. Afterwards it can
+// "close" the connection, "keep" it, or "forget" it as a firewall does.
 [, $address, $response, $afterwards, $readiness] = $argv;
 $server = stream_socket_server("tcp://$address");
 $streams = [$server];
@@ -23,8 +23,11 @@ while (true) {
 
         $request = (string) fread($stream, 8192);
         if ($request !== '') {
-            $isProbe = str_starts_with($request, 'GET /readyz');
-            fwrite($stream, $isProbe ? $readiness : $response);
+            fwrite($stream, match (true) {
+                str_starts_with($request, 'GET /readyz') => $readiness,
+                str_contains($request, '?gateway ') => "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n",
+                default => $response,
+            });
         }
         if ($request === '' || $afterwards === 'close') {
             fclose($stream);

@@ -45,6 +45,14 @@ class Daemon
     self
   end
 
+  # The daemon waits for a silent seed.
+  def start_without_share
+    @seed = UDPSocket.new.tap { |socket| socket.bind("127.0.0.1", 0) }
+    File.write("#{folder}/secret", IO.popen([ENV.fetch("SPILLGATE"), "secret"], &:read), perm: 0o600)
+
+    start(more: "[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = 'secret'\nseeds = ['127.0.0.1:#{@seed.addr[1]}']")
+  end
+
   # A daemon listens a moment before it is ready.
   def await_readiness
     Helper.wait_until("the daemon is ready") { Net::HTTP.new("127.0.0.1", port, nil).get("/readyz").code == "200" }
@@ -62,6 +70,7 @@ class Daemon
   def remove
     kill
     @reservation.close
+    @seed&.close
     FileUtils.remove_entry(folder)
   end
 

@@ -20,17 +20,6 @@ class FailoverTest < Minitest::Test
     assert_equal 3, logged("\n")
   end
 
-  def test_a_draining_node_costs_no_request
-    first = started
-    client = client_of(first, started)
-
-    first.ask("POST", "/v1/drain")
-    assert_equal 3, allowed(client, "ann", 20)
-
-    first.ask("DELETE", "/v1/drain")
-    await_return(client, first)
-  end
-
   def test_a_hang_costs_only_the_requests_under_way
     first = started
     second = started
@@ -171,8 +160,4 @@ class FailoverTest < Minitest::Test
   private
 
   def uncounted(log) = log.scan(/requests that passed uncounted, because spillgate did not decide them: (\d+) \(/).flatten
-
-  def await_return(client, node)
-    wait_until("the client returns") { allowed(client, "probe", 1) && logged("spillgate is back at #{node.url}\n") == 1 }
-  end
 end

@@ -54,6 +54,10 @@ module Helper
   # Makes checks for a key, and returns how many are allowed.
   def allowed(client, key, checks) = checks.times.count { client.check("api", key).allowed? }
 
+  def await_return(client, node)
+    wait_until("the client returns") { allowed(client, "probe", 1) && logged("spillgate is back at #{node.url}\n") == 1 }
+  end
+
   def assert_raises_with(error, text, &)
     assert_raises(error, &).tap { |raised| assert_includes raised.message, text }
   end

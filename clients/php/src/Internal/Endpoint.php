@@ -75,6 +75,7 @@ final class Endpoint
                 $response->problem(),
                 mayHaveCounted: ($response->json['taken'] ?? true) !== false,
                 isFromNode: $response->header('Content-Type') === 'application/problem+json',
+                status: $response->status,
             );
         }
         return $response;

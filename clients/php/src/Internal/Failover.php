@@ -17,8 +17,12 @@ final class Failover
     {
     }
 
-    /** Returns a response with status 200. */
-    public function post(string $path, #[\SensitiveParameter] array $request): Response
+    /**
+     * Returns a response with status 200.
+     *
+     * @param bool $wouldPass Whether the request passes without one. A provisional decision is then the last resort.
+     */
+    public function post(string $path, #[\SensitiveParameter] array $request, bool $wouldPass = false): Response
     {
         $body = json_encode($request, JSON_THROW_ON_ERROR);
         if (strlen($body) > self::LARGEST_REQUEST) {
@@ -27,6 +31,7 @@ final class Failover
 
         $causes = [];
         $rejection = null;
+        $withoutShare = [];
 
         foreach ($this->candidates() as $node) {
             try {
@@ -34,7 +39,11 @@ final class Failover
             } catch (Failure $failure) {
                 $causes[] = $failure->getMessage();
                 if ($failure->mayHaveCounted) {
+                    $withoutShare = [];
                     break;
+                }
+                if ($wouldPass && $failure->status === 503) {
+                    $withoutShare[] = $node;
                 }
                 continue;
             }
@@ -55,7 +64,31 @@ final class Failover
             throw new RejectedException($rejection);
         }
         $cause = implode('; ', array_unique($causes)) ?: 'no node responds';
-        throw new UnavailableException("spillgate is unavailable: $cause");
+        return $this->provisionalResponse($withoutShare, $path, $body)
+            ?? throw new UnavailableException("spillgate is unavailable: $cause");
+    }
+
+    /**
+     * Repeats a check at nodes that have not taken it. Returns null unless one decides.
+     *
+     * @param list<Node> $nodes
+     */
+    private function provisionalResponse(array $nodes, string $path, #[\SensitiveParameter] string $body): ?Response
+    {
+        foreach ($nodes as $node) {
+            try {
+                $response = $node->post("$path?gateway", $body, hasSuccessor: false);
+                if ($response->status === 200) {
+                    $this->log->decided();
+                    return $response;
+                }
+            } catch (Failure $failure) {
+                if ($failure->mayHaveCounted) {
+                    break;
+                }
+            }
+        }
+        return null;
     }
 
     /**
@@ -70,6 +103,7 @@ final class Failover
         foreach ($this->nodes as $node) {
             if ($this->hasSuccessor($node)) {
                 $node->probeIfUnknown();
+                $node->leaveIfClosing();
             }
 
             $state = $node->probedState();

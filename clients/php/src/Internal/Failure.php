@@ -10,12 +10,14 @@ final class Failure extends \Exception
     /**
      * @param bool $mayHaveCounted False if the request can go to another node.
      * @param bool $isFromNode Whether the node itself has responded, and not a proxy.
+     * @param ?int $status Null without a response.
      */
     public function __construct(
         string $cause,
         public readonly bool $mayHaveCounted,
         public readonly bool $timedOut = false,
         public readonly bool $isFromNode = false,
+        public readonly ?int $status = null,
     ) {
         parent::__construct($cause);
     }

@@ -8,7 +8,7 @@ namespace Spillgate\Internal;
 final class Node
 {
     public const UP = 0;
-    /** The node fails quickly, for example because it refuses connections or drains. */
+    /** The node fails quickly, for example because it refuses connections or has no share. */
     public const DOWN = 1;
     /** The node lets requests time out. */
     public const SILENT = 2;
@@ -43,6 +43,21 @@ final class Node
         }
 
         if ($failure = $this->lackOfResponse(self::PROBE_WAIT, $this->epoch())) {
+            $this->leave(new Failure($failure->getMessage(), mayHaveCounted: false));
+        }
+    }
+
+    /** A node that has closed a connection may be drained, or between two processes. A new connection would wait. */
+    public function leaveIfClosing(): void
+    {
+        $closed = "closed $this->name";
+        if (!$this->memory->get($closed) || !$this->memory->update($closed, fn () => 0)) {
+            return;
+        }
+
+        $isUp = $this->memory->get("state $this->name") === self::UP;
+        if ($isUp && $failure = $this->probe(self::PROBE_WAIT, $this->epoch())) {
+            // also after a timeout, the node remains a last resort
             $this->leave(new Failure($failure->getMessage(), mayHaveCounted: false));
         }
     }
@@ -92,7 +107,11 @@ final class Node
     {
         $onSilence = $hasSuccessor ? $this->suspectUnlessItResponds(...) : null;
         try {
-            return $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch(), $onSilence);
+            $response = $this->endpoint->send('POST', $path, $body, $this->timeout, $this->epoch(), $onSilence);
+            if ($hasSuccessor && !$response->keepsConnection) {
+                $this->memory->update("closed $this->name", fn () => 1);
+            }
+            return $response;
         } catch (Failure $failure) {
             // Otherwise one key that waits for far peers would let all other keys pass uncounted.
             $wasOnlySlow = $failure->timedOut && !$this->lackOfResponse(self::PROBE_WAIT, $this->epoch());

@@ -17,7 +17,8 @@ module Spillgate
     POLICIES = %i[allow deny error].freeze
     MODES = %i[each all].freeze
     HEADERS = %w[ratelimit ratelimit-policy retry-after].freeze
-    private_constant :POLICIES, :MODES, :HEADERS
+    CHECKS = %w[/v1/check /v1/checks /v1/count].freeze
+    private_constant :POLICIES, :MODES, :HEADERS, :CHECKS
 
     # Checks the options, and does not connect yet. The timeout is in seconds.
     def initialize(urls: nil, token: nil, timeout: 1, prefix: nil, tls: nil, unavailable: :allow, logger: nil)
@@ -77,7 +78,7 @@ module Spillgate
 
     private
 
-    def post(path, body) = @failover.post(path, JSON.generate(body))
+    def post(path, body) = @failover.post(path, JSON.generate(body), would_pass: @policy == :allow && CHECKS.include?(path))
 
     def decide(path, body)
       response = post(path, body)

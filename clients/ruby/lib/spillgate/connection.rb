@@ -30,11 +30,13 @@ module Spillgate
       [status, headers, body]
     end
 
+    def reusable? = Clock.now - @used_at < LONGEST_IDLE && !closed_by_node?
+
     # An idle connection has nothing to read, unless the node has closed it.
-    def reusable?
-      Clock.now - @used_at < LONGEST_IDLE && @socket.read_nonblock(1, exception: false) == :wait_readable
+    def closed_by_node?
+      @socket.read_nonblock(1, exception: false) != :wait_readable
     rescue *ERRORS
-      false
+      true
     end
 
     def close = @socket.to_io.close

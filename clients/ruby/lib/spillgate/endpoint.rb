@@ -34,10 +34,15 @@ module Spillgate
       return response if response.status < 500
 
       from_node = response.headers["content-type"] == "application/problem+json"
-      raise Failure.new(response.problem, may_have_counted: response.may_have_counted?, from_node:)
+      raise Failure.new(response.problem, may_have_counted: response.may_have_counted?, from_node:, status: response.status)
     end
 
     def close_idle_connections = with_idle { |idle| idle.each(&:close).clear }
+
+    # Whether the node has closed the connection that the next request would take. All idle ones are then dropped.
+    def notice_close
+      with_idle { |idle| idle.any? && idle.last.closed_by_node? && idle.each(&:close).clear }
+    end
 
     # The default would show the access token.
     def inspect = "#<#{self.class} #{name}>"

@@ -12,8 +12,11 @@ module Spillgate
 
   # An attempt without a response, or with a status of 500 or more.
   class Failure < StandardError
-    def initialize(message, may_have_counted:, timed_out: false, from_node: false)
+    attr_reader :status
+
+    def initialize(message, may_have_counted:, timed_out: false, from_node: false, status: nil)
       super(message)
+      @status = status
       @may_have_counted = may_have_counted
       @timed_out = timed_out
       @from_node = from_node

@@ -38,6 +38,14 @@ module Spillgate
       raise
     end
 
+    # A node that has closed a connection may be drained, or between two processes. A new connection would wait.
+    def leave_if_closing
+      @endpoint.request("GET", "/readyz", "", PROBE_WAIT) if @state == :up && @endpoint.notice_close
+    rescue Failure => e
+      # also after a timeout, the node remains a last resort
+      leave(Failure.new(e.message, may_have_counted: false))
+    end
+
     # Returns the state. If a probe is due, it first starts one, and waits a moment for that.
     def probed_state
       start_probe&.join(PROBE_WAIT) unless @state == :up

@@ -51,11 +51,11 @@ final class Endpoint {
         Response response = send(connection, request("POST", path, body), timeout, onConnected, onSlow);
         if (response.status() >= 500) {
             connection.close();
-            throw new Failure(response.problem(), null, response.mayHaveCounted());
+            throw new Failure(response);
         }
 
         if ("close".equalsIgnoreCase(response.headers().get("Connection"))) {
-            connection.close();
+            idle.discard(connection);
         } else {
             idle.keep(connection);
         }

@@ -40,8 +40,15 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
         log.report();
     }
 
-    /** Returns a response with status 200. An interrupt is no outage, or a visitor could escape by causing one. */
     Response post(String path, Object body) {
+        return post(path, body, false);
+    }
+
+    /**
+     * Returns a response with status 200. If the request would pass without one, a provisional decision is the last
+     * resort. An interrupt is no outage, or a visitor could escape by causing one.
+     */
+    Response post(String path, Object body, boolean wouldPass) {
         boolean isInterrupted = Thread.interrupted();
         try {
             turns.acquire();
@@ -49,7 +56,7 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
                 if (background.isClosed()) {
                     throw new SpillgateException("the client of spillgate is closed", null);
                 }
-                return firstResponse(path, JSON.writeValueAsBytes(body));
+                return firstResponse(path, JSON.writeValueAsBytes(body), wouldPass);
             } finally {
                 turns.release();
             }
@@ -69,15 +76,20 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
      * A suspected node only gives way to nodes that are known to respond, so a false suspicion costs no count.
      * Nodes that are down come last. Asking them costs no time, and finds a restarted node before its probe does.
      */
-    private Response firstResponse(String path, byte[] body) throws InterruptedException {
+    private Response firstResponse(String path, byte[] body, boolean wouldPass) throws InterruptedException {
         String rejection = null;
         Throwable firstCause = null;
         var problems = new ArrayList<String>();
+        var withoutShare = new ArrayList<Node>();
         int suspects = 0;
 
         var queue = new ArrayList<>(nodes);
         for (int index = 0; index < queue.size(); index++) {
             Node node = queue.get(index);
+            if (index + 1 < nodes.size()) {
+                node.leaveIfClosing();
+            }
+
             boolean isFirstLook = index < nodes.size();
             Node.State state = node.probedState(isFirstLook && suspects > 0);
             if (isFirstLook && state == Node.State.SUSPECTED) {
@@ -104,7 +116,11 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
                 firstCause = problems.isEmpty() ? failure.getCause() : firstCause;
                 problems.add(node.endpoint.name + ": " + failure.getMessage());
                 if (failure.mayHaveCounted) {
+                    withoutShare.clear();
                     break;
+                }
+                if (wouldPass && failure.status == 503) {
+                    withoutShare.add(node);
                 }
             }
         }
@@ -113,6 +129,25 @@ record Failover(List<Node> nodes, OutageLog log, Background background, Semaphor
         if (rejection != null) {
             throw new SpillgateException(rejection, null);
         }
-        throw new UnavailableException(String.join("; ", problems), firstCause);
+        return provisionalResponse(withoutShare, path, body,
+                new UnavailableException(String.join("; ", problems), firstCause));
+    }
+
+    /** Repeats a check at nodes that have not taken it. Any response but a decision leaves it an outage. */
+    private static Response provisionalResponse(List<Node> nodes, String path, byte[] body, UnavailableException outage)
+            throws InterruptedException {
+        for (Node node : nodes) {
+            try {
+                Response response = node.post(path + "?gateway", body);
+                if (response.status() == 200) {
+                    return response;
+                }
+            } catch (Failure failure) {
+                if (failure.mayHaveCounted) {
+                    break;
+                }
+            }
+        }
+        throw outage;
     }
 }

@@ -8,9 +8,20 @@ final class Failure extends Exception {
 
     final boolean mayHaveCounted;
     final boolean timedOut;
+    /** The response's status, or 0 without a response. */
+    final int status;
 
     Failure(String problem, Throwable cause, boolean mayHaveCounted) {
+        this(problem, cause, mayHaveCounted, 0);
+    }
+
+    Failure(Response response) {
+        this(response.problem(), null, response.mayHaveCounted(), response.status());
+    }
+
+    private Failure(String problem, Throwable cause, boolean mayHaveCounted, int status) {
         super(problem, cause);
+        this.status = status;
         this.mayHaveCounted = mayHaveCounted;
         this.timedOut = cause instanceof SocketTimeoutException;
     }

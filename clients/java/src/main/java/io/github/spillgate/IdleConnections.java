@@ -4,12 +4,14 @@ import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** The connections to one address that wait for the next call. */
 final class IdleConnections {
     private record Idle(Connection connection, Future<?> expiry) {}
 
     private final Deque<Idle> newestFirst = new ArrayDeque<>();
+    private final AtomicBoolean hasLostOne = new AtomicBoolean();
     private final Duration longestWait;
     private final Background background;
 
@@ -31,6 +33,21 @@ final class IdleConnections {
 
     synchronized void keep(Connection connection) {
         newestFirst.push(new Idle(connection, background.after(longestWait, () -> expire(connection))));
+    }
+
+    /** Ends a connection that the node closes after its response. */
+    void discard(Connection connection) {
+        connection.close();
+        hasLostOne.set(true);
+    }
+
+    /** Returns whether the node has closed a connection since the last call, as far as the next request would see. */
+    synchronized boolean noticeClose() {
+        boolean isNewestClosed = !newestFirst.isEmpty() && !newestFirst.peek().connection.isUsable();
+        if (isNewestClosed) {
+            close();
+        }
+        return hasLostOne.getAndSet(false) || isNewestClosed;
     }
 
     void close() {

@@ -15,7 +15,7 @@ final class Node {
 
     /**
      * A SUSPECTED node is slow for a call and for a probe. Any response clears it. The other two have been left.
-     * A node that is DOWN fails quickly, for example because it drains. A SILENT one lets requests time out.
+     * A node that is DOWN fails quickly, for example because it has no share. A SILENT one lets requests time out.
      */
     enum State { UP, SUSPECTED, DOWN, SILENT }
 
@@ -96,6 +96,22 @@ final class Node {
             startProbe().await(LONGEST_PROBE_WAIT.toMillis(), TimeUnit.MILLISECONDS);
         }
         return wasHeardSince(since);
+    }
+
+    /** A node that has closed a connection may be drained, or between two processes. A new connection would wait. */
+    void leaveIfClosing() throws InterruptedException {
+        if (!endpoint.idle.noticeClose() || state != State.UP) {
+            return;
+        }
+
+        try {
+            if (!endpoint.isReady(Patience.SLICE, () -> {})) {
+                leave(new Failure("it closes its connections, and is not ready", null, false));
+            }
+        } catch (Failure failure) {
+            // Without its cause, a timeout leaves the node as a last resort.
+            leave(new Failure(failure.getMessage(), null, false));
+        }
     }
 
     /** Returns the node's state. If a probe is due, it first starts one, and waits a moment for that. */

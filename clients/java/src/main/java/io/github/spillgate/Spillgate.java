@@ -39,7 +39,7 @@ public final class Spillgate implements AutoCloseable {
     /** Takes the request's cost from its key, if the key has enough tokens. */
     public Decision check(Request request) {
         try {
-            Response response = nodes.post("/v1/check", request.body(keys));
+            Response response = nodes.post("/v1/check", request.body(keys), policy == Unavailable.ALLOW);
             return Decision.from(response.jsonWith("allowed"), response.rateLimitHeaders());
         } catch (UnavailableException outage) {
             return decideByPolicy(outage);
@@ -52,7 +52,7 @@ public final class Spillgate implements AutoCloseable {
         var body = Map.of("mode", mode.name().toLowerCase(Locale.ROOT), "checks", checks);
 
         try {
-            JsonNode json = nodes.post("/v1/checks", body).jsonWith("allowed");
+            JsonNode json = nodes.post("/v1/checks", body, policy == Unavailable.ALLOW).jsonWith("allowed");
             var results = new ArrayList<Decision>();
             json.path("results").forEach(result -> results.add(Decision.from(result, Map.of())));
             return new Decisions(json.path("allowed").booleanValue(), List.copyOf(results));

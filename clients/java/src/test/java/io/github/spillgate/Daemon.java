@@ -1,9 +1,11 @@
 package io.github.spillgate;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
 import java.net.ConnectException;
+import java.net.DatagramSocket;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.net.URI;
@@ -29,9 +31,10 @@ final class Daemon {
             """;
 
     final String url;
+    final int port;
     /** Keeps the port from other programs while the daemon does not run. It refuses connections. */
     private final Socket reservation = new Socket();
-    private final int port;
+    private final DatagramSocket silentSeed = new DatagramSocket(new InetSocketAddress("127.0.0.1", 0));
     private final Path folder;
     private Process process;
 
@@ -46,12 +49,20 @@ final class Daemon {
 
     /** The daemon requires the access token, unless that is empty. */
     Daemon start(String token) throws Exception {
-        String config = "[http]\nlisten = '127.0.0.1:" + port + "'\n";
-        if (!token.isEmpty()) {
-            config += "token_file = '" + write(token) + "'\n";
-        }
+        return run(token.isEmpty() ? "" : "token_file = '" + write(token) + "'\n");
+    }
 
-        String file = write(config + LIMITS);
+    /** The daemon waits for a silent seed. */
+    Daemon startWithoutShare() throws Exception {
+        Process secret = new ProcessBuilder(System.getenv("SPILLGATE"), "secret").start();
+        String file = write(new String(secret.getInputStream().readAllBytes(), UTF_8));
+
+        String cluster = "[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = '%s'\nseeds = ['127.0.0.1:%s']\n";
+        return run(cluster.formatted(file, silentSeed.getLocalPort()));
+    }
+
+    private Daemon run(String more) throws Exception {
+        String file = write("[http]\nlisten = '127.0.0.1:" + port + "'\n" + more + LIMITS);
         var command = new ProcessBuilder(System.getenv("SPILLGATE"), "serve", "--memory-only", "--config", file);
         command.environment().clear();
         command.environment().put("SPILLGATE_LOG", "error");
@@ -70,6 +81,7 @@ final class Daemon {
     void close() throws Exception {
         kill();
         reservation.close();
+        silentSeed.close();
     }
 
     void hang() throws Exception {

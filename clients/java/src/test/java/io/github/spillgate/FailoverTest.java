@@ -44,18 +44,6 @@ class FailoverTest extends Fixture {
     }
 
     @Test
-    void aDrainingNodeCostsNoRequest() throws Exception {
-        Daemon first = started();
-        Spillgate client = options(first.url, started().url).build();
-
-        first.drain("POST");
-        assertEquals(3, allowed(client, "ann", 20));
-
-        first.drain("DELETE");
-        awaitReturn(client, first);
-    }
-
-    @Test
     void aHangCostsOnlyTheRequestsUnderWay() throws Exception {
         Daemon first = started();
         Daemon second = started();
@@ -258,12 +246,5 @@ class FailoverTest extends Fixture {
     private int uncountedInLog() {
         var counts = Pattern.compile("did not decide them: (\\d+)").matcher(log.toString()).results();
         return counts.mapToInt(count -> Integer.parseInt(count.group(1))).sum();
-    }
-
-    private void awaitReturn(Spillgate client, Daemon node) throws Exception {
-        until(() -> {
-            allowed(client, "probe", 1);
-            return logged("is back at " + node.url) == 1;
-        });
     }
 }

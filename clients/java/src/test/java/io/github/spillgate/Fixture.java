@@ -85,6 +85,13 @@ abstract class Fixture {
         return log.stream().filter(line -> line.contains(text)).count();
     }
 
+    void awaitReturn(Spillgate client, Daemon node) throws Exception {
+        until(() -> {
+            allowed(client, "probe", 1);
+            return logged("is back at " + node.url) == 1;
+        });
+    }
+
     static SpillgateBuilder options(String... urls) {
         var options = new SpillgateBuilder(Map.of()).urls(urls).timeout(PATIENT);
         // A client that a test leaves open must not write into the log of a later test.
