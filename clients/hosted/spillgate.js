@@ -83,7 +83,12 @@ export async function check(settings, header, address, options = {}, waitUntil =
 
     let answer;
     try {
-      answer = await ask(url, request, millis, options, waitUntil);
+      answer = await ask(url, '/v1/check', request, millis, options, waitUntil);
+      if (allowsOutages && answer.status === 503 && answer.body.includes('"taken":false')) {
+        // A node without a share then decides provisionally, which is better than no limit.
+        answer = await ask(url, '/v1/check?gateway', request, millis, options, waitUntil);
+        if (answer.status !== 200) throw new Error(describe(answer));
+      }
       if (answer.status >= 500) throw new Error(describe(answer));
     } catch (cause) {
       reportOutage(url, cause);
@@ -114,9 +119,10 @@ function describe({ status, body }) {
 
 /**
  * Sends a check. After a timeout, it throws at once until the daemon responds to a probe.
- * @param {string} url @param {object} request @param {number} millis @param {object} options @param {WaitUntil} [waitUntil]
+ * @param {string} url @param {string} path @param {object} request @param {number} millis @param {object} options
+ * @param {WaitUntil} [waitUntil]
  */
-async function ask(url, request, millis, options, waitUntil) {
+async function ask(url, path, request, millis, options, waitUntil) {
   const breaker = breakers.get(url) ?? { respondedAt: -Infinity, openUntil: 0 };
   breakers.set(url, breaker);
   const probe = () => {
@@ -135,12 +141,9 @@ async function ask(url, request, millis, options, waitUntil) {
     throw new Silence('no answer since a timeout');
   }
   try {
-    const post = (/** @type {string} */ path) => platform.send(url + path, { ...request, ...options }, millis);
-    const response = await post('/v1/check');
+    const response = await platform.send(url + path, { ...request, ...options }, millis);
     breaker.respondedAt = Date.now();
-    // A drained node sends applications to another one, but decides for a gateway.
-    const isDrained = response.status === 503 && response.body.includes('problem:draining');
-    return isDrained ? await post('/v1/check?gateway') : response;
+    return response;
   } catch (error) {
     // A daemon that responds to other requests has only held this one.
     if (error instanceof Silence && Date.now() >= Math.max(breaker.openUntil, breaker.respondedAt + millis / 2)) probe();

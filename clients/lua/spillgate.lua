@@ -17,6 +17,9 @@ local HEADERS = { ["ratelimit"] = "RateLimit", ["ratelimit-policy"] = "RateLimit
 --- How long a node may ask its peers for a free slot, in milliseconds.
 local CONFIRM_WAIT = 500
 
+--- At this path, a node without a share decides provisionally.
+local LAST_RESORT = "/v1/check?gateway"
+
 --- The least time between two messages about one subject, in seconds.
 local LOG_PAUSE = 60
 
@@ -93,11 +96,14 @@ local function ask(conf, path, check, needs_plan, wait)
   if not response then return undecided(conf, check.limit, err) end
 
   local status = response.status
-  -- a drained node sends applications to another one, but decides for a gateway
-  if status == 503 and path == "/v1/check" and response.body:find("problem:draining", 1, true) then
-    return ask(conf, "/v1/check?gateway", check, needs_plan, wait)
+  local is_untaken = status == 503 and response.body:find('"taken":false', 1, true)
+  if is_untaken and path == "/v1/check" and conf.unavailable == "allow" then
+    return ask(conf, LAST_RESORT, check, needs_plan, wait)
   end
-  if check.plan and not needs_plan and (status == 400 or status == 422) then
+
+  -- a node without a share is unavailable for a plan that it does not know
+  local may_lack_plan = status == 400 or status == 422 or is_untaken and path == LAST_RESORT
+  if check.plan and not needs_plan and may_lack_plan then
     check.plan = nil
     return ask(conf, path, check, false, wait)
   end
@@ -106,7 +112,7 @@ local function ask(conf, path, check, needs_plan, wait)
 
   local decision = status == 200 and cjson.decode(response.body)
   if type(decision) ~= "table" or type(decision.allowed) ~= "boolean" then
-    local handle = status >= 500 and undecided or rejected
+    local handle = (status >= 500 or path == LAST_RESORT) and undecided or rejected
     return handle(conf, check.limit, ("status %d: %s"):format(status, response.body:sub(1, 500)))
   end
 

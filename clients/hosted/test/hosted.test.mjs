@@ -107,6 +107,20 @@ test('Cloudflare: follows SPILLGATE_UNAVAILABLE during an outage', async (t) => 
   assert.deepEqual(await statuses(), [200, 429], 'dead');
 });
 
+test('only a check that was not taken is repeated, and a rejection then is an outage', async (t) => {
+  const { check } = await import('../spillgate.js');
+  t.mock.method(console, 'error', () => {});
+
+  for (const [problem, expected] of [['{"taken":false}', ['/v1/check', '/v1/check?gateway']], ['{}', ['/v1/check']]]) {
+    const paths = [];
+    const port = await listen(t, http.createServer(({ url }, response) => {
+      response.writeHead(paths.push(url) === 1 ? 503 : 404).end(problem);
+    }));
+    const { status } = await check({ SPILLGATE_URL: `http://127.0.0.1:${port}`, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: '20s' }, 'ann', '');
+    assert.deepEqual([status, paths], [200, expected]);
+  }
+});
+
 test('a request waits for its turn under a leaky bucket', async (t) => {
   const { check, platform } = await import('../spillgate.js');
   const { url } = await daemonWith(t, '[[limit]]\nname = "api"\nalgorithm = "leaky-bucket"\nrate = "1/m"\nburst = 2\nmax_delay = "2m"');

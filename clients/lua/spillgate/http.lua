@@ -27,9 +27,10 @@ local function read(socket, timeout, length)
   return data and part .. data, err
 end
 
+--- Returns the response, or nil, the cause, and whether not even its first line has come.
 local function receive(socket, timeout)
   local line, err = read(socket, timeout)
-  if not line then return nil, err end
+  if not line then return nil, err, true end
   local status = tonumber(line:match("^HTTP/1%.[01] (%d+)"))
   if not status then return nil, ("the response is not HTTP, it begins with %q"):format(line:sub(1, 40)) end
   local headers = {}
@@ -93,14 +94,17 @@ local function exchange(conf, timeout, method, path, body, wait)
   local token = type(conf.token) == "string" and conf.token:match("[!-~]+")
   local socket, err = connect(scheme, host, port, timeout)
   if not socket then return nil, err end
-  local sent, response
+  local was_kept = socket:getreusedtimes() > 0
+  local sent, response, is_unanswered
   sent, err = socket:send({
     method, " ", path, " HTTP/1.1\r\nHost: ", host, "\r\nContent-Type: application/json\r\nContent-Length: ", #body, "\r\n",
     token and "Authorization: Bearer " .. token .. "\r\n" or "", "\r\n", body,
   })
-  if sent then response, err = receive(socket, timeout + wait) end
+  if sent then response, err, is_unanswered = receive(socket, timeout + wait) end
   if not response then
     socket:close()
+    -- a node that stops responds to all that it has read
+    if was_kept and (not sent or is_unanswered) and not is_timeout(err) then return exchange(conf, timeout, method, path, body, wait) end
     return nil, err
   end
   if response.headers["connection"] == "close" then socket:close() else socket:setkeepalive(60000, 100) end

@@ -6,7 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import http from 'node:http';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { daemon, daemonWith, daemonWithTls, until } from '../../node/test/daemon.mjs';
+import { daemon, daemonWith, daemonWithoutShare, daemonWithTls, until } from '../../node/test/daemon.mjs';
 import { VALUES } from '../../node/test/values.mjs';
 import { GATEWAYS, nginx, run, temporary } from './nginx.mjs';
 
@@ -138,6 +138,21 @@ test('APISIX: rejects an unknown option, but not its own', async (t) => {
   const error = (option) => run(gateway, `return select(2, require("apisix.plugins.spillgate").check_schema({ limit = "api", ${option} }))`);
   assert.match(await error('unavailble = "deny"'), /unknown option "unavailble"; use .*unavailable/);
   assert.equal(await error('_meta = {}, disable = false'), 'nil');
+});
+
+test('a node without a share limits the rate, also under a plan that it does not know', async (t) => {
+  const { url } = await daemonWithoutShare(t, WITH_PLANS.replace('100/d', '2/d'));
+  const common = `url = "${url}", timeout = 20000, key = { "header:x-api-key" }`;
+  const gateway = await nginx(t, 'kong_pdk', {
+    both: `${common}, limit = "api", concurrency_limit = "streams"`,
+    plan: `${common}, limit = "api", plan = "header:x-plan"`,
+    unknown: `${common}, limit = "apj"`,
+  });
+
+  for (const [path, last] of Object.entries({ both: 429, plan: 429, unknown: 200 })) {
+    const status = async () => (await fetch(`${gateway}/${path}`, { headers: { 'x-api-key': path, 'x-plan': 'platinum' } })).status;
+    assert.deepEqual([await status(), await status(), await status()], [200, 200, last], path);
+  }
 });
 
 test('a request waits for its turn under a leaky bucket', async (t) => {
