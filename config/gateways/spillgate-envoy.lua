@@ -52,6 +52,8 @@ local function ask(handle, path, description)
         headers[name] = headers[name] or {}
         table.insert(headers[name], value)
     end
+    -- asks again if a node that stops has closed the connection
+    headers["x-envoy-retry-on"] = "reset"
 
     -- Envoy would add its own address to X-Forwarded-For, and pass for the client
     local response, body = handle:httpCall(CLUSTER, headers, nil, { timeout_ms = TIMEOUT_MS, send_xff = false })

@@ -59,13 +59,23 @@ end
 local function exchange(socket, path, description)
     socket:settimeouts(CONNECT_TIMEOUT_MS, TIMEOUT_MS, TIMEOUT_MS)
     local is_done, cause = socket:connect(HOST, PORT)
-    if is_done then
-        is_done, cause = socket:send { "GET ", path, " HTTP/1.1\r\n", description, "\r\n\r\n" }
-    end
     if not is_done then
         return nil, cause
     end
-    return socket:receiveuntil("\r\n\r\n")()
+
+    local was_kept = socket:getreusedtimes() > 0
+    local head
+    is_done, cause = socket:send { "GET ", path, " HTTP/1.1\r\n", description, "\r\n\r\n" }
+    if is_done then
+        head, cause = socket:receiveuntil("\r\n\r\n")()
+    end
+
+    -- a node that stops responds to all that it has read
+    if not head and was_kept and cause ~= "timeout" then
+        socket:close()
+        return exchange(socket, path, description)
+    end
+    return head, cause
 end
 
 local function headers_of(head)
