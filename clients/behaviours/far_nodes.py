@@ -44,19 +44,27 @@ def slow_link(ports):
             thread.join()
 
 
+def member(directory, limits, name, ports, udp_port, seeds, more=""):
+    """Runs one node of a cluster. `more` are lines for `[cluster]`."""
+    secret = directory / "secret"
+    if not secret.exists():
+        secret.touch(0o600)
+        secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+
+    own = f"listen = '127.0.0.1:{udp_port}'\nsecret_file = 'secret'\nseeds = {seeds}\n{more}"
+    config = directory / f"{name}.toml"
+    config.write_text(f"{limits}[node]\nid = '{name}'\n[cluster]\n{own}\n")
+    return daemon(ports, None, None, ("--config", config))
+
+
 @contextmanager
 def cluster(directory, limits, nodes, udp_ports, addresses, more=""):
     """Runs `nodes`, which has the ports of each by its name, until all are ready. `more` are lines for `[cluster]`."""
-    secret = directory / "secret"
-    secret.touch(0o600)
-    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
     with ExitStack() as stack:
         for (name, ports), udp_port, address in zip(nodes.items(), udp_ports, addresses, strict=True):
-            own = f"listen = '127.0.0.1:{udp_port}'\nadvertise = '{address}'\nsecret_file = 'secret'\n{more}"
             seeds = [other for other in addresses if other != address]
-            config = directory / f"{name}.toml"
-            config.write_text(f"{limits}[node]\nid = '{name}'\n[cluster]\n{own}\nseeds = {seeds}\n")
-            stack.enter_context(daemon(ports, None, None, ("--config", config)))
+            own = f"advertise = '{address}'\n{more}"
+            stack.enter_context(member(directory, limits, name, ports, udp_port, seeds, own))
         until("all nodes are ready", lambda: all(request(p["http"], "/readyz").status == 200 for p in nodes.values()))
         yield
 

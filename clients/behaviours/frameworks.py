@@ -130,10 +130,10 @@ class Framework:
             with self.single.logging("spillgate is unavailable"):
                 self.assertEqual(statuses(self.single, "/login", 4, headers=PASSWORD), [200] * 4)
 
-    def test_requests_pass_while_the_node_drains(self):
-        with node(self.single, path="/conditional"), self.single.logging("spillgate is unavailable"):
+    def test_a_drained_node_still_counts(self):
+        with node(self.single, path="/conditional"):
             request(self.single.daemon_ports["http"], "/v1/drain", "POST")
-            self.assertEqual(statuses(self.single, "/conditional", 4), [200] * 4)
+            self.assertEqual(statuses(self.single, "/conditional", 4), [200, 200, 200, 429])
 
     def test_a_node_that_hangs_can_mean_a_denial(self):
         app = Application(self.integration, self.enterContext(ExitStack()), "deny")

@@ -1,6 +1,6 @@
 """The situations of the manual's table that concern a rule's settings for proxies and denials."""
 
-from situations import DENYING, ask_node, counted_key, is_denied, is_limited, node, outcome, reconfigure, situation
+from situations import DENYING, counted_key, is_denied, node, outcome, reconfigure, situation
 
 ORIGIN = "https://app.example"
 # as long as a body may be
@@ -22,13 +22,6 @@ def own_header(app):
         reconfigure(app, "header:x-api-key", "header:x-customer")
         key = counted_key(app, "", {"x-customer": "acme"})
         return "counted by that header" if key == "acme" else f"counted as `{key}`"
-
-
-@situation("The node is drained.")
-def drained(app):
-    with node(app):
-        ask_node(app, "POST", "/v1/drain")
-        return is_limited(app)
 
 
 @situation("A client makes up an API key for each request.")

@@ -13,6 +13,7 @@ import clients
 import gateways
 import load_situations  # noqa: F401 (it adds to SITUATIONS)
 import packages
+import restart_situations  # noqa: F401 (it adds to SITUATIONS)
 import rule_situations  # noqa: F401 (it adds to SITUATIONS)
 import status_situations  # noqa: F401 (it adds to SITUATIONS)
 from application import Application

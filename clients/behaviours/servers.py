@@ -71,7 +71,7 @@ def running(command, **options):
 
 
 @contextmanager
-def daemon(ports, limit="api=5/h", token=None, more=(), program=None):
+def daemon(ports, limit="api=5/h", token=None, more=(), program=None, start=running):
     """Runs a daemon on the ports `http` and `resp`. The process has the path of its file in `token_file`."""
     command = [program or os.environ["SPILLGATE"], "serve", *(["--limit", limit] if limit else []), *more]
     command += ["--http", f"127.0.0.1:{ports['http']}", "--resp", f"127.0.0.1:{ports['resp']}"]
@@ -79,7 +79,7 @@ def daemon(ports, limit="api=5/h", token=None, more=(), program=None):
         print(token, file=file, flush=True)
         # the tests also read and change the node
         command += ["--token-file", file.name, "--admin-token-file", file.name] if token else []
-        with running(command, env={"SPILLGATE_LOG": "error", "SPILLGATE_MEMORY_ONLY": "true"}) as process:
+        with start(command, env={"SPILLGATE_LOG": "error", "SPILLGATE_MEMORY_ONLY": "true"}) as process:
             # a single node is ready when it listens
             for port in ports.values():
                 until("the daemon listens", lambda port=port: listens(port))
@@ -179,7 +179,7 @@ def unavailable_node(port):
 def relay(port, to, before_request=lambda: None):
     """Passes connections on to another port. Yields the list of those that it has accepted.
 
-    It calls `before_request` each time before it passes a client's bytes on.
+    It calls `before_request` each time before it passes a client's bytes on. An OSError there ends the connection.
     """
     accepted = []
 

@@ -45,19 +45,31 @@ def situation(text, variations=USUAL):
     return add
 
 
-@contextmanager
-def node(app, ports=None):
-    """Runs a daemon for the application, and waits until it decides. The key `spent` then has no requests left."""
-    text = (app.directory / "spillgate.toml").read_text().replace('rate = "60/m"', LIMIT)
+def limits(app, limit=LIMIT):
+    """The limits and rules for the application, with these lines for the limit `api`."""
+    text = (app.directory / "spillgate.toml").read_text().replace('rate = "60/m"', limit)
     # the situations look at whole keys
-    text = text.replace('"address"] }', '"address"], secret = false }')
+    return text.replace('"address"] }', '"address"], secret = false }')
+
+
+def spend(app):
+    """Waits until the application's node decides. The key `spent` then has no requests left."""
+    until("a request passes", lambda: app.get("spent").status == 200)
+    until("the daemon denies a request", lambda: is_denied(app.get("spent")))
+
+
+@contextmanager
+def node(app, ports=None, **options):
+    """Runs a daemon for the application, and uses up the key `spent` there."""
+    text = limits(app)
     if "tls" in app.variations:
         text += '[http]\ntls = { cert = "api.pem", key = "api.key" }\n'
     (app.directory / "node.toml").write_text(text)
     token = TOKEN if "token" in app.variations else None
-    with daemon(ports or app.daemon_ports, None, token, ("--config", app.directory / "node.toml")) as process:
-        until("a request passes", lambda: app.get("spent").status == 200)
-        until("the daemon denies a request", lambda: is_denied(app.get("spent")))
+    with daemon(
+        ports or app.daemon_ports, None, token, ("--config", app.directory / "node.toml"), **options
+    ) as process:
+        spend(app)
         yield process
 
 
@@ -99,8 +111,8 @@ def outcome_for_spent_key(app):
     return outcome(app.get("spent"), app.get("spent"))
 
 
-def is_limited(app, path="/"):
-    denials = [is_denied(app.get("fresh", path)) for _ in range(3)]
+def is_limited(app, path="/", key="fresh"):
+    denials = [is_denied(app.get(key, path)) for _ in range(3)]
     return "limited" if denials == [False, False, True] else f"denied: {denials}"
 
 
@@ -231,15 +243,11 @@ def unknown_limit(app):
         return outcome_for_spent_key(app)
 
 
-@situation("The node responds with 503.")
-def draining(app):
-    if app.integration.group in ("gateways", "plugins", "hosted programs"):
-        # a node itself never responds so to a gateway
-        with unavailable_node(app.daemon_ports["http"]):
-            return outcome_for_spent_key(app)
-
+@situation("The node's address responds only with 503.")
+def unavailable(app):
     with node(app):
-        ask_node(app, "POST", "/v1/drain")
+        pass
+    with unavailable_node(app.daemon_ports["http"]):
         return outcome_for_spent_key(app)
 
 
@@ -272,15 +280,6 @@ def down_with_second(app):
     return result
 
 
-@situation("The node is drained, and you have named a second one.", WITH_SECOND)
-def draining_with_second(app):
-    # the nodes are no cluster, so `node` returns once the application is back at the first
-    with second_node(app), node(app):
-        ask_node(app, "POST", "/v1/drain")
-        result = is_limited(app)
-    return "limited, from the first request on" if result == "limited" else result
-
-
 @situation("The node hangs, and you have named a second one.", SHIPPED_WITH_SECOND)
 def hanging_with_second(app):
     def is_limited_without_a_wait(key):
@@ -304,6 +303,14 @@ def down_and_counting(app):
         pass
     denials = [is_denied(app.get("newcomer")) for _ in range(3)]
     return "limited" if denials == [False, False, True] else f"denied: {denials}"
+
+
+@situation("The node is down, and a key had one request left.")
+def down_and_going_on(app):
+    with node(app):
+        app.get("regular")
+    denials = [is_denied(app.get("regular")) for _ in range(2)]
+    return "one more passes" if denials == [False, True] else f"denied: {denials}"
 
 
 @situation("The node is down, and you have chosen to allow.", ALLOWING)

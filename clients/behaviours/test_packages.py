@@ -152,10 +152,10 @@ class Package:
             with daemon(self.app.daemon_ports, token=TOKEN):
                 self.assertEqual(self.statuses(), FIVE_OF_SEVEN)
 
-    def test_requests_pass_while_the_daemon_drains(self):
-        with node(self.app), self.app.logging("spillgate is unavailable at"):
+    def test_a_drained_daemon_still_counts(self):
+        with node(self.app):
             request(self.app.daemon_ports["http"], "/v1/drain", "POST")
-            self.assert_passes_uncounted(self.app)
+            self.assertEqual(self.statuses(), FIVE_OF_SEVEN)
 
     def test_the_log_of_an_outage_has_few_lines_and_counts_all_requests(self):
         app = Application(self.integration, self.enterContext(ExitStack()), "long timeout")
