@@ -1,9 +1,11 @@
 """The situations of the manual's table in which a node is drained, restarts, or has no share yet."""
 
+import json
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import count
 
 from far_nodes import member
 from servers import daemon, free_port, relay, request, until
@@ -39,11 +41,16 @@ def drained(app):
 
 @situation("The node is drained, and you have named a second one.", WITH_SECOND)
 def drained_with_second(app):
+    def keys_at_second():
+        return len(json.loads(request(app.ports["8480"], "/v1/top").body)["keys"])
+
     def is_counted_by_second():
         assert is_denied(app.get("spent")), "a request passes uncounted"
-        app.get("moved")
-        return "moved" in request(app.ports["8480"], "/v1/top").body
+        before = keys_at_second()
+        app.get(next(keys))
+        return keys_at_second() > before
 
+    keys = (f"new{n}" for n in count())
     # the nodes are no cluster, so `node` returns once the application is back at the first
     with second_node(app), node(app):
         ask_node(app, "POST", "/v1/drain")
@@ -102,6 +109,9 @@ def restart_under_a_request(app, key):
 
         waiting = thread.submit(app.get, key)
         time.sleep(BETWEEN_PROCESSES)
+        if waiting.done():
+            return f"{outcome(waiting.result())} without a wait"
+
         with daemon(app.daemon_ports, None, None, config, start=unit.start):
             denials = [is_denied(waiting.result()), is_denied(app.get(key)), is_denied(app.get(key))]
     return "waits, and is counted once" if denials == [False, False, True] else f"denied: {denials}"

@@ -39,8 +39,8 @@ static_resources:
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
                         server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 1s }
-                        # asks again if a node that stops has closed the connection
-                        retry_policy: { retry_on: reset, retry_back_off: { base_interval: 0.001s } }
+                        # Asks again if a node that stops has closed the connection. Keep max_interval above the timeout: it also ends an attempt.
+                        retry_policy: { retry_on: reset, retry_back_off: { base_interval: 0.001s, max_interval: 3600s } }
                         path_prefix: /v1/allow/web          # the client's path follows
                         authorization_response:
                           allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }, { exact: content-type }, { exact: cache-control }, { exact: vary }, { prefix: access-control- }] }

@@ -40,8 +40,8 @@ static_resources:
                       rate_limited_as_resource_exhausted: true
                       rate_limit_service:
                         transport_api_version: V3
-                        # the retry asks again if a node that stops has closed the connection
-                        grpc_service: { envoy_grpc: { cluster_name: spillgate }, retry_policy: { retry_on: reset, retry_back_off: { base_interval: 0.001s } } }
+                        # Asks again if a node that stops has closed the connection. Keep max_interval above the timeout: it also ends an attempt.
+                        grpc_service: { envoy_grpc: { cluster_name: spillgate }, retry_policy: { retry_on: reset, retry_back_off: { base_interval: 0.001s, max_interval: 3600s } } }
                   - name: envoy.filters.http.router
                     typed_config: { "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router }
   clusters:
