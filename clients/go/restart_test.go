@@ -14,7 +14,8 @@ import (
 func TestANodeWithoutAShareDecidesTheChecksThatWouldPass(t *testing.T) {
 	client, _ := newClient(t, spillgate.Options{}, unstarted(t).startWithoutShare(), unstarted(t))
 
-	equal(t, allowed(client, "ann", 10), 3)
+	// A node without stored records gives each key the largest plan.
+	equal(t, allowed(client, "ann", 35), 30)
 	equal(t, must(client.Checks(spillgate.All, api("ann"))).Allowed, false)
 	equal(t, must(client.Check(spillgate.Request{Limit: "unknown", Key: "ann"})).Reason, "unavailable")
 

@@ -141,7 +141,7 @@ test('APISIX: rejects an unknown option, but not its own', async (t) => {
 });
 
 test('a node without a share limits the rate, also under a plan that it does not know', async (t) => {
-  const { url } = await daemonWithoutShare(t, WITH_PLANS.replace('100/d', '2/d'));
+  const { url } = await daemonWithoutShare(t, WITH_PLANS.replaceAll(/\d+\/d/g, '2/d'));
   const common = `url = "${url}", timeout = 20000, key = { "header:x-api-key" }`;
   const gateway = await nginx(t, 'kong_pdk', {
     both: `${common}, limit = "api", concurrency_limit = "streams"`,

@@ -12,7 +12,8 @@ final class RestartTest extends TestCase
     {
         $client = $this->client([(new Server())->startWithoutShare(), new Server()]);
 
-        self::assertSame(3, self::allowed($client, 'ann', 10));
+        // a node without stored records gives each key the largest plan
+        self::assertSame(30, self::allowed($client, 'ann', 35));
         self::assertFalse($client->checks('all', [['limit' => 'api', 'key' => 'ann']])->allowed);
         self::assertSame('unavailable', $client->check('unknown', 'ann')->reason);
         self::assertFails(UnavailableException::class, 'status 503', fn () => $client->charge('api', 'bob'));

@@ -8,7 +8,8 @@ class RestartTest < Minitest::Test
   def test_a_node_without_a_share_decides_the_checks_that_would_pass
     client = client_of(unstarted.start_without_share, unstarted)
 
-    assert_equal 3, allowed(client, "ann", 10)
+    # a node without stored records gives each key the largest plan
+    assert_equal 30, allowed(client, "ann", 35)
     refute_predicate client.checks([{ limit: "api", key: "ann" }]), :allowed?
     refute_predicate client.count("api", "ann"), :allowed?
     assert_equal "unavailable", client.check("unknown", "ann").reason

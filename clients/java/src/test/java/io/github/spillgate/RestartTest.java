@@ -15,7 +15,8 @@ class RestartTest extends Fixture {
     void aNodeWithoutAShareDecidesTheChecksThatWouldPass() throws Exception {
         Spillgate client = options(unstarted().startWithoutShare().url, unstarted().url).build();
 
-        assertEquals(3, allowed(client, "ann", 10));
+        // A node without stored records gives each key the largest plan.
+        assertEquals(30, allowed(client, "ann", 35));
         assertFalse(client.checks(Mode.ALL, List.of(api("ann"))).allowed());
         assertEquals("unavailable", client.check(Request.of("unknown", "ann")).reason());
         assertThrows(UnavailableException.class, () -> client.charge(api("bob")));
