@@ -51,6 +51,7 @@ class Daemon:
             assert line, f"the daemon ended: {log}"
             log += line
         self.log = log
+        self.tls: ssl.SSLContext | None = None
         self.address = listening[1]
         self.url = f"http://{self.address}"
 
@@ -69,7 +70,7 @@ class Daemon:
         return self.get(f"/v1/keys/{limit}/{key}")["used"]
 
     def drain(self) -> None:
-        urllib.request.urlopen(urllib.request.Request(f"{self.url}/v1/drain", method="POST")).close()
+        urllib.request.urlopen(urllib.request.Request(f"{self.url}/v1/drain", method="POST"), context=self.tls).close()
 
     def hang(self) -> None:
         self.process.send_signal(signal.SIGSTOP)
@@ -108,6 +109,23 @@ def configured(daemon, tmp_path) -> Callable[..., Daemon]:
         return daemon("--config", str(tmp_path / "spillgate.toml"), *arguments, **options)
 
     return start
+
+
+@pytest.fixture
+def without_share(configured, tmp_path) -> Iterator[Callable[..., Daemon]]:
+    """Start a node with this configuration whose seed is silent. It responds to checks with 503."""
+    secret = write_secret(tmp_path)
+    with socket.socket(type=socket.SOCK_DGRAM) as seed:
+        seed.bind(("127.0.0.1", 0))
+        cluster = ["--cluster-listen", "127.0.0.1:0", "--seed", f"127.0.0.1:{seed.getsockname()[1]}"]
+        yield lambda config="", *more: configured(config, *cluster, "--secret-file", str(secret), *more)
+
+
+def write_secret(folder: Path) -> Path:
+    secret = folder / "secret"
+    secret.touch(0o600)
+    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+    return secret
 
 
 def blocks(page: str, language: str = "python", section: str = "") -> list[str]:
@@ -196,6 +214,8 @@ def route(request, configured, tmp_path) -> SimpleNamespace:
     started = configured(f"[http]\n{http[request.param]}\n{CONFIG}")
     by_name = started.url.replace("127.0.0.1", "localhost")
     url = {"name": by_name, "tls": f"https://{started.address}", "unix": f"unix:{tmp_path}/s"}[request.param]
+    if request.param == "tls":
+        started.url, started.tls = url, options["tls"]
     return SimpleNamespace(daemon=started, url=url, options=options)
 
 
@@ -275,9 +295,7 @@ def leases(request, kinds):
 
 @contextmanager
 def running_cluster(folder: Path, size: int, *more: str) -> Iterator[list[Daemon]]:
-    secret = folder / "secret"
-    secret.touch(0o600)
-    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+    secret = write_secret(folder)
     arguments = ["--cluster-listen", "127.0.0.1:0", "--secret-file", str(secret)] if size > 1 else []
     daemons: list[Daemon] = []
     try:

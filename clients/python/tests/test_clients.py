@@ -125,10 +125,14 @@ def test_takes_a_datetime_for_a_time(configured, client):
         asker.set_key("api", "ann", starts=aware)
 
 
-@pytest.mark.parametrize("state", ["drain", "hang", "die"])
-def test_follows_unavailable_while_no_daemon_responds(daemon, client, state):
-    gone = daemon("--limit", "api=1/h")
-    getattr(gone, state)()
+@pytest.mark.parametrize("state", ["lack the limit", "hang", "die"])
+def test_follows_unavailable_while_no_daemon_responds(daemon, without_share, client, state):
+    if state == "lack the limit":
+        gone = without_share()
+    else:
+        gone = daemon("--limit", "api=1/h")
+        getattr(gone, state)()
+
     allowed = client(gone.url).check("api", "ann")
     assert (allowed["allowed"], allowed["reason"]) == (True, "unavailable")
     denied = client(gone.url, unavailable="deny").checks([{"limit": "api", "key": "ann"}])

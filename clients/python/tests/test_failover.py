@@ -22,7 +22,7 @@ def guarded(configured, tmp_path):
     return lambda file="token": configured(CONFIG, "--token-file", str(tmp_path / file))
 
 
-@pytest.mark.parametrize(("fault", "undecided"), [("die", 0), ("drain", 0), ("hang", 1)])
+@pytest.mark.parametrize(("fault", "undecided"), [("die", 0), ("hang", 1)])
 def test_the_next_node_gets_only_what_the_first_has_not_taken(configured, checker, fault, undecided, caplog):
     first, second = configured(CONFIG), configured(CONFIG)
     asker = checker([first.url, second.url], timeout=2)
@@ -33,13 +33,28 @@ def test_the_next_node_gets_only_what_the_first_has_not_taken(configured, checke
     asker.many([("tokens", "ann")] * 50)
     assert asker.client.unavailable_count == undecided
     assert second.used("tokens", "ann") == (50 if undecided else 100)
-    assert f"spillgate at {first.url} has failed" in caplog.text
+    until("the log names the first node", lambda: f"spillgate at {first.url} has failed" in caplog.text)
+
+
+def test_a_drained_node_is_left_and_each_check_counts_once(configured, checker, caplog):
+    first, second = configured(CONFIG), configured(CONFIG)
+    asker = checker([first.url, second.url], timeout=2)
+    asker.check("tokens", "ann")
+
+    first.drain()
+    asker.many([("tokens", "ann")] * 50)
+    asker.many([("tokens", "bob")] * 50)
+    assert asker.client.unavailable_count == 0
+    assert first.used("tokens", "ann") + second.used("tokens", "ann") == 51
+    assert second.used("tokens", "bob") == 50
+    until("the log names the first node", lambda: f"spillgate at {first.url} has failed" in caplog.text)
 
 
 def test_the_client_returns_to_a_ready_node_and_a_lease_stays_with_its_own(daemon, configured):
     first, second = daemon("--limit", "tokens=5/d"), configured(CONFIG)
     client = Client(f"{first.url}, {second.url}", timeout=20, unavailable="error")
     first.drain()
+    until("the second node decides", lambda: client.check("tokens", "bob")["capacity"] == 1000)
 
     with client.lease("tokens", "ann", cost=100) as lease:
         urllib.request.urlopen(urllib.request.Request(f"{first.url}/v1/drain", method="DELETE")).close()
@@ -79,7 +94,7 @@ def test_each_node_that_is_left_and_each_return_has_one_line_in_the_log(configur
 
     died, drained, *returns = caplog.messages
     assert re.match(f"spillgate at {first.url} has failed.*ConnectionRefusedError", died)
-    assert re.match(f"spillgate at {second.url} has failed.*(status 503|not ready)", drained)
+    assert re.match(f"spillgate at {second.url} has failed.*not ready", drained)
     assert returns == [f"spillgate at {node.url} is ready again" for node in (first, second)]
 
 

@@ -91,10 +91,14 @@ class TestLimits:
         assert statuses() == [200, 429, 500]
         spillgate.wake()
         until("the storages ask again", lambda: statuses() == [429, 429, 429])
-        spillgate.drain()
-        assert statuses() == [200, 429, 500]
         spillgate.die()
         assert statuses() == [200, 429, 500]
+
+    def test_a_node_without_a_share_limits_only_under_allow(self, without_share, make, strategy):
+        address = without_share().address
+        for choice, statuses in [("allow", [200, 200, 200, 429]), ("deny", [429] * 4), ("error", [500] * 4)]:
+            app = make(address, unavailable=choice, strategy=strategy)
+            assert [get(app, choice).status_code for _ in range(4)] == statuses
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)

@@ -1,5 +1,6 @@
 """Tests what the clients do by default while no node responds."""
 
+import time
 import tracemalloc
 
 import pytest
@@ -16,6 +17,8 @@ LIMITS = """limit = [
   { name = "api", rate = "7/d", plan = [{ name = "gold", rate = "9/d" }, { name = "staff", rate = "unlimited" }] },
   { name = "trial", rate = "1/d", enforce = false },
   { name = "fast", rate = "1000/s", burst = 10 },
+  { name = "quota", rate = "1000M/month" },
+  { name = "window", rate = "4/2s", algorithm = "expiring-counter" },
 ]"""
 
 
@@ -36,6 +39,52 @@ def test_a_key_counts_under_the_largest_policy_and_a_dry_run_stays_one(node, che
 
     assert [passed(asker, limit, "ann") for limit in ("api", "trial", "unseen")] == [9, 20, 20]
     assert asker.check("fast", "ann", cost=10)["reset_after_ms"] == 10
+
+
+def test_a_key_goes_on_from_what_the_node_last_said(node, checker):
+    admin = Client(node.url, **OPTIONS)
+    admin.set_key("api", "rich", plan="gold")
+    admin.set_key("api", "boss", plan="staff")
+    asker = checker(node.url, **OPTIONS)
+    for key, cost in [("rich", 1), ("boss", 1), ("ann", 1), ("upgraded", 7), ("ann", 3)]:
+        asker.check("api", key, cost=cost)
+    node.die()
+
+    assert [passed(asker, "api", key) for key in ("rich", "boss", "ann", "unseen")] == [8, 20, 3, 9]
+    assert [passed(asker, "api", "upgraded", plan=plan) for plan in ("gold", None)] == [9, 0]
+
+
+def test_a_batch_a_charge_and_a_lease_tell_of_their_keys(node):
+    client = Client(node.url, **OPTIONS)
+    client.check("api", "other", plan="gold")
+    client.checks([{"limit": "api", "key": "ann", "cost": 2}, {"limit": "api", "key": "bob", "cost": 4}], "all")
+    client.charge("api", "cat", 6)
+    client.check("api", "dan")
+    with client.lease("api", "dan", cost=5) as lease:
+        lease.release()
+    node.die()
+
+    assert [passed(client, "api", key) for key in ("ann", "bob", "cat", "dan")] == [5, 3, 1, 6]
+
+
+def test_a_quota_gets_no_tokens_back_before_its_reset(node):
+    client = Client(node.url, **OPTIONS)
+    client.check("quota", "ann", cost=10**9 - 3)
+    node.die()
+
+    time.sleep(0.02)  # A bucket of that rate would get seven tokens.
+    assert passed(client, "quota", "ann") == 3
+
+
+def test_the_tokens_that_a_node_has_counted_are_back_at_its_reset(node):
+    client = Client(node.url, **OPTIONS)
+    client.check("window", "ann")
+    time.sleep(1)
+    reset_after_ms = client.check("window", "ann", cost=3)["reset_after_ms"]
+    node.die()
+
+    time.sleep(reset_after_ms / 1000 + 0.01)
+    assert client.check("window", "ann", cost=4)["allowed"]
 
 
 def test_a_key_counts_under_the_definition_in_the_request(node):
@@ -71,7 +120,7 @@ def test_a_denial_stays_for_the_same_terms_until_a_refund(node):
 
     with pytest.raises(SpillgateError):
         client.refund("api", "ann", 2)
-    assert passed(client, "api", "ann", cost=2) == 3
+    assert passed(client, "api", "ann") == 2
 
 
 def test_a_ban_stays_under_all_terms_and_after_a_refund(node):
@@ -88,15 +137,14 @@ def test_a_ban_stays_under_all_terms_and_after_a_refund(node):
         assert [client.check("api", key, **terms)["reason"] for terms in all_terms] == ["banned"] * 4
 
 
-@pytest.mark.parametrize("fault", ["die", "drain"])
-def test_a_lease_that_no_node_has_granted_is_refused(configured, leases, fault):
+def test_a_lease_that_no_node_has_granted_is_refused(configured, leases):
     node = configured(CONFIG)
     lease = leases(node.url)
     for limit in ["jobs", "tokens"]:
         with lease(limit, "acme"):
             pass
 
-    getattr(node, fault)()
+    node.die()
     for limit in ["jobs", "tokens", "unseen"]:
         with pytest.raises(Refused, match="unavailable"), lease(limit, "acme"):
             pass
@@ -115,14 +163,12 @@ def test_a_long_key_takes_no_more_room_than_a_short_one(node):
     assert room(1000) < room(10) + 100_000
 
 
-def test_a_charge_counts_once_also_at_a_drained_node_and_a_lifted_ban_is_forgotten(node):
+def test_a_charge_counts_once_and_a_lifted_ban_is_forgotten(node):
     client = Client(node.url, **OPTIONS)
     client.ban("api", "ann", "1h")
     assert [client.check("api", key)["allowed"] for key in ("ann", "bob")] == [False, True]
     client.unban("api", "ann")
 
-    node.drain()
-    client.check("api", "ann", cost=0)
     client.charge("api", "ann", 2)
 
     node.die()
@@ -153,9 +199,10 @@ def test_a_storage_counts_in_the_process(node, strategy):
         return sum(limiter.hit(limit, key) for _ in range(9))
 
     assert hits("ann") == 3
+    assert limiter.hit(limit, "cat")
     node.die()
     assert not storage.check()
-    assert [hits("ann"), hits("bob")] == [0, 3]
+    assert [hits("ann"), hits("bob"), hits("cat")] == [0, 3, 2]
     assert not limiter.test(limit, "ann")
 
     limiter.clear(limit, "bob")

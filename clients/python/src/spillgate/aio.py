@@ -254,10 +254,10 @@ class AsyncClient(Base):
     async def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        failover = Failover(self._nodes, call)
+        failover = Failover(self._nodes, call, self._accepts_provisional)
         while True:
             try:
-                if response := failover.result(await self._send(failover.node, call)):
+                if response := failover.result(await self._send(failover.node, failover.call)):
                     return response
             except OSError as error:
                 failover.fail(error)

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
 from .circuit_breaker import CircuitBreaker
-from .connection import Timeout, UnsentError
+from .connection import ClosedError, Timeout, UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -26,7 +26,7 @@ class Pool:
 
     def __init__(self, endpoint: Endpoint, timeout: float, breaker: CircuitBreaker) -> None:
         self._endpoint, self._timeout, self._breaker = endpoint, timeout, breaker
-        self.idle = Idle[Connection]()
+        self.idle = Idle[Connection](breaker.note_close)
         self.lanes = {lane: asyncio.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self.waiting = asyncio.Semaphore(WAITING_MAX)
         self._lanes_of_keys = WeakValueDictionary[str, asyncio.Semaphore]()
@@ -65,7 +65,9 @@ class Pool:
             await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
         try:
             self._breaker.raise_if_open()
-            return self.idle.take() or await Connection.open(self._endpoint, timeout)
+            return self.idle.take() or await Connection.open(self._endpoint, self._breaker.connect_timeout(timeout))
+        except ClosedError:
+            raise
         except OSError as error:
             raise UnsentError from error
 
@@ -82,8 +84,7 @@ class Pool:
         while batch := take_batch(self._queue):
             began = time.monotonic()
             try:
-                while batch:
-                    await self._send(batch)
+                await self._send(batch)
             except asyncio.CancelledError:
                 _fail(batch, ConnectionAbortedError("the task that sent the request was cancelled"))
                 raise
@@ -92,7 +93,7 @@ class Pool:
                 _fail(batch, error)
 
     async def _send(self, batch: Queue) -> None:
-        """Send requests in one write, and remove those with a response. The daemon has handled none that is left."""
+        """Send requests in one write, and remove those with a response."""
         connection = await self._connection(self._timeout)
         try:
             connection.send(b"".join(request for request, _ in batch))
@@ -106,7 +107,10 @@ class Pool:
         except BaseException:
             connection.close()
             raise
+
         self.idle.put(connection, response)
+        if batch:
+            raise ClosedError
 
 
 def start(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:

@@ -26,7 +26,7 @@ from .types import Check, Checked, Counted, Decision, Decisions, LeaseRequest, S
 
 DECIDING = {"/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases"}
 ENDING_OUTAGES = DECIDING - {"/v1/charge"}
-"""A drained node still takes charges."""
+"""A node without a share may still take charges."""
 WITH_HEADERS = {"/v1/check", "/v1/checks"}
 _encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _decode = json.JSONDecoder().raw_decode
@@ -68,6 +68,7 @@ class Base:
         if unavailable not in get_args(Unavailable):
             raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny, error or local")
         self._unavailable = unavailable
+        self._accepts_provisional = unavailable in ("local", "allow")
         self._outage = Outage(unavailable, on_unavailable)
         self._local = Local() if unavailable == "local" else None
         self._begin()
@@ -120,7 +121,7 @@ class Base:
         raise NotImplementedError
 
     def _request(self, node: Node, call: Call, hold: str = "") -> bytes:
-        path = call.path
+        path = call.path + call.query
         if call.key is not None:
             path = path.format(key=quote(prefixed(self._prefix, call.key), safe=""))
 

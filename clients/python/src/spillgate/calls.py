@@ -47,6 +47,7 @@ class Call(NamedTuple):
     """The index of the address to ask first, unless that node is silent."""
     avoided: int | None = None
     """The index of an address not to ask, because that node stops."""
+    query: str = ""
 
     @property
     def is_check(self) -> bool:
@@ -63,6 +64,21 @@ class Call(NamedTuple):
 
     def timeout(self, of_client: float) -> float:
         return min(of_client + self.wait, self.within)
+
+    def provisional(self, waited: float) -> "Call":
+        """Return the check for a node that has no share, after `waited` seconds of its wait."""
+        call = self._replace(query="?gateway")
+        if not (self.wait and self.content):
+            return call
+
+        checks = [shortened(check, waited) for check in self.content.get("checks", [self.content])]
+        content = {**self.content, "checks": checks} if "checks" in self.content else checks[0]
+        return call._replace(content=content, wait=max(check["wait_ms"] for check in checks) / 1000)
+
+
+def shortened(check: Mapping[str, Any], waited: float) -> dict[str, Any]:
+    """Return a check with what is left of its wait after `waited` seconds."""
+    return {**check, "wait_ms": max(check.get("wait_ms", 0) - int(1000 * waited), 0)}
 
 
 def key_text(key: object) -> str:

@@ -244,7 +244,7 @@ class Client(Base):
     def _call_once(self, call: Call) -> Response:
         """Send a call to one node after another, until one may have taken it."""
         self._begin_if_outdated()
-        return Failover(self._nodes, call).run(self._send)
+        return Failover(self._nodes, call, self._accepts_provisional).run(self._send)
 
     def _send(self, node: Node, call: Call) -> Response:
         pool = self._pools[node.index]

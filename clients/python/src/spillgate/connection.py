@@ -30,6 +30,10 @@ class UnsentError(OSError):
         return repr(self.__cause__)
 
 
+class ClosedError(OSError):
+    """The node has closed the connection that the request was meant for, and has not handled the request."""
+
+
 class Connection:
     """Each wait for the daemon has the whole timeout, and ends with a look at the socket.
 

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from .calls import Call
+from .calls import Call, shortened
 from .response import Response
 
 
@@ -17,7 +17,7 @@ def rest(call: Call, response: Response, waited: float) -> Call | None:
     if "checks" in asked and asked["mode"] != "all":
         checks = [check for check, result in zip(checks, _results(response), strict=False) if _is_marked(result)]
 
-    checks = [{**check, "wait_ms": max(check.get("wait_ms", 0) - int(1000 * waited), 0)} for check in checks]
+    checks = [shortened(check, waited) for check in checks]
     if not any(check["wait_ms"] for check in checks):
         return None
 

@@ -42,7 +42,8 @@ class HangWatch:
             quiet, prober = self._patience, self._later
 
     def _is_silent(self, since: float) -> bool:
-        return max(self._breaker.responded_at, self._first.heard_at, self._later.heard_at) < since
+        heard_at = max(self._breaker.responded_at, self._first.heard_at, self._later.heard_at)
+        return heard_at < since and not self._breaker.may_be_restarting
 
 
 @dataclass

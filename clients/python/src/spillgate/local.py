@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from .calls import Call, fitting
-from .policy import Policy, defined, is_on_concurrency, widened
+from .counts import Count, Report
+from .policy import Policy, defined, is_on_concurrency, reported, widened, window_of
 from .windows import CAPACITY_MAX
 
 T = TypeVar("T")
+D = TypeVar("D")
 Asked = Mapping[str, Any]
 """The content of a check, a charge, a refund or a reset."""
 Verdict = dict[str, Any]
@@ -29,13 +31,14 @@ class Recent(Generic[T]):
     def __init__(self) -> None:
         self.entries = OrderedDict[Hashable, T]()
 
-    def get(self, key: Hashable, default: T) -> T:
+    def get(self, key: Hashable, default: D) -> T | D:
         if key in self.entries:
             self.entries.move_to_end(key)
         return self.entries.get(key, default)
 
     def set(self, key: Hashable, value: T) -> None:
         self.entries[key] = value
+        self.entries.move_to_end(key)
         if len(self.entries) > ENTRIES_MAX:
             self.entries.popitem(last=False)
 
@@ -51,13 +54,6 @@ class Denial:
     used: int
 
 
-@dataclass(slots=True)
-class Count:
-    used: float
-    since: float
-    """When a bucket was last refilled, or when a window has begun."""
-
-
 class Local:
     """Has only the hashes of keys, so that a long key takes no more room than a short one."""
 
@@ -67,10 +63,10 @@ class Local:
         self._concurrencies = Recent[int]()
         """The largest number of slots of each limit on concurrency, or 0 if that is unknown."""
         self._denials = Recent[list[Denial]]()
+        self._reports = Recent[Report]()
         self._counts = Recent[Count]()
+        """The counts of the keys without a report."""
         self._idempotency_keys = Recent[bool]()
-        self._is_deciding = False
-        """Whether the process has decided the last check."""
         self.begin()
 
     def begin(self) -> None:
@@ -84,15 +80,16 @@ class Local:
         if call.path == "/v1/leases":
             self._learn_of_lease(call.content or {}, content, head)
             return
+        if call.path == "/v1/charge":
+            with self.lock:
+                self._note_report(call.content or {}, content, window_of(content, head))
+            return
         if not call.is_check:
-            # A drained node takes charges, although it decides no checks.
-            if self._is_deciding or call.path != "/v1/charge":
-                self.carry_out(call)
+            self.carry_out(call)
             return
 
         asked = call.content or {}
         with self.lock:
-            self._is_deciding = False
             for check, decision in zip(asked.get("checks", [asked]), content.get("results", [content]), strict=False):
                 self._learn(check, decision, head)
 
@@ -129,22 +126,26 @@ class Local:
         """Decide a check. With `counts_denial`, its cost is taken in any case."""
         cost = check.get("cost", 1)
         with self.lock:
-            self._is_deciding = True
             seen, is_dry_run = self._limits.get(_name(check), (None, False))
             denial = self._denial(check)
             if denial and (not is_dry_run or denial.reason == "banned"):
                 return _repeated(denial, cost, counts_denial)
 
-            policy = defined(check["limit"]) or seen
+            report = self._report(check)
+            policy = _policy(check, report) or seen
             if not policy or is_dry_run or policy.capacity >= CAPACITY_MAX:
                 return {"used": cost} if counts_denial else {}
 
-            count = self._count(check, policy)
+            stored: Count = report if report else self._counts.get(_id(check), Count(0, 0))
+            count = stored.refilled(policy)
             allowed = count.used + cost <= policy.capacity
             if cost > 0 and (allowed or counts_denial):
                 count.used += cost
-                self._counts.set(_id(check), count)
-            return _described(count, policy, cost, allowed) | ({"used": math.ceil(count.used)} if counts_denial else {})
+                if report:
+                    report.take(count, cost)
+                else:
+                    self._counts.set(_id(check), count)
+            return count.described(policy, cost, allowed) | ({"used": math.ceil(count.used)} if counts_denial else {})
 
     def decide_all(self, checks: Sequence[Asked], mode: str) -> list[Verdict]:
         with self.lock:
@@ -199,6 +200,9 @@ class Local:
     def _learn_of_lease(self, lease: Asked, decision: Any, head: bytes) -> None:
         with self.lock:
             self._learn(lease, decision, head)
+            if decision["allowed"] and (report := self._report(lease)):
+                report.used = max(report.used - decision["cost"], 0)  # The estimate may be refunded.
+
             if is_on_concurrency(head):
                 known, capacity = self._concurrencies.get(_name(lease), 0), decision["capacity"]
                 self._concurrencies.set(_name(lease), max(known, capacity if capacity < CAPACITY_MAX else 0))
@@ -210,7 +214,10 @@ class Local:
         is_dry_run = decision.get("dry_run", False)
         name = _name(check)
         known, _ = self._limits.get(name, (None, False))
-        self._limits.set(name, (widened(known, decision, head), is_dry_run))
+        window = window_of(decision, head)
+        self._limits.set(name, (widened(known, capacity, window), is_dry_run))
+        # The headers of a batch don't describe each of its keys.
+        self._note_report(check, decision, window or (known.window if known else 0))
         if capacity == 0 and reason != "banned" and defined(check["limit"]):
             return  # Stores ask under such a rule for keys that are within their limit too.
 
@@ -225,8 +232,18 @@ class Local:
         elif allowed and self._denial(check):
             self.forget(check)
 
+    def _note_report(self, check: Asked, decision: Any, window: float) -> None:
+        capacity = decision["capacity"]
+        if not (window and capacity) or decision["reason"] in ("banned", "unavailable") or decision.get("dry_run"):
+            return
+
+        used = max(decision.get("used", 0), capacity - decision["remaining"])
+        policy = reported(check["limit"], capacity, window)
+        self._reports.set(_id(check), Report.of(used, decision["reset_after_ms"], policy, check.get("plan")))
+
     def _lower(self, check: Asked, cost: float) -> None:
-        if count := self._counts.entries.get(_id(check)):
+        key = _id(check)
+        for count in filter(None, [self._reports.entries.get(key), self._counts.entries.get(key)]):
             count.used = max(count.used - cost, 0)
 
     def _ban(self, check: Asked) -> Denial | None:
@@ -243,13 +260,10 @@ class Local:
         bans = [denial for denial in lasting if denial.reason == "banned"]
         return next(iter(bans or [each for each in lasting if each.cost <= cost and each.terms == terms]), None)
 
-    def _count(self, check: Asked, policy: Policy) -> Count:
-        """Return the key's count, without the tokens that have come back."""
-        now = time.monotonic()
-        count = self._counts.get(_id(check), Count(0, now))
-        if policy.is_bucket:
-            return Count(max(count.used - (now - count.since) * policy.capacity / policy.window, 0), now)
-        return count if count.used > 0 and now < count.since + policy.window else Count(0, now)
+    def _report(self, check: Asked) -> Report | None:
+        """Return what a node last said of the key, unless that was about another plan."""
+        report = self._reports.get(_id(check), None)
+        return report if report and report.plan == check.get("plan") else None
 
 
 def _name(check: Asked) -> str:
@@ -260,6 +274,12 @@ def _name(check: Asked) -> str:
 
 def _id(check: Asked) -> Hashable:
     return hash((_name(check), fitting(check["key"])))
+
+
+def _policy(check: Asked, report: Report | None) -> Policy | None:
+    """Return the key's own policy. A definition with another capacity wins over the report."""
+    policy = defined(check["limit"])
+    return report.policy if report and (not policy or policy.capacity == report.policy.capacity) else policy
 
 
 def _terms(check: Asked) -> Hashable:
@@ -274,20 +294,3 @@ def _repeated(denial: Denial, cost: int, counts_denial: bool) -> Verdict:
         denial.used += 0 if denial.reason == "banned" else cost
         verdict["used"] = denial.used
     return verdict if cost < denial.cost else verdict | {"allowed": False, "reason": denial.reason}
-
-
-def _described(count: Count, policy: Policy, cost: int, allowed: bool) -> Verdict:
-    capacity, window, is_bucket = policy
-
-    def time_for(tokens: float) -> int:
-        if tokens <= 0 or capacity == 0:
-            return 0
-        return math.ceil(1000 * (tokens * window / capacity if is_bucket else count.since + window - time.monotonic()))
-
-    return {
-        "allowed": allowed,
-        "capacity": capacity,
-        "remaining": max(math.floor(capacity - count.used), 0),
-        "retry_after_ms": None if cost > capacity else time_for(0 if allowed else count.used + cost - capacity),
-        "reset_after_ms": time_for(count.used),
-    }

@@ -3,7 +3,6 @@
 import math
 import threading
 import time
-from contextlib import suppress
 
 from .circuit_breaker import PROBE_TIMEOUT, CircuitBreaker
 from .endpoint import Endpoint
@@ -25,6 +24,8 @@ class Node:
         """Set from a failure until the node is ready again."""
         self.is_silent = False
         """Whether it responds to nothing. A node that is only drained still serves its leases."""
+        self.is_closing = False
+        """Set from the close of a connection until a probe has shown whether the node is ready."""
         self._probe_timeout = max(timeout, PROBE_TIMEOUT)
         self._probe_at = 0.0
         self._lock = threading.Lock()
@@ -34,6 +35,12 @@ class Node:
         if self._changes_to(is_down=True):
             text = "spillgate at %s has failed, so the other addresses are asked until it is ready: %s"
             log.warning(text, self.endpoint.name, cause)
+
+    def note_close(self) -> None:
+        """A node closes its connections if it drains or stops, but also if they are idle."""
+        if not (self.is_down or self.is_closing):
+            self.is_closing, self._probe_at = True, 0
+        self.probe_if_due()
 
     def note_rejected_token(self) -> None:
         if self._pauses.is_due("token"):
@@ -52,13 +59,18 @@ class Node:
             self._probe_at = time.monotonic() + PROBE_PAUSE
 
     def _probe(self) -> None:
-        with suppress(OSError):
+        try:
             # A proxy that hides the route can't tell, so that counts as ready.
             if ask(self.endpoint, self._probe_timeout, "/readyz") >= 500:
                 self.set_down("it is not ready")
             else:
                 self._set_ready()
+        except OSError as error:
+            self.set_down(repr(error))
+            self.is_silent = True
+
         self._probe_at = time.monotonic() + PROBE_PAUSE
+        self.is_closing = False
 
     def _set_ready(self) -> None:
         self.breaker.end()  # Otherwise the next request could leave the node again.
@@ -73,13 +85,13 @@ class Node:
 
 
 def in_order(nodes: list[Node], preferred: int | None, avoided: int | None = None) -> list[Node]:
-    """Return the nodes in the order in which a request tries them. Those that are down come last."""
+    """Return the nodes in the order in which a request tries them. Those that are closing or down come last."""
     if avoided is not None:
         nodes = [node for node in nodes if node.index != avoided]
     for node in nodes:
-        if node.is_down:
+        if node.is_down or node.is_closing:
             node.probe_if_due()
 
-    if not preferred and not nodes[0].is_down:
+    if not preferred and not (nodes[0].is_down or nodes[0].is_closing):
         return nodes
-    return sorted(nodes, key=lambda node: (node.index != preferred or node.is_silent, node.is_down))
+    return sorted(nodes, key=lambda node: (node.index != preferred or node.is_silent, node.is_down, node.is_closing))

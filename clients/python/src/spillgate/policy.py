@@ -10,6 +10,9 @@ from .windows import CAPACITY_MAX
 DAY = 86_400
 UNITS = {"ms|milli": 0.001, "s": 1, "m$|min": 60, "h": 3600, "d": DAY, "w": 7 * DAY}
 CALENDAR_UNITS = {"mo": 30 * DAY, "q": 91 * DAY, "y": 365 * DAY}
+SHORTEST_MONTH = 28 * DAY - 3600
+"""A limit with so long a window is a quota by default. A change of the clocks can take an hour."""
+GRADUAL = {"token-bucket", "leaky-bucket", "sliding-window"}
 FACTORS = {"k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9}
 RATE = re.compile(r"(\d[\d,]*(?:\.\d+)?) *([kMG]?)[a-z ]*?(?:/|per|[rq]p)([\d. a-z]+)", re.IGNORECASE)
 
@@ -50,15 +53,29 @@ def _seconds(period: str) -> float:
     return seconds
 
 
-def widened(known: Policy | None, decision: Decision, head: bytes) -> Policy | None:
-    """Widen the known policy of a limit, so that it also grants what the key of this decision has."""
-    capacity = decision["capacity"]
-    seconds = re.match(rb"\d+", head.partition(f'"{decision["limit"]}";q={capacity};w='.encode())[2])
-    window = decision.get("window_ms", 0) / 1000 or int(seconds[0] if seconds else 0)
+def window_of(decision: Decision, head: bytes) -> float:
+    """Return the seconds in which the key of a decision gets all its tokens back, or 0 if the response lacks them."""
+    seconds = re.match(rb"\d+", head.partition(f'"{decision["limit"]}";q={decision["capacity"]};w='.encode())[2])
+    return decision.get("window_ms", 0) / 1000 or int(seconds[0] if seconds else 0)
+
+
+def reported(limit: str | Rule, capacity: int, window: float) -> Policy:
+    """Return the policy of a key that a node has described. A response does not name the algorithm.
+
+    A sliding window counts as a bucket, because its tokens come back earlier than at its reset.
+    """
+    algorithm = None if isinstance(limit, str) else limit.get("algorithm")
+    return Policy(capacity, window, algorithm in GRADUAL if algorithm else window < SHORTEST_MONTH)
+
+
+def widened(known: Policy | None, capacity: int, window: float) -> Policy | None:
+    """Widen the known policy of a limit, so that it also grants that capacity in that window."""
     if not (window and 0 < capacity < CAPACITY_MAX):
         return known
     if not known:
         return Policy(capacity, window)
+    if capacity <= known.capacity and window * known.capacity >= known.window * capacity:
+        return known
 
     largest = max(capacity, known.capacity)
     return Policy(largest, min(window * (largest / capacity), known.window * (largest / known.capacity)))

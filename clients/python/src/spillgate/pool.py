@@ -9,7 +9,7 @@ from typing import get_args
 from weakref import WeakValueDictionary
 
 from .circuit_breaker import CircuitBreaker
-from .connection import Connection, Timeout, UnsentError
+from .connection import ClosedError, Connection, Timeout, UnsentError
 from .endpoint import Endpoint
 from .response import Response
 from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
@@ -25,7 +25,7 @@ class Pool:
 
     def __init__(self, endpoint: Endpoint, timeout: float, breaker: CircuitBreaker) -> None:
         self._endpoint, self._timeout, self._breaker = endpoint, timeout, breaker
-        self.idle = Idle[Connection]()
+        self.idle = Idle[Connection](breaker.note_close)
         self.lanes = {lane: threading.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self.waiting = threading.Semaphore(WAITING_MAX)
         self._lanes_of_keys = WeakValueDictionary[str, threading.Semaphore]()
@@ -72,7 +72,9 @@ class Pool:
             time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
         try:
             self._breaker.raise_if_open()
-            return self.idle.take() or Connection(self._endpoint, timeout)
+            return self.idle.take() or Connection(self._endpoint, self._breaker.connect_timeout(timeout))
+        except ClosedError:
+            raise
         except OSError as error:
             raise UnsentError from error
 
@@ -100,8 +102,7 @@ class Pool:
                     return
             began = time.monotonic()
             try:
-                while batch:
-                    self._send(batch)
+                self._send(batch)
             except Exception as error:
                 self._breaker.note(error, began)
                 for _, future in batch:
@@ -109,7 +110,7 @@ class Pool:
                         future.set_exception(error)
 
     def _send(self, batch: Queue) -> None:
-        """Send requests in one write, and remove those with a response. The daemon has handled none that is left."""
+        """Send requests in one write, and remove those with a response."""
         connection = self._connection(self._timeout)
         try:
             connection.send(b"".join(request for request, _ in batch), self._timeout)
@@ -123,7 +124,10 @@ class Pool:
         except BaseException:
             connection.close()
             raise
+
         self.idle.put(connection, response)
+        if batch:
+            raise ClosedError
 
 
 def _abandon(connection: Connection, late: Late | None) -> None:

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Generic, Literal, Protocol, TypeVar
 
+from .connection import ClosedError
 from .response import Response
 
 SHARED_MAX = 4
@@ -42,19 +43,30 @@ F = TypeVar("F", asyncio.Future[Response], concurrent.futures.Future[Response])
 class Idle(Generic[C]):
     """The connections that are not in use. Threads can share them."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_close: Callable[[], None]) -> None:
+        """`on_close` hears that the node has closed a connection."""
+        self._on_close = on_close
         self._connections: list[tuple[C, float]] = []
 
     def take(self) -> C | None:
-        """Return a connection that is still open. A request that was written to a closed one can't be repeated."""
+        """Return a connection that is still open. A request that was written to a closed one can't be repeated.
+
+        Raise a ClosedError if the node has closed the latest one, because it may be restarting.
+        """
         while found := self._pop():
             connection, since = found
-            if time.monotonic() - since < IDLE_SECONDS_MAX and not connection.is_spent():
+            if connection.is_spent():
+                connection.close()
+                self._note_close()
+                raise ClosedError
+            if time.monotonic() - since < IDLE_SECONDS_MAX:
                 return connection
             connection.close()
         return None
 
     def put(self, connection: C, last: Response) -> None:
+        if last.closes:
+            self._note_close()
         if last.closes or len(self._connections) >= IDLE_MAX:
             connection.close()
         else:
@@ -63,6 +75,11 @@ class Idle(Generic[C]):
     def close(self) -> None:
         while found := self._pop():
             found[0].close()
+
+    def _note_close(self) -> None:
+        """The node may close the others at any moment, and a request that crosses that is lost."""
+        self._on_close()
+        self.close()
 
     def _pop(self) -> tuple[C, float] | None:
         try:

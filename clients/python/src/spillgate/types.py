@@ -233,7 +233,7 @@ class SpillgateError(Exception):
 
     @property
     def unavailable(self) -> bool:
-        """Whether the daemon is gone, draining or joining. Otherwise a retry does not help."""
+        """Whether the daemon is gone, or can't decide at present. Otherwise a retry does not help."""
         return self.status is None or self.status >= 500
 
 
