@@ -30,6 +30,8 @@ export interface Owner {
   idle(connection: Connection): void;
   /** The connection takes no more requests. The server has said that it won't handle those in `unhandled`. */
   closed(connection: Connection, unhandled: Request[]): void;
+  /** The server closes the connection. */
+  hungUp?(): void;
   /** Half of the timeout has passed without a byte from the server. Finds out whether it responds to a probe. */
   probe?(): Promise<boolean>;
   /** The timeout has passed without a byte from the server. */
@@ -63,10 +65,14 @@ export class Connection {
       .on('connect', progress).on('secureConnect', progress)
       .prependListener(endpoint.openEvent, () => { this.#isOpen = true; })
       .on('end', () => {
+        this.#owner?.hungUp?.();
         this.#receive('', true);
         this.destroy(new Error('the connection was closed'));
       })
-      .on('error', (error) => { this.destroy(error); });
+      .on('error', (error) => {
+        if (this.#isOpen) this.#owner?.hungUp?.();
+        this.destroy(error);
+      });
   }
 
   /** The requests fail if the server is silent for `timeout` milliseconds. In the background, they let the process exit. */
@@ -107,6 +113,7 @@ export class Connection {
       for (let response; (response = this.#reader.next(isClosed));) {
         const request = this.#requests[this.#received++];
         if (!request) throw new Error('a response has come without a request');
+        if (response.isLast) this.#owner?.hungUp?.();
         request.receive(response);
         if (response.isLast) {
           this.#retire(this.#takeOpen());

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { isUnavailable } from './errors.js';
 import { Client, type Accuracy, type ClientOptions, type Limit } from './index.js';
 import { DEFAULT_UNAVAILABLE } from './options.js';
-import { THROWS } from './transport.js';
+import { INSURED, THROWS } from './transport.js';
 
 // the daemon's bounds
 const CAPACITY_MAX = 1e12;
@@ -41,10 +41,10 @@ export class Counters {
   readonly #unavailable: ClientOptions['unavailable'];
   #last: { counter: Counter; rule: Limit } | undefined;
 
-  constructor(options: ClientOptions) {
-    const throwing = { ...options, [THROWS]: true };
+  constructor(options: ClientOptions, isInsured = false) {
+    const throwing = { ...options, [THROWS]: true, [INSURED]: isInsured };
     this.#client = new Client(throwing);
-    this.#unavailable = options.unavailable ?? DEFAULT_UNAVAILABLE;
+    this.#unavailable = isInsured ? 'error' : options.unavailable ?? DEFAULT_UNAVAILABLE;
   }
 
   get unavailableCount(): number {

@@ -11,9 +11,15 @@ export function rest(asked: Asked, decided: Decided, waited: number): Asked | un
 
   const checks = (asked.checks ?? [asked])
     .filter((_, i) => asked.mode === 'all' || isMarked(results[i]))
-    .map((check) => ({ ...check, wait_ms: Math.max((check.wait_ms ?? 0) - Math.floor(waited), 0) }));
+    .map((check) => shortened(check, waited));
   if (!checks.some((check) => check.wait_ms > 0)) return undefined;
   return asked.checks ? { ...asked, checks: checks as Check[] } : checks[0];
+}
+
+/** A request with what is left of its waits after `waited` milliseconds. */
+export function withShorterWaits(asked: Asked, waited: number): Asked {
+  const shorten = <T extends Asked>(check: T) => (check.wait_ms ? shortened(check, waited) : check);
+  return asked.checks ? { ...asked, checks: asked.checks.map(shorten) } : shorten(asked);
 }
 
 /** The response to the whole request, from the `earlier` one and that to its `rest`. */
@@ -23,6 +29,10 @@ export function merged(earlier: Decided, later: Decided): Decided {
   const others = later.results.values();
   const results = earlier.results.map((result) => (isMarked(result) ? others.next().value ?? result : result));
   return { allowed: results.every((result) => result.allowed), results };
+}
+
+function shortened<T extends Asked>(check: T, waited: number): T & { wait_ms: number } {
+  return { ...check, wait_ms: Math.max((check.wait_ms ?? 0) - Math.floor(waited), 0) };
 }
 
 function isMarked(decision: Decided | undefined): boolean {

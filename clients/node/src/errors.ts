@@ -13,7 +13,7 @@ export class SpillgateError extends Error {
     super(message, { cause });
   }
 
-  /** Whether the daemon is gone, draining or joining. Otherwise it responded with an error that a retry does not change. */
+  /** Whether the daemon is gone, or can't decide at present. Otherwise it responded with an error that a retry does not change. */
   get unavailable(): boolean {
     return this.responseStatus === undefined || this.responseStatus >= 500;
   }

@@ -38,8 +38,7 @@ export class RateLimiterSpillgate extends Store {
     this.#accuracy = checkedAccuracy(accuracy);
 
     const own = clientOptionsIn(options);
-    // the insurance limiter takes over only after an error
-    this.#counters = new Counters(options.insuranceLimiter ? { ...own, unavailable: 'error' } : own);
+    this.#counters = new Counters(own, Boolean(options.insuranceLimiter));
     // limiters in memory need no prefix to count apart
     this.#name = options.keyPrefix ? 'flexible' : `flexible:${String(this.points)}:${String(this.duration)}`;
     if (!options.keyPrefix && !claim(this.#name, own)) {

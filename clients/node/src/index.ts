@@ -76,12 +76,10 @@ export class Client {
   async charge(limit: Limit, key: Key, cost: number, options: ChangeOptions = {}): Promise<Decision> {
     const { plan, idempotency_key } = checked(options, ...CHANGE_OPTIONS);
     const check = { limit, key, cost, plan };
-    const decision = await this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
-      if (isUnavailable(error)) this.#transport.local?.charge(check, idempotency_key, true);
+    return this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
+      if (isUnavailable(error)) this.#transport.local?.charge(check, idempotency_key);
       throw error;
     });
-    this.#transport.local?.charge(check, idempotency_key, false);
-    return decision;
   }
 
   /** Gives tokens back. */

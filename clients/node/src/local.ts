@@ -1,6 +1,7 @@
 // Counts in the process while no node responds. Nothing of that is sent afterwards.
+import { described, refilled, reportOf, type Count, type Report } from './counts.js';
 import { hashed, keyText } from './keys.js';
-import { defined, milliseconds, mostSlots, UNLIMITED, widened, type Policy } from './policy.js';
+import { defined, milliseconds, mostSlots, reported, UNLIMITED, widened, windowOf, type Policy } from './policy.js';
 import { Recent } from './recent.js';
 import type { Check, Counted, Decision, Limit } from './types.js';
 
@@ -16,12 +17,6 @@ interface Denial {
   cost: number;
   until: number;
   result: Pick<Counted, 'reason' | 'capacity' | 'used'>;
-}
-
-interface Count {
-  used: number;
-  /** When a bucket was last refilled, or when a window has begun. */
-  since: number;
 }
 
 interface KnownLimit {
@@ -40,24 +35,26 @@ export type Verdict = Partial<Counted>;
 export class Local {
   readonly #limits = new Recent<KnownLimit>();
   readonly #denials = new Recent<Denial[]>();
+  readonly #reports = new Recent<Report>();
+  /** The counts of the keys without a report. */
   readonly #counts = new Recent<Count>();
   /** The slots that the requests of each key hold in a middleware, whoever has granted them. */
   readonly #held = new Map<string, number>();
   readonly #idempotencyKeys = new Recent<true>();
-  /** Whether the process has decided the last check. */
-  #isDeciding = false;
 
   /** Learns from a node's decision. `head` has the headers of its response. */
   observe(check: Check, decision: Decision & Verdict, head: string): void {
     const { allowed, reason, capacity, retry_after_ms: wait } = decision;
     const name = nameOf(check.limit);
-    this.#isDeciding = false;
 
     const isDryRun = decision.dry_run ?? false;
     const known = this.#limits.get(name);
     const slots = mostSlots(known?.slots, decision, head);
-    const policy = widened(known?.policy, decision, head);
+    const window = windowOf(decision, head);
+    const policy = widened(known?.policy, capacity, window);
     if (known?.isDryRun !== isDryRun || known.slots !== slots || known.policy !== policy) this.#limits.set(name, { policy, slots, isDryRun });
+    // the headers of a batch don't describe each of its keys
+    this.#noteReport(check, decision, window || (policy?.window ?? 0));
 
     const isEmptyPeek = allowed && !isDryRun && wait !== 0;
     if (isEmptyPeek || (!allowed && (reason === 'over_limit' || reason === 'banned'))) {
@@ -71,23 +68,35 @@ export class Local {
     }
   }
 
+  /** Like `observe`, for a request for a lease. Its estimate does not count, because it may be refunded. */
+  observeLease(check: Check, decision: Decision, head: string): void {
+    this.observe(check, decision, head);
+
+    const report = this.#report(check);
+    if (report && decision.allowed) report.used = Math.max(report.used - decision.cost, 0);
+  }
+
+  observeCharge(check: Check, decision: Decision, head: string): void {
+    this.#noteReport(check, decision, windowOf(decision, head));
+  }
+
   /** Decides a check. With `countsDenial`, its cost is taken in any case. */
   decide(check: Check, countsDenial = false): Verdict {
-    this.#isDeciding = true;
-
     const { cost = 1 } = check;
     const isDryRun = this.#limits.get(nameOf(check.limit))?.isDryRun;
     const denial = this.#denial(check);
     if (denial && (!isDryRun || denial.result.reason === 'banned')) return repeated(denial, cost, countsDenial);
 
-    const policy = this.#policy(check.limit);
+    const report = this.#report(check);
+    const policy = this.#policy(check.limit, report);
     if (!policy || isDryRun || policy.capacity >= UNLIMITED) return countsDenial ? { used: cost } : {};
 
-    const count = this.#count(check, policy);
+    const count = refilled(report ?? this.#counts.get(idOf(check)), policy);
     const allowed = count.used + cost <= policy.capacity;
     if (cost > 0 && (allowed || countsDenial)) {
       count.used += cost;
-      this.#counts.set(idOf(check), count);
+      if (report) Object.assign(report, count, { own: report.own + cost });
+      else this.#counts.set(idOf(check), count);
     }
     return { ...described(count, policy, cost, allowed), ...(countsDenial && { used: Math.ceil(count.used) }) };
   }
@@ -133,9 +142,9 @@ export class Local {
     };
   }
 
-  /** Takes the cost of a charge during an outage. A drained node takes charges, although it decides no checks. */
-  charge(check: Check, idempotencyKey: string | undefined, hasFailed: boolean): void {
-    if ((hasFailed || this.#isDeciding) && this.#isNew(idempotencyKey)) this.decide(check, true);
+  /** Takes the cost of a charge that no node has confirmed. */
+  charge(check: Check, idempotencyKey: string | undefined): void {
+    if (this.#isNew(idempotencyKey)) this.decide(check, true);
   }
 
   /** Gives the cost back. An infinite cost resets the key, and only that lifts a ban. */
@@ -174,8 +183,10 @@ export class Local {
   }
 
   #lower(check: Check): void {
-    const count = this.#counts.get(idOf(check));
-    if (count) count.used = Math.max(count.used - (check.cost ?? 1), 0);
+    const id = idOf(check);
+    for (const count of [this.#reports.get(id), this.#counts.get(id)]) {
+      if (count) count.used = Math.max(count.used - (check.cost ?? 1), 0);
+    }
   }
 
   #remember(check: Check, denial: Denial): void {
@@ -192,16 +203,25 @@ export class Local {
     return this.#denials.get(idOf(check))?.find(holds);
   }
 
-  #policy(limit: Limit): Policy | undefined {
-    return (typeof limit === 'string' ? undefined : defined(limit)) ?? this.#limits.get(nameOf(limit))?.policy;
+  #noteReport(check: Check, decision: Decision & Verdict, window: number): void {
+    const { capacity, reason } = decision;
+    if (!(window > 0 && capacity > 0) || reason === 'banned' || reason === 'unavailable' || decision.dry_run) return;
+
+    const used = Math.max(decision.used ?? 0, capacity - decision.remaining);
+    this.#reports.set(idOf(check), reportOf(used, decision.reset_after_ms, reported(check.limit, capacity, window), check.plan ?? ''));
   }
 
-  /** The key's count, without the tokens that have come back. */
-  #count(check: Check, { capacity, window, isBucket }: Policy): Count {
-    const now = performance.now();
-    const { used, since } = this.#counts.get(idOf(check)) ?? { used: 0, since: now };
-    if (isBucket) return { used: Math.max(used - (now - since) * capacity / window, 0), since: now };
-    return used > 0 && now < since + window ? { used, since } : { used: 0, since: now };
+  /** What a node last said of the key, unless that was about another plan. */
+  #report(check: Check): Report | undefined {
+    const report = this.#reports.get(idOf(check));
+    return report?.plan === (check.plan ?? '') ? report : undefined;
+  }
+
+  /** A definition with another capacity wins over the report. */
+  #policy(limit: Limit, report: Report | undefined): Policy | undefined {
+    const policy = typeof limit === 'string' ? undefined : defined(limit);
+    if (report && (!policy || policy.capacity === report.policy.capacity)) return report.policy;
+    return policy ?? this.#limits.get(nameOf(limit))?.policy;
   }
 }
 
@@ -230,13 +250,4 @@ function repeated({ cost: lowest, until, result }: Denial, cost: number, countsD
   const wait = until < Infinity ? Math.ceil(until - performance.now()) : null;
   const state = { capacity, retry_after_ms: wait, reset_after_ms: wait ?? 0, ...(countsDenial && { used }) };
   return cost < lowest ? state : { ...state, allowed: false, reason };
-}
-
-function described({ used, since }: Count, { capacity, window, isBucket }: Policy, cost: number, allowed: boolean): Verdict {
-  const timeFor = (tokens: number) => {
-    if (tokens <= 0 || capacity === 0) return 0;
-    return Math.ceil(isBucket ? tokens * window / capacity : since + window - performance.now());
-  };
-  const wait = cost > capacity ? null : timeFor(allowed ? 0 : used + cost - capacity);
-  return { allowed, capacity, remaining: Math.max(Math.floor(capacity - used), 0), retry_after_ms: wait, reset_after_ms: timeFor(used) };
 }

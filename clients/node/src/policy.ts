@@ -1,5 +1,5 @@
 // What a limit grants, as far as a client can tell from its definition or from a response.
-import type { Decision, Rule } from './types.js';
+import type { Decision, Limit, Rule } from './types.js';
 
 export interface Policy {
   capacity: number;
@@ -20,6 +20,9 @@ const UNITS: [RegExp, number][] = [
   [/^(ms|milli)/, 1], [/^s/, 1000], [/^m($|in)/, 60_000], [/^h/, 3_600_000], [/^d/, DAY], [/^w/, 7 * DAY], [/^mo/, 30 * DAY],
   [/^q/, 91 * DAY], [/^y/, 365 * DAY],
 ];
+/** A limit with so long a window is a quota by default. A change of the clocks can take an hour. */
+const SHORTEST_MONTH = 28 * DAY - 3_600_000;
+const GRADUAL = new Set(['token-bucket', 'leaky-bucket', 'sliding-window']);
 const FACTORS: Record<string, number> = { k: 1e3, K: 1e3, M: 1e6, G: 1e9 };
 
 /** Reads a time like `15m`, `1h30m` or `hour`. Returns NaN for any other form. */
@@ -49,11 +52,24 @@ export function mostSlots(known: number | undefined, { limit, capacity }: Decisi
   return isConcurrency && capacity > 0 && capacity < UNLIMITED ? Math.max(capacity, known ?? 0) : known;
 }
 
-/** Widens the `known` policy of a limit, so that it also grants what the key of `decision` has. */
-export function widened(known: Policy | undefined, { limit, capacity, window_ms }: Decision, head: string): Policy | undefined {
+/** The milliseconds in which the key of a decision gets all its tokens back, or 0 if the response lacks them. */
+export function windowOf({ limit, capacity, window_ms }: Decision, head: string): number {
   const item = `"${limit}";q=${String(capacity)};w=`;
   const at = head.indexOf(item);
-  const window = window_ms ?? (at < 0 ? 0 : 1000 * parseInt(head.slice(at + item.length)));
+  return window_ms ?? (at < 0 ? 0 : 1000 * parseInt(head.slice(at + item.length)));
+}
+
+/**
+ * The policy of a key that a node has described. A response does not name the algorithm. A sliding window counts as a
+ * bucket, because its tokens come back earlier than at its reset.
+ */
+export function reported(limit: Limit, capacity: number, window: number): Policy {
+  const algorithm = typeof limit === 'string' ? undefined : limit.algorithm;
+  return { capacity, window, isBucket: algorithm ? GRADUAL.has(algorithm) : window < SHORTEST_MONTH };
+}
+
+/** Widens the `known` policy of a limit, so that it also grants that capacity in that window. */
+export function widened(known: Policy | undefined, capacity: number, window: number): Policy | undefined {
   if (!(window > 0 && capacity > 0 && capacity < UNLIMITED)) return known;
   if (!known) return { capacity, window, isBucket: true };
   if (capacity <= known.capacity && window * known.capacity >= known.window * capacity) return known;

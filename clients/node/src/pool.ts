@@ -10,6 +10,14 @@ const LANE_MAX = 32;
 const IDLE_MAX = 64;
 /** The least time for which a daemon that hangs is asked on one connection, in milliseconds. */
 const PROBE_TIMEOUT = 1000;
+/**
+ * For how many milliseconds silence shows no hang, after a node has closed a connection. While systemd restarts the node,
+ * new connections wait in its listening socket.
+ */
+const RESTART_TIME = 1000;
+
+/** The cause for a request that is handed back, because its node has closed a connection. The node has not handled it. */
+export const CLOSED = Symbol('closed');
 
 /** Requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
 export type Lane = 'taking' | 'ending' | 'background';
@@ -48,15 +56,23 @@ export class Pool implements Owner {
   readonly #shared = new Set<Connection>();
   /** The connections that carry a held request, each with a function to call afterwards. */
   readonly #alone = new Map<Connection, () => void>();
+  readonly #onClose: () => void;
   #respondedAt = -Infinity;
+  #closedAt = -Infinity;
   /** Set while the daemon hangs. Requests then fail at once, with this cause. */
   #silence: Error | undefined;
   #runningProbe: Promise<boolean> | undefined;
 
-  constructor(endpoint: Endpoint, timeout: number) {
+  /** `onClose` hears that the node has closed a connection. */
+  constructor(endpoint: Endpoint, timeout: number, onClose: () => void) {
     this.#endpoint = endpoint;
     this.#timeout = timeout;
-    this.#hangs = new HangWatch(timeout, async (ms) => await this.#probe(ms) === 'silent');
+    this.#onClose = onClose;
+    this.#hangs = new HangWatch(timeout, async (ms) => await this.#probe(ms) === 'silent' && !this.mayBeRestarting);
+  }
+
+  get mayBeRestarting(): boolean {
+    return performance.now() - this.#closedAt < RESTART_TIME;
   }
 
   send(request: Request): void {
@@ -87,21 +103,30 @@ export class Pool implements Owner {
   closed(connection: Connection, unhandled: Request[]): void {
     const index = this.#idle.indexOf(connection);
     if (index >= 0) this.#idle.splice(index, 1);
-    this.#queue = unhandled.concat(this.#queue);
     this.#free(connection);
+
+    const unsent = this.mayBeRestarting ? this.#queue.splice(0) : [];
+    for (const request of unhandled.concat(unsent)) request.fail(CLOSED, true);
+  }
+
+  hungUp(): void {
+    this.#closedAt = performance.now();
+    this.#onClose();
+    // The node may close the others at any moment, and a request that crosses that is lost.
+    this.close();
   }
 
   probe(): Promise<boolean> {
+    if (this.mayBeRestarting) return Promise.resolve(true);
     return this.#runningProbe ??= this.#probe(this.#timeout / 2).then((outcome) => {
       this.#runningProbe = undefined;
       return typeof outcome === 'number';
     });
   }
 
-  /** Finds out whether the daemon should get requests. A proxy that hides the route can't tell, so that counts too. */
-  async isReady(): Promise<boolean> {
-    const outcome = await this.#probe(Math.max(this.#timeout, PROBE_TIMEOUT), '/readyz').catch(() => 'failed');
-    return typeof outcome === 'number' && outcome < 500;
+  /** Asks whether the daemon should get requests. Returns the status of its response, or the cause of the failure. */
+  async readiness(): Promise<unknown> {
+    return this.#probe(Math.max(this.#timeout, PROBE_TIMEOUT), '/readyz').catch((error: unknown) => error);
   }
 
   silent(cause: Error): void {
@@ -183,11 +208,11 @@ export class Pool implements Owner {
     this.#silence = undefined;
   }
 
-  /** Sends a request that charges nothing, on a new connection. A number is the status of its response. */
-  #probe(timeout: number, path = '/healthz'): Promise<number | 'silent' | 'failed'> {
+  /** Sends a request that charges nothing, on a new connection. A number is the status of its response, and an object the error. */
+  #probe(timeout: number, path = '/healthz'): Promise<number | 'silent' | Error> {
     return new Promise((resolve) => {
       const owner: Owner = { idle: (connection) => { connection.destroy(); }, closed: () => undefined, silent: () => { resolve('silent'); } };
-      const probe: Request = { text: this.#endpoint.request('GET', path), receive: ({ status }) => { resolve(status); }, fail: () => { resolve('failed'); } };
+      const probe: Request = { text: this.#endpoint.request('GET', path), receive: ({ status }) => { resolve(status); }, fail: (cause) => { resolve(cause as Error); } };
       new Connection(this.#endpoint, owner).send([probe], timeout, true);
     });
   }

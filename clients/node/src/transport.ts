@@ -1,10 +1,10 @@
 import type { Request } from './connection.js';
-import { merged, rest, type Decided } from './cut-short.js';
+import { merged, rest, withShorterWaits, type Decided } from './cut-short.js';
 import { idempotency } from './endpoint.js';
 import { causeText, isUnavailable, SpillgateError } from './errors.js';
 import { body, keyText, prefixed, prefixText, removePrefix, withoutKey, withPrefix } from './keys.js';
 import { Local } from './local.js';
-import { isUntaken, Nodes, type Node } from './nodes.js';
+import { isUntaken, Nodes, type Call, type Node } from './nodes.js';
 import { checked, DEFAULT_UNAVAILABLE, endpoints } from './options.js';
 import { Outages } from './outages.js';
 import { Places } from './places.js';
@@ -43,6 +43,8 @@ export const testing: { route?: Route } = {};
 
 /** An option of the stores. Their checks throw under `allow` and `deny` too, because one decision can take several calls. */
 export const THROWS = Symbol('throws');
+/** An option of a store whose library takes over after an error. `unavailable` then only permits provisional decisions. */
+export const INSURED = Symbol('insured');
 
 /** A request before it is addressed to a node. */
 interface Message {
@@ -50,6 +52,7 @@ interface Message {
   path: string;
   content: object | undefined;
   prefix: string;
+  query?: string;
   /** The response of a node that has rejected the token, and was skipped. */
   skipped?: Response;
 }
@@ -61,10 +64,11 @@ export class Transport {
   /** The leases that are held, or whose end is under way. */
   readonly leases = new Set<{ end(): Promise<void> }>();
   readonly outages: Outages;
+  readonly #acceptsProvisional: boolean;
   readonly #own: Route;
   readonly #places = new Places();
 
-  constructor(options: ClientOptions & { [THROWS]?: true }) {
+  constructor(options: ClientOptions & { [THROWS]?: true; [INSURED]?: boolean }) {
     const { unavailable = DEFAULT_UNAVAILABLE, onUnavailable } = options;
     if (!['allow', 'deny', 'error', 'local'].includes(unavailable)) {
       throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny, error or local`);
@@ -74,9 +78,11 @@ export class Transport {
     const ms = Number(timeout);
     if (!(ms >= 0)) throw new TypeError(`the timeout is ${String(timeout)}, it must be a number of milliseconds`);
 
-    this.local = unavailable === 'local' ? new Local() : undefined;
-    this.unavailable = options[THROWS] && !this.local ? 'error' : unavailable;
-    this.outages = new Outages(unavailable, onUnavailable);
+    const choice = options[INSURED] ? 'error' : unavailable;
+    this.local = choice === 'local' ? new Local() : undefined;
+    this.unavailable = options[THROWS] && !this.local ? 'error' : choice;
+    this.#acceptsProvisional = unavailable === 'local' || unavailable === 'allow';
+    this.outages = new Outages(choice, onUnavailable);
     this.#own = { nodes: new Nodes(endpoints(options), ms, this.outages), prefix: prefixText(options.prefix ?? '') };
   }
 
@@ -102,14 +108,17 @@ export class Transport {
       const isCheck = DECIDING.has(path);
       const more = isCheck ? 'spillgate-hold: never\r\n' : idempotency(prefix, idempotencyKey);
 
+      const sender = (sent: Message): Call['send'] => (node, receive, fail) => {
+        const repeat = (response: Response) => {
+          if (response.status === 409) this.#repeat(node, sent, called, { receive, fail });
+          else receive(response);
+        };
+        node.pool.send({ text: text(node, sent, more), receive: isCheck ? repeat : receive, fail });
+      };
+
       nodes.send({
-        send: (node, receive, fail) => {
-          const repeat = (response: Response) => {
-            if (response.status === 409) this.#repeat(node, message, called, { receive, fail });
-            else receive(response);
-          };
-          node.pool.send({ text: text(node, message, more), receive: isCheck ? repeat : receive, fail });
-        },
+        send: sender(message),
+        sendProvisional: this.#provisionalSender(message, called, sender),
         receive: (node, response) => { this.#read(node, message, response, resolve as (content: unknown) => void, reject); },
         fail: (node, cause, isUnsent) => { reject(silence(node, message, cause, isUnsent)); },
         skip: (response) => { message.skipped = response; },
@@ -144,13 +153,16 @@ export class Transport {
       const message: Message = { method, path, content, prefix };
       const more = idempotency(prefix, idempotencyKey);
       let deliver: Waiting<T>['late'] = resolve;
+      const sender = (sent: Message): Call['send'] => (node, receive, fail) => {
+        node.pool.sendHeld({ text: text(node, sent, more), wait, isWatched, signal, lane, awaitsLate: late !== undefined, receive, fail });
+      };
 
       nodes.send({
         preferred,
         signal,
-        send: (node, receive, fail) => {
-          node.pool.sendHeld({ text: text(node, message, more), wait, isWatched, signal, lane, awaitsLate: late !== undefined, receive, fail });
-        },
+        send: sender(message),
+        // what is left of a check whose node has stopped has its denial already
+        sendProvisional: among ? undefined : this.#provisionalSender(message, performance.now(), sender),
         receive: (node, response) => {
           this.#read(node, message, response, (read) => deliver?.({ content: read as T, headers: headers(response), node }), reject);
         },
@@ -207,6 +219,16 @@ export class Transport {
     this.#own.nodes.close();
   }
 
+  /** Returns what sends a check to a node without a share, with the rest of its wait. Undefined unless the caller accepts that. */
+  #provisionalSender(message: Message, called: number, sender: (sent: Message) => Call['send']): Call['send'] | undefined {
+    if (!this.#acceptsProvisional || !CHECKS.has(message.path)) return undefined;
+
+    return (node, receive, fail) => {
+      const content = withShorterWaits(message.content ?? {}, performance.now() - called);
+      sender({ ...message, content, query: '?gateway' })(node, receive, fail);
+    };
+  }
+
   #read(node: Node, message: Message, response: Response, resolve: (content: unknown) => void, reject: (error: Error) => void): void {
     const { method, path, prefix } = message;
     const { status, body } = response;
@@ -226,18 +248,20 @@ export class Transport {
     if (prefix) removePrefix(prefix, content);
     resolve(content);
     if (isDecision) this.#observe(message, content as Decision, response);
+    else if (path === '/v1/charge') this.local?.observeCharge(message.content as Check, content as Decision, response.head);
   }
 
   #observe(message: Message, content: Decision & { results?: Decision[] }, { head }: Response): void {
     this.outages.decided();
     if (!this.local) return;
 
-    for (const [i, check] of checksOf(message).entries()) this.local.observe(check, content.results?.[i] ?? content, head);
+    if (message.path === '/v1/leases') this.local.observeLease(message.content as Check, content, head);
+    else for (const [i, check] of checksOf(message).entries()) this.local.observe(check, content.results?.[i] ?? content, head);
   }
 }
 
-function text({ endpoint }: Node, { method, path, content, prefix }: Message, headers: string): string {
-  return endpoint.request(method, path, content && prefix ? withPrefix(prefix, content) : content, headers);
+function text({ endpoint }: Node, { method, path, query = '', content, prefix }: Message, headers: string): string {
+  return endpoint.request(method, path + query, content && prefix ? withPrefix(prefix, content) : content, headers);
 }
 
 function checksOf({ content }: Message): Check[] {
@@ -264,8 +288,9 @@ function silence({ endpoint }: Node, message: Message, cause: unknown, isUnsent:
 /** The fields of a check or a lease. */
 const FIELDS = ['limit', 'key', 'cost', 'wait_ms', 'priority', 'plan', 'ttl_ms', 'holder', 'on_expiry'];
 
+const CHECKS = new Set(['/v1/check', '/v1/checks', '/v1/count']);
 /** The paths whose responses are decisions. */
-const DECIDING = new Set(['/v1/check', '/v1/checks', '/v1/count', '/v1/leases']);
+const DECIDING = new Set([...CHECKS, '/v1/leases']);
 
 /** Returns the JSON object in a text, if there is one. */
 function parse(json: string): { allowed?: unknown; key?: string } | undefined {

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import { Client, SpillgateError } from 'spillgate';
-import { daemon } from './daemon.mjs';
+import { daemon, daemonWithoutShare } from './daemon.mjs';
 
 test('checks, refunds and resets', async (t) => {
   const { url } = await daemon(t, '--limit', 'api=3/h:3');
@@ -70,13 +70,12 @@ test('a number is the same key as its text, in every method', async (t) => {
 });
 
 test('follows `unavailable` while no daemon responds', async (t) => {
-  const draining = await daemon(t, '--limit', 'api=1/h');
-  await draining.drain();
+  const lackingTheLimit = await daemonWithoutShare(t);
   const hanging = await daemon(t, '--limit', 'api=1/h');
   await hanging.hang();
   const dead = await daemon(t, '--limit', 'api=1/h');
   await dead.die();
-  for (const [name, { url }] of Object.entries({ draining, hanging, dead })) {
+  for (const [name, { url }] of Object.entries({ lackingTheLimit, hanging, dead })) {
     const allow = await new Client({ url }).check('api', 'ann');
     assert.deepEqual([allow.allowed, allow.reason], [true, 'unavailable'], name);
     const deny = await new Client({ url, unavailable: 'deny' }).checks([{ limit: 'api', key: 'ann' }]);

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -65,6 +66,21 @@ export async function daemonWithTls(t, ...args) {
   return { url: url.replace('http', 'https'), folder: cwd };
 }
 
+/** Starts a node with this configuration whose seed is silent. It responds to checks with 503. */
+export async function daemonWithoutShare(t, config = '', ...args) {
+  const seed = createSocket('udp4').bind(0, '127.0.0.1');
+  t.after(() => seed.close());
+  await once(seed, 'listening');
+  return daemonWith(t, config, '--cluster-listen', '127.0.0.1:0', '--secret-file', secretFile(t), '--seed', `127.0.0.1:${seed.address().port}`, ...args);
+}
+
+function secretFile(t) {
+  const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'secret'), execFileSync(process.env.SPILLGATE, ['secret']), { mode: 0o600 });
+  return join(folder, 'secret');
+}
+
 /** Starts a cluster of that many daemons, and returns their URLs. */
 export async function cluster(t, size) {
   return (size === 1 ? [await daemon(t)] : await clusterWith(t, size, '')).map(({ url }) => url);
@@ -72,12 +88,10 @@ export async function cluster(t, size) {
 
 /** Starts a cluster with this configuration, and returns its daemons. */
 export async function clusterWith(t, size, config) {
-  const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
-  t.after(() => rmSync(folder, { recursive: true }));
-  writeFileSync(join(folder, 'secret'), execFileSync(process.env.SPILLGATE, ['secret']), { mode: 0o600 });
+  const secret = secretFile(t);
   const daemons = [], seed = [];
   for (let i = 0; i < size; i++) {
-    const started = await daemonWith(t, config, '--node-id', `n${i}`, '--cluster-listen', '127.0.0.1:0', '--secret-file', join(folder, 'secret'), ...seed);
+    const started = await daemonWith(t, config, '--node-id', `n${i}`, '--cluster-listen', '127.0.0.1:0', '--secret-file', secret, ...seed);
     if (i === 0) seed.push('--seed', /cluster="([^"]+)"/.exec(started.log)[1]);
     daemons.push(started);
     for (const { url } of daemons) {

@@ -12,7 +12,7 @@ import { promisify } from 'node:util';
 import { Client } from 'spillgate';
 import { SpillgateStore } from 'spillgate/express';
 import { RateLimiterSpillgate } from 'spillgate/flexible';
-import { clusterWith, daemon, daemonWith, until, warnings } from './daemon.mjs';
+import { clusterWith, daemon, daemonWith, daemonWithoutShare, until, warnings } from './daemon.mjs';
 
 const timeout = 2000;
 const QUOTA = '[[limit]]\nname = "api"\nrate = "1M/50 years"\n[[limit]]\nname = "jobs"\nconcurrency = 9\nlease_ttl = "1h"';
@@ -54,7 +54,7 @@ for (const [name, fault] of Object.entries(FAULTS)) {
     goal = sent + 100;
     await Promise.all(callers);
     assert.ok(client.unavailableCount <= (name === 'drained' ? 0 : callers.length), String(client.unavailableCount));
-    assert.match(warned.join(), /the other addresses are asked/);
+    await until('the log names the first node', () => /the other addresses are asked/.test(warned.join()));
 
     const used = new Map();
     for await (const row of new Client({ url: nodes[1].url, timeout }).listUsage('api')) used.set(row.key, row.used);
@@ -68,6 +68,7 @@ test('returns to a node that is ready, and leaves a lease with the node that has
   const second = await daemonWith(t, QUOTA);
   const client = new Client({ url: `${first.url}, ${second.url}`, timeout, unavailable: 'error' });
   await first.drain();
+  await until('the second node decides', async () => (await client.check('api', 'ann')).capacity > 5);
   const lease = await client.lease('jobs', 'ann');
 
   await fetch(`${first.url}/v1/drain`, { method: 'DELETE' });
@@ -83,14 +84,16 @@ test('logs each node that it leaves, and each return', async (t) => {
   const untilAt = (n) => until(`node ${n} decides`, async () => (await client.check('api', 'ann')).capacity === n);
 
   await nodes[0].drain();
+  await until('the first node is left', async () => await client.check('api', 'ann') && warned.length === 1);
   await nodes[1].die();
   await untilAt(3);
+  await until('both nodes are left', () => warned.length === 2);
   await daemon(t, '--limit', 'api=2/d', '--http', new URL(nodes[1].url).host);
   await untilAt(2);
   await fetch(`${nodes[0].url}/v1/drain`, { method: 'DELETE' });
   await untilAt(1);
 
-  const lines = [`${nodes[0].url} has failed.*503`, `${nodes[1].url} has failed.*ECONNREFUSED`, `${nodes[1].url} is ready`, `${nodes[0].url} is ready`];
+  const lines = [`${nodes[0].url} has failed.*not ready`, `${nodes[1].url} has failed.*ECONNREFUSED`, `${nodes[1].url} is ready`, `${nodes[0].url} is ready`];
   assert.match(warned.join('\n'), new RegExp(`^.*${lines.join('.*\n.*')}.*$`));
 });
 
@@ -109,9 +112,10 @@ test('skips a later node that rejects the token, and never applies `unavailable`
   for (const call of calls) await call();
   assert.equal((await client.usage('api', 'ann')).used, 3);
 
-  await nodes[2].drain('admin');
-  await assert.rejects(client.check('api', 'ann'), { responseStatus: 401, unavailable: false });
   await nodes[2].die();
+  const lackingTheLimit = await daemonWithoutShare(t, '', '--http', new URL(urls[2]).host);
+  await assert.rejects(client.check('api', 'ann'), { responseStatus: 401, unavailable: false });
+  await lackingTheLimit.die();
   for (const call of calls) await assert.rejects(call(), { responseStatus: 401, unavailable: false });
   assert.equal(client.unavailableCount, 0);
   assert.deepEqual(warned.flatMap((text) => /at (\S+) rejects the access token/.exec(text)?.[1] ?? []), [urls[1]]);

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import express from 'express';
 import { Client } from 'spillgate';
 import { holdLease } from 'spillgate/express';
@@ -13,6 +14,8 @@ const LIMITS = `limit = [
   { name = "api", rate = "7/d", plan = [{ name = "gold", rate = "9/d" }, { name = "staff", rate = "unlimited" }] },
   { name = "trial", rate = "1/d", enforce = false },
   { name = "fast", rate = "1000/s", burst = 10 },
+  { name = "quota", rate = "1000M/month" },
+  { name = "window", rate = "4/2s", algorithm = "expiring-counter" },
   { name = "jobs", concurrency = 2, lease_ttl = "1h" },
 ]`;
 
@@ -42,15 +45,51 @@ test('a key counts under the largest policy that is not unlimited, and a dry run
   assert.equal((await client.check('fast', 'ann', { cost: 10 })).reset_after_ms, 10);
 });
 
+test('a key goes on from what the node last said', async (t) => {
+  const client = await after(t, async (client) => {
+    await client.setKeys('api', [{ key: 'rich', plan: 'gold' }, { key: 'boss', plan: 'staff' }]);
+    for (const [key, cost] of [['rich', 1], ['boss', 1], ['ann', 1], ['upgraded', 7], ['ann', 3]]) await client.check('api', key, { cost });
+  });
+
+  for (const [key, count] of Object.entries({ rich: 8, boss: 20, ann: 3, unseen: 9 })) assert.equal(await passed(client, 'api', key), count, key);
+  assert.deepEqual([await passed(client, 'api', 'upgraded', { plan: 'gold' }), await passed(client, 'api', 'upgraded')], [9, 0]);
+});
+
+test('a batch, a charge and a lease tell of their keys', async (t) => {
+  const client = await after(t, async (client) => {
+    await client.check('api', 'other', { plan: 'gold' });
+    await client.checks([{ limit: 'api', key: 'ann', cost: 2 }, { limit: 'api', key: 'bob', cost: 4 }], 'all');
+    await client.charge('api', 'cat', 6);
+    await client.check('api', 'dan');
+    await (await client.lease('api', 'dan', { cost: 5 })).release();
+  });
+
+  for (const [key, count] of Object.entries({ ann: 5, bob: 3, cat: 1, dan: 6 })) assert.equal(await passed(client, 'api', key), count, key);
+});
+
+test('a quota gets no tokens back before its reset', async (t) => {
+  const client = await after(t, (client) => client.check('quota', 'ann', { cost: 1e9 - 3 }));
+
+  // a bucket of that rate would get seven tokens
+  await sleep(20);
+  assert.equal(await passed(client, 'quota', 'ann'), 3);
+});
+
+test('the tokens that a node has counted are back at its reset', async (t) => {
+  let decision;
+  const client = await after(t, async (client) => {
+    await client.check('window', 'ann');
+    await sleep(1000);
+    decision = await client.check('window', 'ann', { cost: 3 });
+  });
+
+  await sleep(decision.reset_after_ms + 10);
+  assert.equal((await client.check('window', 'ann', { cost: 4 })).allowed, true);
+});
+
 test('no lease is granted without a node', async (t) => {
-  const assertDenied = async (client) => {
-    for (const limit of ['jobs', 'api']) await assert.rejects(client.lease(limit, 'ann'), ({ decision }) => decision.reason === 'unavailable');
-  };
-  await assertDenied(await after(t, async (client, node) => {
-    await client.withLease('jobs', 'ann', () => undefined);
-    await node.drain();
-    await assertDenied(client);
-  }));
+  const client = await after(t, (client) => client.withLease('jobs', 'ann', () => undefined));
+  for (const limit of ['jobs', 'api']) await assert.rejects(client.lease(limit, 'ann'), ({ decision }) => decision.reason === 'unavailable');
 });
 
 /** Serves an app with `holdLease`. The returned function sends a request, and returns its status and its lease. */
@@ -143,16 +182,14 @@ test('a denial stays for the same terms, until a refund or a reset', async (t) =
 
   await assert.rejects(client.refund('api', 'ann', 2));
   await assert.rejects(client.reset('api', 'bob'));
-  assert.deepEqual([await passed(client, 'api', 'ann', { cost: 2 }), await passed(client, 'api', 'bob', { cost: 7 })], [3, 1]);
+  assert.deepEqual([await passed(client, 'api', 'ann'), await passed(client, 'api', 'bob', { cost: 7 })], [2, 1]);
 });
 
-test('a charge counts once, also at a drained node', async (t) => {
+test('a charge counts once', async (t) => {
   warnings(t);
   const node = await daemon(t);
   const client = new Client({ ...options, url: node.url });
   const rule = { name: 'own', rate: '9/d' };
-  await node.drain();
-  await client.check(rule, 'ann', { cost: 0 });
   await client.charge(rule, 'ann', 2);
 
   await node.die();

@@ -115,7 +115,8 @@ test('each framework serves a login, also after the death of its node', async (t
 
   for (const [i, app] of apps.entries()) assert.ok(await app('/login') < 300, `app ${i}`);
   await node.die();
-  for (const [i, app] of apps.entries()) assert.ok(Math.max(...await statuses(app, '/login', 5)) < 300, `app ${i}`);
+  for (const [i, app] of apps.entries()) assert.ok(Math.max(...await statuses(app, '/login', 4)) < 300, `app ${i}`);
+  assert.equal(await apps[4]('/login'), 429, 'the login that the node has counted is one of five');
   assert.deepEqual(await statuses(apps[2], '/login?wrong=1', 6), [403, 403, 403, 403, 403, 429]);
 });
 

@@ -15,7 +15,7 @@ import { SpillgateStore } from 'spillgate/express';
 import { spillgateStore } from 'spillgate/fastify';
 import { RateLimiterSpillgate } from 'spillgate/flexible';
 import { SpillgateStorage } from 'spillgate/nestjs';
-import { cluster, daemon, until, warnings } from './daemon.mjs';
+import { cluster, daemon, daemonWithoutShare, until, warnings } from './daemon.mjs';
 
 // long enough for a busy machine; tests wait this long only if the daemon hangs
 const timeout = 1000;
@@ -94,8 +94,10 @@ for (const [name, start] of Object.entries(apps)) {
     const spillgate = await daemon(t);
     const url = await start(t, spillgate.url);
     assert.deepEqual(await statuses(url, 'ann', 4), [200, 200, 200, 429]);
+    await statuses(url, 'cat', 2);
     await spillgate.die();
     assert.deepEqual([await statuses(url, 'ann', 1), await statuses(url, 'bob', 4)], [[429], [200, 200, 200, 429]]);
+    assert.deepEqual(await statuses(url, 'cat', 2), [200, 429]);
   });
 
   test(`${name}: without spillgate, allows, denies or fails, as configured`, async (t) => {
@@ -107,10 +109,15 @@ for (const [name, start] of Object.entries(apps)) {
     assert.deepEqual(await all(), [200, 429, 500], 'hanging');
     spillgate.wake();
     await until('the daemon decides again', async () => String(await all()) === '429,429,429');
-    await spillgate.drain();
-    assert.deepEqual(await all(), [200, 429, 500], 'draining');
     await spillgate.die();
     assert.deepEqual(await all(), [200, 429, 500], 'dead');
+  });
+
+  test(`${name}: a node without a share limits only under \`allow\``, async (t) => {
+    const { url } = await daemonWithoutShare(t);
+    for (const [unavailable, expected] of Object.entries({ allow: [200, 200, 200, 429], deny: [429], error: [500] })) {
+      assert.deepEqual(await statuses(await start(t, url, unavailable), unavailable, expected.length), expected);
+    }
   });
 }
 
