@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use crate::client::{IDEMPOTENCY_KEY, parse, unavailable};
-use crate::local::Local;
+use crate::local::{Asked, Local};
 use crate::nodes::Request;
 use crate::transport::{Lane, Timing};
 use crate::{Check, Client, Counted, Decision, Decisions, Error, Limit, Mode, Refund};
@@ -49,11 +49,17 @@ impl Client {
     /// become negative.
     pub async fn charge(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Decision, Error> {
         let check = Check::new(limit, key).cost(cost);
-        let response = self.update("/v1/charge", &check).await;
-        if matches!(response, Ok(_) | Err(Error::Unavailable(_))) {
-            self.locally(|local| local.charge(&check, self.headers.get(IDEMPOTENCY_KEY), response.is_err()));
+        let timing = self.timing(Lane::Updates, Duration::ZERO);
+        let response = self.start(&Method::POST, "/v1/charge", Some(&check), timing)?.response().await;
+        if let Ok(response) = &response {
+            self.observe(Asked::Charge, slice::from_ref(&check), response);
         }
-        response
+
+        let charged = parse(response, &self.prefix).map(|(decision, _)| decision);
+        if matches!(charged, Err(Error::Unavailable(_))) {
+            self.locally(|local| local.charge(&check, self.headers.get(IDEMPOTENCY_KEY)));
+        }
+        charged
     }
 
     /// Checks whether a request is allowed, and takes its tokens even if the key lacks them. If no daemon responds, this
@@ -135,6 +141,7 @@ impl Client {
                 headers,
                 json: json.clone(),
                 timing,
+                accepts_provisional: self.accepts_provisional(),
             })
         };
 
@@ -147,16 +154,16 @@ impl Client {
             response = send(waited, Timing { lane: Lane::Alone, ..timing }).response().await.map_err(unavailable)?;
         }
 
-        self.observe(checks, &response);
+        self.observe(Asked::Checks, checks, &response);
         parse(Ok(response), &self.prefix)
     }
 
     /// Learns from a node's response to `checks`, if the client counts by itself during an outage.
-    pub(crate) fn observe(&self, checks: &[Check], response: &Response<Bytes>) {
+    pub(crate) fn observe(&self, asked: Asked, checks: &[Check], response: &Response<Bytes>) {
         if let Some(memory) = self.memory()
             && response.status() == StatusCode::OK
         {
-            memory.observe(&self.prefix, checks, response);
+            memory.observe(&self.prefix, asked, checks, response);
         }
     }
 }

@@ -21,6 +21,8 @@ use crate::transport::{Endpoint, Lane, Timing};
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// What a check returns if no daemon responds in time.
+///
+/// Under `Allow` and `Local`, a node that responds with 503 is first asked for a provisional decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unavailable {
     /// Allows the request.
@@ -29,8 +31,9 @@ pub enum Unavailable {
     Deny,
     /// Returns [`Error::Unavailable`].
     Error,
-    /// Counts in this process, under the limit's definition or the largest policy that the client has seen for it.
-    /// Without either, it allows the request. It denies a lease, except in [`HoldLease`](crate::HoldLease).
+    /// Counts in this process, and goes on from what a node last said of the key. Any other key counts under the limit's
+    /// definition or the largest policy that the client has seen for it. Without either, it allows the request. It denies
+    /// a lease, except in [`HoldLease`](crate::HoldLease).
     #[default]
     Local,
 }
@@ -155,7 +158,8 @@ impl Client {
     /// daemon responds to probes.
     ///
     /// Time in the client's queue does not count, and neither does a blocked runtime. Once the daemon has been silent
-    /// for this long, requests fail at once until it responds again.
+    /// for this long, requests fail at once until it responds again. After it has closed a connection, it may be silent
+    /// for a second, because it may be restarting.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -233,6 +237,11 @@ impl Client {
         }
     }
 
+    /// Whether a node without a share is asked for a provisional decision, if no other decides a check.
+    pub(crate) const fn accepts_provisional(&self) -> bool {
+        matches!(self.unavailable, Unavailable::Local | Unavailable::Allow)
+    }
+
     /// What the client remembers, if it counts by itself during an outage.
     pub(crate) fn memory(&self) -> Option<&Arc<Memory>> {
         (self.unavailable == Unavailable::Local).then_some(&self.memory)
@@ -288,6 +297,7 @@ impl Client {
             headers: self.headers.clone(),
             json: json.into(),
             timing,
+            accepts_provisional: false,
         }))
     }
 }

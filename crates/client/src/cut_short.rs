@@ -31,6 +31,20 @@ pub(crate) fn rest(request: &[u8], response: &Response<Bytes>, waited: Duration)
     (longest? > 0).then(|| request.to_string().into())
 }
 
+/// The `request` with what is left of its waits after `waited`.
+pub(crate) fn with_shorter_waits(request: &Bytes, waited: Duration) -> Bytes {
+    let Ok(mut content) = serde_json::from_slice::<Value>(request) else { return request.clone() };
+    let checks = match content.get_mut("checks").and_then(Value::as_array_mut) {
+        Some(checks) => checks.as_mut_slice(),
+        None => std::slice::from_mut(&mut content),
+    };
+
+    for check in checks {
+        shorten(check, waited);
+    }
+    content.to_string().into()
+}
+
 /// The response to the whole request, from the `earlier` one and that to its [`rest`].
 pub(crate) fn merged(earlier: &Response<Bytes>, later: Response<Bytes>) -> Response<Bytes> {
     let results = |response: &Response<Bytes>| {

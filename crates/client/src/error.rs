@@ -7,7 +7,7 @@ use http::StatusCode;
 /// Why a request to the daemon failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The daemon can't be reached, is draining or joining, or responds too late.
+    /// The daemon can't be reached, can't decide at present, or responds too late.
     #[error("no answer from spillgate: {0}")]
     Unavailable(String),
     /// The address is not like `http://host:port` or `unix:/path`.

@@ -4,7 +4,7 @@ mod log;
 mod relay;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -32,6 +32,9 @@ static SECRET_FILE: LazyLock<PathBuf> = LazyLock::new(|| {
     std::fs::write(&file, Command::new(program()).arg("secret").output().unwrap().stdout).unwrap();
     file
 });
+
+/// The address of a peer that never responds.
+static SILENT_SEED: LazyLock<UdpSocket> = LazyLock::new(|| UdpSocket::bind("127.0.0.1:0").unwrap());
 
 fn program() -> String {
     std::env::var("SPILLGATE").expect("SPILLGATE names the daemon to test with")
@@ -63,6 +66,13 @@ impl Daemon {
     /// Starts a daemon whose table has room for 1000 keys.
     pub fn with_small_table() -> Self {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/small-table.toml")])
+    }
+
+    /// Starts a node whose seed is silent. It responds to checks with 503.
+    pub fn without_share(limit: &str) -> Self {
+        let seed = SILENT_SEED.local_addr().unwrap().to_string();
+        let cluster = ["--cluster-listen", "127.0.0.1:0", "--secret-file", SECRET_FILE.to_str().unwrap()];
+        Self::serve("127.0.0.1:0", &[&["--limit", limit, "--seed", &seed], &cluster[..]].concat())
     }
 
     /// Starts a cluster of three nodes, and waits until they have met.

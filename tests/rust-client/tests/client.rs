@@ -64,9 +64,8 @@ async fn the_client_follows_its_unavailable_setting_while_no_daemon_responds() {
     dead.kill();
     let hanging = Daemon::start("api=1/h:1");
     hanging.hang();
-    let draining = Daemon::start("api=1/h:1");
-    draining.drain();
-    for daemon in [&dead, &hanging, &draining] {
+    let lacking_the_limit = Daemon::without_share("other=1/h");
+    for daemon in [&dead, &hanging, &lacking_the_limit] {
         let client = Client::new(&daemon.url).unwrap().token(TOKEN);
         let check = Check::new("api", "ann");
         let allowed = client.check(&check).await.unwrap();

@@ -56,6 +56,7 @@ async fn the_client_returns_to_a_ready_node_and_a_lease_stays_with_its_own() {
     let second = Daemon::with_limits();
     let client = client_of(&[&first.url, &second.url]).unavailable(Unavailable::Error);
     first.drain();
+    until("the second node decides", async || left(&client, "tokens").await == 1000).await;
     let Ok(Leased::Granted(lease)) = client.lease(Check::new("tokens", "k").cost(100)).await else {
         panic!("no lease")
     };
@@ -114,12 +115,12 @@ fn log_of(node: &Daemon) -> impl Fn() -> Vec<String> + use<> {
 #[tokio::test]
 async fn the_log_has_each_node_that_is_left_and_each_return() {
     let [first, mut second, third] = ["api=1/d", "api=2/d", "api=3/d"].map(Daemon::start);
-    let logs = [(log_of(&first), "503"), (log_of(&second), "cannot connect")];
+    let logs = [(log_of(&first), "not ready"), (log_of(&second), "cannot connect")];
     let client = client_of(&[&first.url, &second.url, &third.url]).unavailable(Unavailable::Error);
 
     first.drain();
     second.kill();
-    assert_eq!(left(&client, "api").await, 3);
+    until("the third node decides", async || left(&client, "api").await == 3).await;
     second.restart("api=2/d");
     until("the second node decides", async || left(&client, "api").await == 2).await;
     first.ask("DELETE /v1/drain");
@@ -157,8 +158,9 @@ async fn a_later_node_that_rejects_the_token_is_skipped_and_causes_no_outage() {
     assert_eq!(rejected_calls(&client).await, 0);
     assert_eq!(left(&client, "tokens").await, 996);
 
-    third.drain();
-    assert!(matches!(client.check(&Check::new("tokens", "k")).await, Err(Error::Refused { .. })));
+    let (rejecting, lacking_the_limit) = (Daemon::with_other_token(), Daemon::without_share("other=1/h"));
+    let undecided = client_of(&[&first.url, &rejecting.url, &lacking_the_limit.url]);
+    assert!(matches!(undecided.check(&Check::new("tokens", "k")).await, Err(Error::Refused { .. })));
     third.kill();
     assert_eq!((rejected_calls(&client).await, client.unavailable_count()), (4, 0));
     assert!(matches!(&log()[..], [line] if line.contains("ERROR") && line.contains("rejects the access token")));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use spillgate_client::{Check, Client, Leased, Mode, Rule, Unavailable};
 use spillgate_client_tests::{Daemon, until};
+use tokio::time::sleep;
 
 /// A client whose node has decided these checks, and has then died.
 async fn after(checks: &[Check]) -> Client {
@@ -47,15 +48,63 @@ async fn a_key_counts_under_the_definition_or_the_largest_policy() {
 }
 
 #[tokio::test]
-async fn no_lease_is_granted_without_a_node() {
+async fn a_key_goes_on_from_what_the_node_last_said() {
+    let gold = |key, cost| tokens(key, cost).plan("gold");
+    let client = after(&[gold("rich", 1000), tokens("ann", 100), tokens("upgraded", 1000), tokens("ann", 600)]).await;
+
+    assert_eq!(passed(&client, gold("rich", 1000)).await, 4);
+    assert_eq!(passed(&client, tokens("ann", 100)).await, 3);
+    assert_eq!(passed(&client, gold("upgraded", 1000)).await, 5);
+    assert_eq!(passed(&client, tokens("upgraded", 1)).await, 0);
+}
+
+#[tokio::test]
+async fn a_batch_a_charge_and_a_lease_tell_of_their_keys() {
     let mut daemon = Daemon::with_limits();
-    let client = daemon.client().unavailable(Unavailable::default());
-    for fault in [|daemon: &mut Daemon| daemon.drain(), Daemon::kill] {
-        fault(&mut daemon);
-        for limit in ["jobs", "tokens"] {
-            let Ok(Leased::Denied(decision)) = client.lease(Check::new(limit, "ann")).await else { panic!("{limit}") };
-            assert_eq!(decision.reason.as_deref(), Some("unavailable"));
-        }
+    let client = daemon.client().unavailable(Unavailable::Local);
+    client.check(&tokens("other", 1).plan("gold")).await.unwrap();
+    client.checks(&[tokens("ann", 200), tokens("bob", 400)], Mode::All).await.unwrap();
+    client.charge("tokens", "cat", 900).await.unwrap();
+    client.check(&tokens("dan", 100)).await.unwrap();
+    let Ok(Leased::Granted(lease)) = client.lease(tokens("dan", 500)).await else { panic!("no lease") };
+    lease.release().await.unwrap();
+
+    daemon.kill();
+    for (key, count) in [("ann", 8), ("bob", 6), ("cat", 1), ("dan", 9)] {
+        assert_eq!(passed(&client, tokens(key, 100)).await, count, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_quota_gets_no_tokens_back_before_its_reset() {
+    let check = Check::new(rule("1000M/month"), "ann");
+    let client = after(&[check.clone().cost(999_999_997)]).await;
+
+    // a bucket of that rate would get seven tokens
+    sleep(Duration::from_millis(20)).await;
+    assert_eq!(passed(&client, check).await, 3);
+}
+
+#[tokio::test]
+async fn the_tokens_that_a_node_has_counted_are_back_at_its_reset() {
+    let mut daemon = Daemon::with_limits();
+    let client = daemon.client().unavailable(Unavailable::Local);
+    let check = |cost| Check::new("window", "ann").cost(cost);
+    client.check(&check(1)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    let decision = client.check(&check(3)).await.unwrap();
+
+    daemon.kill();
+    sleep(Duration::from_millis(decision.reset_after_ms + 10)).await;
+    assert!(client.check(&check(4)).await.unwrap().allowed);
+}
+
+#[tokio::test]
+async fn no_lease_is_granted_without_a_node() {
+    let client = after(&[]).await;
+    for limit in ["jobs", "tokens"] {
+        let Ok(Leased::Denied(decision)) = client.lease(Check::new(limit, "ann")).await else { panic!("{limit}") };
+        assert_eq!(decision.reason.as_deref(), Some("unavailable"));
     }
 }
 
@@ -85,7 +134,7 @@ async fn a_denial_stays_for_the_same_terms_until_a_refund() {
     assert!(allows(tokens("ann", 100)).await && allows(tokens("ann", 200).plan("gold")).await);
 
     assert!(client.refund("tokens", "ann", 100).await.is_err());
-    assert_eq!(passed(&client, tokens("ann", 200)).await, 4);
+    assert_eq!(passed(&client, tokens("ann", 50)).await, 2);
 }
 
 #[tokio::test]
@@ -101,11 +150,9 @@ async fn a_denied_batch_takes_nothing_and_tokens_come_back() {
 }
 
 #[tokio::test]
-async fn a_charge_counts_once_also_at_a_drained_node() {
+async fn a_charge_counts_once() {
     let mut daemon = Daemon::with_limits();
     let client = daemon.client().unavailable(Unavailable::Local);
-    daemon.drain();
-    client.check(&Check::new(rule("9/d"), "ann").cost(0)).await.unwrap();
     client.charge(rule("9/d"), "ann", 2).await.unwrap();
 
     daemon.kill();

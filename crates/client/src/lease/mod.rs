@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use self::held::{Ending, Held, Reply, report_given_up};
 pub use self::layer::{HoldLease, HoldingLease, LeasedBody};
 use crate::client::parse;
-use crate::local::{CONCURRENCY, Taken};
+use crate::local::{Asked, CONCURRENCY, Taken};
 use crate::nodes::Call;
 use crate::transport::Lane;
 use crate::{Check, Client, Decision, Error};
@@ -190,7 +190,7 @@ impl Client {
             () = caller.closed() => {}
             response = call.response() => {
                 if let (Some(check), Ok(response)) = (&observed, &response) {
-                    self.observe(slice::from_ref(check), response);
+                    self.observe(Asked::Lease, slice::from_ref(check), response);
                 }
                 drop(caller.send(leased(response, call.node)));
             }

@@ -1,8 +1,10 @@
 //! Counts in the process while no node responds. Nothing of that is sent afterwards.
 
+mod count;
 mod leases;
 mod policy;
 mod recent;
+mod seen;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,12 +14,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response};
-use serde::Deserialize;
 
+use self::count::{Count, Report, millis_since};
 pub(crate) use self::leases::Taken;
 pub(crate) use self::policy::CONCURRENCY;
 use self::policy::{Policy, UNLIMITED};
 use self::recent::Recent;
+use self::seen::Seen;
 use crate::prefix::Prefix;
 use crate::{Check, Counted, Decision, Limit, Mode};
 
@@ -33,12 +36,12 @@ struct State {
     hasher: RandomState,
     limits: Recent<KnownLimit>,
     denials: Recent<Vec<Denial>>,
+    reports: Recent<Report>,
+    /// The counts of the keys without a report.
     counts: Recent<Count>,
     /// The slots that the requests of each key hold in a layer, whoever has granted them.
     held: HashMap<u64, u64>,
     idempotency_keys: Recent<()>,
-    /// Whether the process has decided the last check.
-    is_deciding: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -60,25 +63,12 @@ struct Denial {
     used: u64,
 }
 
-#[derive(Clone, Copy)]
-struct Count {
-    used: f64,
-    /// When a bucket was last refilled, or when a window has begun.
-    since: Instant,
-}
-
-/// A node's decision, or a batch of them.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Seen {
-    allowed: bool,
-    reason: Option<String>,
-    capacity: u64,
-    used: Option<u64>,
-    retry_after_ms: Option<u64>,
-    window_ms: Option<u64>,
-    dry_run: bool,
-    results: Vec<Self>,
+/// The kind of request to which a node has responded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Asked {
+    Checks,
+    Lease,
+    Charge,
 }
 
 /// The locked memory, for the keys with one prefix.
@@ -103,22 +93,30 @@ impl Memory {
     }
 
     /// Learns from a node's response to `checks`.
-    pub fn observe(&self, prefix: &Prefix, checks: &[Check], response: &Response<Bytes>) {
+    pub fn observe(&self, prefix: &Prefix, asked: Asked, checks: &[Check], response: &Response<Bytes>) {
         let Ok(seen) = serde_json::from_slice::<Seen>(response.body()) else { return };
         let policies = response.headers().get("ratelimit-policy").and_then(|value| value.to_str().ok());
 
         let mut local = self.lock(prefix);
-        local.state.is_deciding = false;
         for (i, check) in checks.iter().enumerate() {
-            local.learn(check, seen.results.get(i).unwrap_or(&seen), policies.unwrap_or_default());
+            let seen = seen.results.get(i).unwrap_or(&seen);
+            let parameter = seen.parameter(check, policies.unwrap_or_default());
+            if asked != Asked::Charge {
+                local.learn(check, seen, parameter);
+            }
+
+            // the estimate of a lease may be refunded
+            let estimate = if asked == Asked::Lease && seen.allowed { check.cost } else { 0 };
+            local.note_report(check, seen, parameter, estimate);
         }
     }
 }
 
 impl State {
     fn lower(&mut self, key_id: u64, cost: u64) {
-        if let Some(count) = self.counts.get(key_id) {
-            count.used = (count.used - cost as f64).max(0.0);
+        let reported = self.reports.get(key_id).map(|report| &mut report.count);
+        for count in reported.into_iter().chain(self.counts.get(key_id)) {
+            count.lower(cost);
         }
     }
 }
@@ -126,25 +124,37 @@ impl State {
 impl Local<'_> {
     /// Decides a check. With `counts_denial`, its cost is taken in any case.
     pub fn decide(&mut self, check: &Check, counts_denial: bool) -> Counted {
-        self.state.is_deciding = true;
-
         let known = self.known(check);
         if let Some(denial) = self.denial(check).filter(|denial| denial.is_ban() || !known.is_dry_run) {
             return denial.repeat(check, counts_denial);
         }
 
+        let id = self.key_id(check);
+        let plan = self.plan_id(check);
+        let State { reports, counts, .. } = &mut *self.state;
+        let report = reports.get(id).filter(|report| report.plan == plan);
+
+        // a definition with another capacity wins over the report
         let defined = check.limit.rule().and_then(Policy::defined);
-        let Some(policy) = defined.or(known.largest).filter(|policy| policy.capacity < UNLIMITED && !known.is_dry_run)
-        else {
+        let reported = report.as_ref().map(|report| report.policy);
+        let reported =
+            reported.filter(|own| defined.is_none_or(|defined| defined.capacity.total_cmp(&own.capacity).is_eq()));
+        let policy = reported.or(defined).or(known.largest);
+        let Some(policy) = policy.filter(|policy| policy.capacity < UNLIMITED && !known.is_dry_run) else {
             return Counted { decision: check.unanswered(true), used: check.cost };
         };
 
-        let id = self.key_id(check);
-        let mut count = self.state.counts.get(id).map_or_else(Count::new, |count| count.refilled(policy));
+        let mut count = match &report {
+            Some(report) => report.refilled(policy),
+            None => counts.get(id).map_or_else(Count::new, |count| count.refilled(policy)),
+        };
         let allowed = count.used + check.cost as f64 <= policy.capacity;
         if check.cost > 0 && (allowed || counts_denial) {
             count.used += check.cost as f64;
-            self.state.counts.insert(id, count);
+            match report {
+                Some(report) => report.take(count, check.cost),
+                None => counts.insert(id, count),
+            }
         }
         count.describe(policy, check, allowed)
     }
@@ -160,9 +170,9 @@ impl Local<'_> {
         decisions
     }
 
-    /// Takes the cost of a charge during an outage. A drained node takes charges, although it decides no checks.
-    pub fn charge(&mut self, check: &Check, idempotency_key: Option<&HeaderValue>, has_failed: bool) {
-        if (has_failed || self.state.is_deciding) && self.is_new(idempotency_key) {
+    /// Takes the cost of a charge that no node has confirmed.
+    pub fn charge(&mut self, check: &Check, idempotency_key: Option<&HeaderValue>) {
+        if self.is_new(idempotency_key) {
             self.decide(check, true);
         }
     }
@@ -204,11 +214,10 @@ impl Local<'_> {
         self.state.lower(id, check.cost);
     }
 
-    fn learn(&mut self, check: &Check, seen: &Seen, policies: &str) {
+    fn learn(&mut self, check: &Check, seen: &Seen, parameter: Option<&str>) {
         let Seen { allowed, capacity, retry_after_ms, dry_run: is_dry_run, .. } = *seen;
         let limit = self.limit_id(check);
         let known = self.state.limits.get(limit).copied().unwrap_or_default();
-        let parameter = seen.parameter(check, policies);
         let largest = known.largest.into_iter().chain(seen.policy(parameter)).reduce(Policy::widened);
         let slots = known.slots.max(seen.slots(parameter));
         self.state.limits.insert(limit, KnownLimit { largest, slots, is_dry_run });
@@ -227,6 +236,20 @@ impl Local<'_> {
         } else if allowed && self.denial(check).is_some() {
             self.forget(check);
         }
+    }
+
+    /// Remembers what the node has said of the key. The `estimate` does not count as used.
+    fn note_report(&mut self, check: &Check, seen: &Seen, parameter: Option<&str>, estimate: u64) {
+        // the headers of a batch don't describe each of its keys
+        let window = seen.window(parameter).or_else(|| Some(self.known(check).largest?.window));
+        let (Some(used), Some(window)) = (seen.count(), window) else { return };
+
+        let policy = Policy::reported(check.limit.rule(), seen.capacity as f64, window);
+        let mut report = Report::new(used, seen.reset_after_ms, policy, self.plan_id(check));
+        report.count.lower(estimate);
+
+        let id = self.key_id(check);
+        self.state.reports.insert(id, report);
     }
 
     fn remember(&mut self, check: &Check, new: Denial) {
@@ -267,34 +290,14 @@ impl Local<'_> {
         self.state.hasher.hash_one((self.limit_id(check), self.prefix, &check.key))
     }
 
+    fn plan_id(&self, check: &Check) -> Option<u64> {
+        check.plan.as_ref().map(|plan| self.state.hasher.hash_one(plan))
+    }
+
     /// What two checks of a key must have in common, so that the denial of one holds for the other.
     fn terms(&self, check: &Check) -> u64 {
         let rate = check.limit.rule().map(|rule| (&rule.rate, rule.burst));
         self.state.hasher.hash_one((rate, &check.plan, check.priority.as_deref().unwrap_or("normal")))
-    }
-}
-
-impl Seen {
-    /// What follows the key's capacity in `policies`, which is the header `RateLimit-Policy`.
-    fn parameter<'a>(&self, check: &Check, policies: &'a str) -> Option<&'a str> {
-        policies.split(',').find_map(|item| {
-            let rest = item.trim().strip_prefix('"')?.strip_prefix(check.limit.name())?.strip_prefix("\";q=")?;
-            let mut parameters = rest.split(';');
-            (parameters.next()?.parse() == Ok(self.capacity)).then(|| parameters.next())?
-        })
-    }
-
-    /// The key's slots under a limit on concurrency, unless it is unlimited or blocked.
-    fn slots(&self, parameter: Option<&str>) -> Option<u64> {
-        (parameter == Some(CONCURRENCY) && (1.0..UNLIMITED).contains(&(self.capacity as f64))).then_some(self.capacity)
-    }
-
-    /// The key's policy under a rate, unless it is unlimited or blocked.
-    fn policy(&self, parameter: Option<&str>) -> Option<Policy> {
-        let of_header = || parameter?.strip_prefix("w=")?.parse::<u64>().ok()?.checked_mul(1000);
-        let window = self.window_ms.or_else(of_header)? as f64;
-        let capacity = self.capacity as f64;
-        (window > 0.0 && (1.0..UNLIMITED).contains(&capacity)).then_some(Policy { capacity, window, is_bucket: true })
     }
 }
 
@@ -322,42 +325,4 @@ impl Denial {
         }
         Counted { decision, used: self.used }
     }
-}
-
-impl Count {
-    fn new() -> Self {
-        Self { used: 0.0, since: Instant::now() }
-    }
-
-    /// The count without the tokens that have come back.
-    fn refilled(self, policy: Policy) -> Self {
-        let now = Instant::now();
-        let windows = (now - self.since).as_secs_f64() * 1000.0 / policy.window;
-        if policy.is_bucket {
-            return Self { used: (self.used - windows * policy.capacity).max(0.0), since: now };
-        }
-        if self.used > 0.0 && windows < 1.0 { self } else { Self::new() }
-    }
-
-    fn describe(self, Policy { capacity, window, is_bucket }: Policy, check: &Check, allowed: bool) -> Counted {
-        let time_for = |tokens: f64| {
-            let time = if is_bucket { tokens * window / capacity } else { window - millis_since(self.since) };
-            if tokens > 0.0 && capacity > 0.0 { time.ceil() as u64 } else { 0 }
-        };
-        let cost = check.cost as f64;
-        let missing = if allowed { 0.0 } else { self.used + cost - capacity };
-
-        let decision = Decision {
-            capacity: capacity as u64,
-            remaining: (capacity - self.used).max(0.0) as i64,
-            retry_after_ms: (cost <= capacity).then(|| time_for(missing)),
-            reset_after_ms: time_for(self.used),
-            ..check.unanswered(allowed)
-        };
-        Counted { decision, used: self.used.ceil() as u64 }
-    }
-}
-
-fn millis_since(then: Instant) -> f64 {
-    then.elapsed().as_secs_f64() * 1000.0
 }

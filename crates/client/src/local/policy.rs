@@ -9,6 +9,8 @@ pub(super) const UNLIMITED: f64 = 1e12;
 pub(crate) const CONCURRENCY: &str = "qu=\"concurrent-requests\"";
 
 const DAY: f64 = 86_400_000.0;
+/// A limit with so long a window is a quota by default. A change of the clocks can take an hour.
+const SHORTEST_MONTH: f64 = 28.0 * DAY - 3_600_000.0;
 /// The beginning of each unit's name, and its milliseconds. `m` alone is a minute too.
 const UNITS: [(&str, f64); 10] = [
     ("ms", 1.0),
@@ -46,6 +48,16 @@ impl Policy {
         let window = milliseconds(period)? * if tokens > 0.0 { capacity / tokens } else { 1.0 };
         let is_bucket = rule.algorithm.as_ref().is_none_or(|algorithm| algorithm.ends_with("bucket"));
         (window > 0.0).then_some(Self { capacity, window, is_bucket })
+    }
+
+    /// The policy of a key that a node has described. A response does not name the algorithm. A sliding window counts as
+    /// a bucket, because its tokens come back earlier than at its reset.
+    pub fn reported(rule: Option<&Rule>, capacity: f64, window: f64) -> Self {
+        let is_bucket = match rule.and_then(|rule| rule.algorithm.as_deref()) {
+            Some(algorithm) => matches!(algorithm, "token-bucket" | "leaky-bucket" | "sliding-window"),
+            None => window < SHORTEST_MONTH,
+        };
+        Self { capacity, window, is_bucket }
     }
 
     /// A bucket that grants all that either policy does.

@@ -40,13 +40,15 @@ impl Connection {
         }
     }
 
-    /// Whether an idle connection can carry another request: neither side has closed it, and no bytes are left over.
-    pub fn is_usable(&mut self) -> bool {
+    /// Whether the sending half is open, and no bytes are left over.
+    pub fn is_clean(&self) -> bool {
         let Self { reader, writer } = self;
-        !writer.is_closed
-            && writer.unsent.is_empty()
-            && reader.buffer.is_empty()
-            && unconstrained(reader.stream.read(&mut [0])).now_or_never().is_none()
+        !writer.is_closed && writer.unsent.is_empty() && reader.buffer.is_empty()
+    }
+
+    /// Whether an idle connection was closed by the other end, or has input that no request has asked for.
+    pub fn is_spent(&mut self) -> bool {
+        unconstrained(self.reader.stream.read(&mut [0])).now_or_never().is_some()
     }
 }
 

@@ -10,10 +10,10 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use super::endpoint::Endpoint;
-use super::exchange::{Outcome, exchange};
+use super::exchange::{Outcome, exchange, fail};
 use super::health::Health;
 use super::idle::Idle;
-use super::job::Job;
+use super::job::{Failure, Job};
 use super::queues::{Batch, Queues};
 
 /// Handles the jobs from `incoming` until it closes.
@@ -33,10 +33,9 @@ pub(super) async fn run(endpoint: Arc<Endpoint>, mut incoming: UnboundedReceiver
             Some((batch, outcome)) = exchanges.next() => {
                 let Batch { lane, .. } = batch;
                 match outcome {
-                    Outcome::Idle(connection) => idle.put(lane, connection),
-                    Outcome::Closed(jobs) => jobs.into_iter().rev().for_each(|job| queues.of(&job).push_front(job)),
+                    Outcome::Idle(connection) => idle.put(lane, connection, health),
                     // the others may be as dead, and a request can't find that out without risk
-                    Outcome::Failed => idle = Idle::default(),
+                    Outcome::Ended => idle = Idle::default(),
                 }
                 queues.finish(batch);
             }
@@ -54,9 +53,14 @@ pub(super) async fn run(endpoint: Arc<Endpoint>, mut incoming: UnboundedReceiver
             () = async { sleep_until(alarm.unwrap_or_else(Instant::now)).await }, if alarm.is_some() => {}
         }
 
-        idle.sweep();
-        while let Some((batch, jobs)) = queues.start(health) {
-            let connection = idle.take(batch.lane);
+        idle.sweep(health);
+        while let Some((batch, mut jobs)) = queues.start(health) {
+            let connection = idle.take(batch.lane, health);
+            if connection.is_none() && health.take_close() {
+                fail(&mut jobs, &Failure::Closed);
+                queues.finish(batch);
+                continue;
+            }
             exchanges.push(async move { (batch, exchange(endpoint, health, connection, jobs, batch.timeout).await) });
         }
     }

@@ -20,10 +20,8 @@ const LINGER_MAX: Duration = Duration::from_secs(60);
 pub(super) enum Outcome {
     /// All requests are answered, and the connection may carry more.
     Idle(Connection),
-    /// The server has closed the connection in order. It has not handled these requests, so they can be sent again.
-    Closed(VecDeque<Job>),
-    /// The remaining requests have got an error. They may have been charged, so they are not sent again.
-    Failed,
+    /// The connection is gone. Each request without a response has got a failure.
+    Ended,
 }
 
 /// Sends `jobs` with one write, on `idle` or on a new connection. The timeout of each begins when the one before it is
@@ -46,7 +44,7 @@ pub(super) async fn exchange(
     };
     let mut connection = match connected {
         Ok(connection) => connection,
-        Err(cause) => return fail(&mut jobs, &Failure { cause, is_unsent: true }),
+        Err(cause) => return fail(&mut jobs, &Failure::Unsent(cause)),
     };
 
     jobs.retain(|job| !job.is_cancelled());
@@ -58,14 +56,17 @@ pub(super) async fn exchange(
                 health.heard();
                 job.respond(response);
                 if is_last {
-                    return Outcome::Closed(jobs);
+                    health.note_close();
+                    return fail(&mut jobs, &Failure::Closed);
                 }
             }
             Err(error) => {
                 jobs.push_front(job);
-                let outcome = fail(&mut jobs, &Failure { cause: error.clone(), is_unsent: false });
+                let outcome = fail(&mut jobs, &Failure::Lost(error.clone()));
                 if matches!(error, NoResponse::Timeout(_)) {
                     tokio::spawn(linger(connection, jobs));
+                } else {
+                    health.note_close();
                 }
                 return outcome;
             }
@@ -74,9 +75,9 @@ pub(super) async fn exchange(
     Outcome::Idle(connection)
 }
 
-fn fail(jobs: &mut VecDeque<Job>, failure: &Failure) -> Outcome {
+pub(super) fn fail(jobs: &mut VecDeque<Job>, failure: &Failure) -> Outcome {
     jobs.iter_mut().for_each(|job| job.fail(failure.clone()));
-    Outcome::Failed
+    Outcome::Ended
 }
 
 /// Waits for the response to `job`, which is the next one.

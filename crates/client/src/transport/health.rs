@@ -1,6 +1,7 @@
 //! Tells a daemon that hangs from a slow request and from a blocked runtime.
 
 use std::convert::Infallible;
+use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use crate::error::NoResponse;
 const SLOW_REQUEST_MAX: Duration = Duration::from_secs(1);
 /// The least and the most time that a probe waits before it is repeated on a new connection.
 const PROBE_TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// For how long silence shows no hang, after the daemon has closed a connection. While systemd restarts it, new
+/// connections wait in its listening socket.
+const RESTART_TIME: Duration = Duration::from_secs(1);
 
 /// The least silence that ends a request in the daemon's queue. A short pause must not start all queued work at once.
 const QUEUE_SILENCE: Duration = Duration::from_secs(2);
@@ -37,6 +41,16 @@ struct State {
     responses: u64,
     /// The longest timeout that has passed since the last response.
     silent_for: Option<Duration>,
+    /// When the daemon has last closed a connection.
+    closed_at: Option<Instant>,
+    /// Whether [`Health::take_close`] has yet to return that.
+    is_close_new: bool,
+}
+
+impl State {
+    fn may_be_restarting(&self) -> bool {
+        self.closed_at.is_some_and(|at| at.elapsed() < RESTART_TIME)
+    }
 }
 
 impl Health {
@@ -47,7 +61,21 @@ impl Health {
     /// Records a response.
     pub fn heard(&self) {
         let mut state = self.state();
-        *state = State { responses: state.responses + 1, silent_for: None };
+        state.responses += 1;
+        state.silent_for = None;
+    }
+
+    /// Records that the daemon has closed a connection.
+    pub fn note_close(&self) {
+        let mut state = self.state();
+        state.closed_at = Some(Instant::now());
+        state.is_close_new = true;
+    }
+
+    /// Whether the daemon has just closed a connection. Returns true once for each close.
+    pub fn take_close(&self) -> bool {
+        let mut state = self.state();
+        mem::take(&mut state.is_close_new) && state.may_be_restarting()
     }
 
     /// Whether the daemon has already been silent for `timeout`.
@@ -104,10 +132,11 @@ impl Health {
         self.note_silence(responses, time)
     }
 
-    /// Records a hang of that `time`, unless the number of `responses` has grown. Returns whether it has recorded one.
+    /// Records a hang of that `time`, unless the number of `responses` has grown or the daemon may be restarting. Returns
+    /// whether it has recorded one.
     fn note_silence(&self, responses: u64, time: Duration) -> bool {
         let mut state = self.state();
-        let is_silent = state.responses == responses;
+        let is_silent = state.responses == responses && !state.may_be_restarting();
         if is_silent {
             state.silent_for = state.silent_for.max(Some(time));
             self.probe_wanted.notify_one();

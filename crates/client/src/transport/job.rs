@@ -35,10 +35,13 @@ pub(crate) struct Timing {
 
 /// Why a request has no response.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub cause: NoResponse,
-    /// Whether the daemon can't have handled the request.
-    pub is_unsent: bool,
+pub(crate) enum Failure {
+    /// The daemon can't have handled the request.
+    Unsent(NoResponse),
+    /// The daemon may have handled it.
+    Lost(NoResponse),
+    /// The daemon has closed a connection, and has not handled the request. The caller chooses a node again.
+    Closed,
 }
 
 type Reply = Result<Response<Bytes>, Failure>;
@@ -108,9 +111,9 @@ impl Job {
 impl Call {
     /// Waits for the response. This is safe to cancel, but must not be called again after it has completed.
     pub async fn response(&mut self) -> Reply {
-        (&mut self.reply).await.unwrap_or_else(|_| {
-            Err(Failure { cause: NoResponse::Exchange("the runtime has shut down".to_owned()), is_unsent: false })
-        })
+        (&mut self.reply)
+            .await
+            .unwrap_or_else(|_| Err(Failure::Lost(NoResponse::Exchange("the runtime has shut down".to_owned()))))
     }
 
     /// Cancels the request. Returns its response if there is one that [`Self::response`] has not returned.

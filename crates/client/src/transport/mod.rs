@@ -21,7 +21,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 pub(crate) use self::endpoint::Endpoint;
 use self::job::Job;
-pub(crate) use self::job::{Call, Lane, Timing};
+pub(crate) use self::job::{Call, Failure, Lane, Timing};
 
 /// The connections to one daemon. They close when this is dropped.
 #[derive(Debug)]

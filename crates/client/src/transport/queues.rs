@@ -78,7 +78,7 @@ impl Queues {
     pub fn start(&mut self, health: &Health) -> Option<(Batch, VecDeque<Job>)> {
         self.0.retain_mut(|Queue { timeout, jobs, batches, .. }| {
             if health.hangs(*timeout) {
-                let failure = Failure { cause: NoResponse::Timeout(*timeout), is_unsent: true };
+                let failure = Failure::Unsent(NoResponse::Timeout(*timeout));
                 jobs.drain(..).for_each(|mut job| job.fail(failure.clone()));
             }
             while jobs.pop_front_if(|job| job.is_cancelled()).is_some() {}
