@@ -166,11 +166,10 @@ async fn a_drained_node_goes_on_deciding() {
     }
     assert!(!daemon.ready().await);
 
-    // as a plugin asks
+    // as applications and plugins ask
     let check = r#"{"limit":"api","key":"plugin"}"#;
-    assert_eq!(daemon.post_raw("/v1/check", check).await.status, 503);
-    for allowed in [true, true, true, false] {
-        assert_eq!(daemon.post_raw("/v1/check?gateway", check).await.json()["allowed"], allowed);
+    for (query, allowed) in [("", true), ("?gateway", true), ("", true), ("?gateway", false), ("", false)] {
+        assert_eq!(daemon.post_raw(&format!("/v1/check{query}"), check).await.json()["allowed"], allowed);
     }
 }
 
