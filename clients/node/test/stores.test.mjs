@@ -196,7 +196,10 @@ test('requests that reach three nodes at once stay within the limit\'s bound', a
   const results = await Promise.allSettled(Array.from({ length: 150 }, (_, i) => limiters[i % 3].consume('ann')));
   const allowed = results.filter(({ status }) => status === 'fulfilled').length;
   assert.ok(allowed >= 10 && allowed <= 30 + 3, String(allowed));
-  await until('all are counted', async () => (await limiters[0].get('ann')).consumedPoints === 150);
+
+  // If its peers respond too late, a node denies a request without counting it. The store then names a wait of one second.
+  const uncounted = results.filter(({ reason }) => reason?.msBeforeNext === 1000).length;
+  await until('all others are counted', async () => (await limiters[0].get('ann')).consumedPoints === 150 - uncounted);
 });
 
 test('a count of the sliding window goes on in the counter', async (t) => {
