@@ -47,7 +47,7 @@ pub enum StepKind {
     /// The slice keeps only the fraction `share` of its share and of its tokens. So whatever it grants until the
     /// division, its new slice is sure to be able to pay for that.
     Close,
-    /// Like `Close`, after a close for the same shares that no member has divided. The tokens that this has cut off are
+    /// Like `Close`, after a close for the same shares that no member has divided. The tokens that were cut off then are
     /// still in no slice. So a slice stays as it is, unless it has been reopened.
     CloseAgain(Reopened),
     /// The slice gets back the share that it had before it was closed, up to `share`. This happens when the recount has
