@@ -21,6 +21,9 @@ const TRIP_MS_MAX: u16 = (1 << 14) - 1;
 /// The 11 bits in which a number of members is published. No cluster has that many.
 const MEMBERS_MASK: u16 = (1 << 11) - 1;
 
+/// The largest [`ClusterSummary::gossip_interval`] that fits into its 7 bits. A daemon's is at most 100.
+const INTERVAL_MAX: u8 = (1 << 7) - 1;
+
 /// The published bits of [`ClusterSummary::has_share`] and [`ClusterSummary::is_guest`].
 const MAY_GRANT_BITS: u64 = 0b11 << 49;
 /// The published bit of [`ClusterSummary::is_resuming`].
@@ -179,7 +182,7 @@ impl ClusterSummary {
             | (self.silent.min(MEMBERS_MASK) as u64) << 12
             | (self.has_takeover as u64) << 11
             | (self.has_overlapped as u64) << 23
-            | (self.gossip_interval as u64) << 24
+            | (self.gossip_interval.min(INTERVAL_MAX) as u64) << 24
             | (self.is_resuming as u64) << 31
             | (self.trip_ms.min(TRIP_MS_MAX) as u64) << 32
             | self.on_partition.map_or(0, |choice| choice as u64 + 1) << 46
@@ -201,7 +204,7 @@ impl ClusterSummary {
             silent: (word >> 12) as u16 & MEMBERS_MASK,
             has_takeover: word >> 11 & 1 == 1,
             has_overlapped: word >> 23 & 1 == 1,
-            gossip_interval: (word >> 24) as u8 & 0x7f,
+            gossip_interval: (word >> 24) as u8 & INTERVAL_MAX,
             is_resuming: word & RESUMING_BIT != 0,
             trip_ms: (word >> 32) as u16 & TRIP_MS_MAX,
             on_partition: match word >> 46 & 3 {

@@ -106,7 +106,7 @@ fn a_node_without_a_disk_gives_each_key_the_largest_plan_unless_it_has_an_overri
 #[test]
 fn a_used_up_key_stays_denied_while_the_table_is_copied() {
     let cluster = &mut Cluster::formed(3, limits(limit(Algorithm::TokenBucket, "5/365d", Accuracy::Strict)));
-    let keys: Vec<String> = (0..3000).map(|key| key.to_string()).collect();
+    let keys: Vec<String> = (0..30_000).map(|key| key.to_string()).collect();
     for key in &keys {
         cluster.call(1, |node, now, _| node.charge(API, key, 5, now)).unwrap();
     }
@@ -144,6 +144,40 @@ fn a_grant_is_billed_in_its_own_period_before_that_is_final() {
     assert_eq!(rows(cluster, "k")[1].1, 7);
     cluster.run(SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Current, 2, false), (Age::Previous, 7, true)]);
+}
+
+#[test]
+fn grants_stay_in_their_row_if_the_limit_is_no_longer_metered_at_the_join() {
+    let cluster = &mut Cluster::formed(3, with_plans());
+    cluster.hold_node(0);
+    assert_eq!(cluster.passed(0, "k", 7), 7);
+
+    let set_limits = |cluster: &mut Cluster, limits: Limits| {
+        (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(limits.clone(), now)));
+    };
+    set_limits(cluster, limits(limit(Algorithm::TokenBucket, "10/s", Accuracy::Strict)));
+    cluster.join(0);
+    assert_eq!(rows(cluster, "k")[0].1, 7);
+
+    set_limits(cluster, with_plans());
+    cluster.settle();
+    assert_eq!(cluster.remaining(1, "k"), 13);
+}
+
+#[test]
+fn grants_from_the_disk_whose_limit_is_no_longer_metered_are_reported_as_lost() {
+    let cluster = &mut Cluster::formed(3, with_plans());
+    let disk = cluster.hold_node(0);
+    assert_eq!(cluster.passed(0, "k", 7), 7);
+    let disk = cluster.with_grants(0, &disk);
+    cluster.crash(0);
+
+    let bucket = limits(limit(Algorithm::TokenBucket, "10/s", Accuracy::Strict));
+    (1..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(bucket.clone(), now)));
+    cluster.limits = bucket;
+    cluster.boot(0, &disk);
+    cluster.join(0);
+    assert_eq!(cluster.lost_tokens(1), 7);
 }
 
 #[test]

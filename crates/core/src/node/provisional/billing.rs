@@ -1,7 +1,10 @@
 //! Bills the provisional grants under metered limits, once the node has joined.
 
+use std::sync::Arc;
+
 use super::Provisional;
 use crate::crdt::lease_state::REMEMBERED;
+use crate::model::limit::Rule;
 use crate::model::records::Record;
 use crate::model::time::Now;
 use crate::node::cluster::Cluster;
@@ -53,8 +56,8 @@ impl Provisional<'_> {
         }
 
         let billing = state.billing.or_else(|| self.begin_batch(&mut state.ledger, now))?;
-        for grants in std::iter::from_fn(|| state.ledger.take_to_bill(billing.batch)).take(BILLED_PER_CALL) {
-            self.bill_sum(&mut cluster, &grants, billing.status, now);
+        for (grants, rule) in std::iter::from_fn(|| state.ledger.take_to_bill(billing.batch)).take(BILLED_PER_CALL) {
+            self.bill_sum(&mut cluster, &grants, rule.as_ref(), billing.status, now);
         }
         let is_complete = !state.ledger.has_batch(billing.batch);
         state.billing = (!is_complete).then_some(billing);
@@ -82,11 +85,18 @@ impl Provisional<'_> {
     }
 
     /// Bills one sum, or else notes that its tokens are missing from the usage.
-    fn bill_sum(&self, cluster: &mut Cluster, grants: &ProvisionalGrants, status: BatchStatus, now: Now) {
+    fn bill_sum(
+        &self,
+        cluster: &mut Cluster,
+        grants: &ProvisionalGrants,
+        rule: Option<&Arc<Rule>>,
+        status: BatchStatus,
+        now: Now,
+    ) {
         let is_billed = match (status, &grants.key) {
             (BatchStatus::Billed, _) => true,
             (BatchStatus::Open, Some(key)) => {
-                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, grants, key, now)).is_ok()
+                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, grants, key, rule, now)).is_some()
             }
             (BatchStatus::Open, None) | (BatchStatus::Unclear, _) => false,
         };

@@ -14,11 +14,13 @@ impl Provisional<'_> {
     /// Takes in grants from the disk, in any order. Must follow the restore of the records and the counts.
     pub fn restore(&self, grants: &ProvisionalGrants, now: Now) {
         let state = &mut *self.0.provisional.lock();
-        let cost = state.ledger.restore(grants.clone());
+        let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref());
+        let rule = grants.key.as_ref().and_then(|key| self.metered_rule(limit, key, now));
+        let cost = state.ledger.restore(grants.clone(), rule);
+
         if let Some(key) = &grants.key
             && now.wall < grants.ends
         {
-            let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref());
             // the tokens of a limit that is gone are reported as lost when the node has joined
             let _ = self.charge_limiter(state, &Check { limit, key, cost, priority: "normal" }, now);
         }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use self::billing::Billing;
 use super::{Attempt, Knowledge, Node, NodeConfig};
-use crate::model::decision::{Check, CheckError, Decision, Reason};
+use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason};
+use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::Limiter;
 use crate::requests::provisional::{Ledger, with_largest_plan};
@@ -189,10 +190,17 @@ impl Provisional<'_> {
     }
 
     fn add_to_ledger(&self, state: &mut State, check: &Check<'_>, now: Now) {
-        let catalog = self.0.table().catalog();
-        let Ok(rule) = catalog.rule(check.limit, check.key, now) else { return };
-        if rule.is_metered() && check.cost > 0 {
-            state.ledger.add(check, rule.for_counting().as_ref().unwrap_or(&rule), now);
+        if check.cost > 0
+            && let Some(rule) = self.metered_rule(check.limit, check.key, now)
+        {
+            state.ledger.add(check, &rule, now);
         }
+    }
+
+    /// The rule under which the usage of a key is counted. `None` unless it is metered.
+    fn metered_rule(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Arc<Rule>> {
+        let catalog = self.0.table().catalog();
+        let rule = catalog.rule(limit, key, now).ok().filter(|rule| rule.is_metered())?;
+        Some(rule.for_counting().unwrap_or_else(|| rule.into_owned()))
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::booking::booker;
 use super::idempotency::{hash, new_record};
 use super::{Context, Leases};
+use crate::cluster::wire::Name;
 use crate::crdt::lease_state::LeaseId;
 use crate::crdt::{Counted, Pending};
 use crate::metering::Numbered;
@@ -21,38 +22,49 @@ use crate::requests::provisional::ProvisionalGrants;
 use crate::table::{EntryIndex, Shard};
 
 impl Leases {
-    /// Bills what no node has billed yet of the `grants` to `key`. Does nothing if their limit is no longer metered.
+    /// Bills what no node has billed yet of the `grants` to `key`, which were made under the rule `granted_under`.
     ///
-    /// # Errors
-    /// The limit has been removed.
+    /// Returns `None` if they can't be billed: their limit has been removed, or no metered rule is known for them.
     pub fn bill(
         &mut self,
         cx: &mut Context<'_>,
         grants: &ProvisionalGrants,
         key: &str,
+        granted_under: Option<&Arc<Rule>>,
         now: Now,
-    ) -> Result<(), CheckError> {
+    ) -> Option<()> {
         let id = LeaseId::random(hash(&encode(&(grants.batch, &grants.limit, key, &grants.plan, grants.first))));
         let mut record = new_record(cx, id, key, now);
         record.bookings = self.registry.read(id).map(|known| known.record.bookings.clone()).unwrap_or_default();
         let tokens = grants.tokens.saturating_sub(record.requested());
+        if tokens == 0 {
+            return Some(());
+        }
 
         let catalog = Arc::clone(&cx.table().catalog());
         let has_plan =
             |plan: &&str| catalog.limits.find(&grants.limit).is_some_and(|all| all.find_plan(plan).is_some());
         let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref().filter(has_plan));
-        let rule = catalog.rule(limit, key, now)?.into_owned();
+        let rule = catalog.rule(limit, key, now).ok()?.into_owned();
         let rule = rule.for_counting().unwrap_or(rule);
-        if tokens == 0 || !rule.is_metered() {
-            return Ok(());
-        }
 
         let count = cx.table().key_id(limit, key);
         let mut shard = cx.table().lock(count);
-        let index = locate(&mut shard, RuledKey { key: count, rule: &rule }, key, grants.first, now)?;
+        let (index, of) = if rule.is_metered() {
+            (locate(&mut shard, RuledKey { key: count, rule: &rule }, key, grants.first, now).ok()?, None)
+        } else {
+            let of = granted_under?.plain().with_tag_of(&rule);
+            (locate_resting(&mut shard, RuledKey { key: count, rule: &of }, key, now), Some(of))
+        };
+
         let count = shard.at(index, now).key();
         let reset = Nanos::from_millis(shard.at(index, now).reset().mark()).0;
-        let (of, part) = count_at(cx, &mut shard, index, tokens, grants.first, now);
+        let (of, part) = match of {
+            None if shard.at(index, now).running().period().starts <= grants.first => {
+                count_in_running_stay(cx, &mut shard, index, tokens, now)
+            }
+            of => count_in_other_stay(&mut shard, index, of, tokens, grants.first, now),
+        };
 
         record.is_counted = true;
         record.part = part;
@@ -60,7 +72,7 @@ impl Leases {
         record.granted = now.wall.max(reset);
         record.book_request(booker(&record.run), Counted::grant(tokens));
         self.add_request(cx, shard, record, RuledKey { key: count, rule: &of }, now);
-        Ok(())
+        Some(())
     }
 }
 
@@ -80,25 +92,41 @@ fn locate(
     }
 }
 
-/// Counts `tokens` in the stay that the entry at `index` had at the wall-clock time `granted`. Returns that stay's rule
-/// and the number of its period.
-fn count_at(
+/// Finds or makes the entry of a key whose limit is no longer metered. `rule` is its former one.
+fn locate_resting(shard: &mut Shard, RuledKey { key: count, rule }: RuledKey<'_>, key: &str, now: Now) -> EntryIndex {
+    let name = Name { text: key.to_owned(), named_at: 0, moves: Vec::new() };
+    shard.metered().bring_name(count, rule, &name, true, now);
+    shard.index_for(count, rule, now)
+}
+
+/// Counts `tokens` like a charge. Returns the rule of the entry at `index`, and the number of its period.
+fn count_in_running_stay(
     cx: &Context<'_>,
     shard: &mut Shard,
     index: EntryIndex,
+    tokens: u64,
+    now: Now,
+) -> (Arc<Rule>, u64) {
+    let levels = shard.at(index, now).levels(now);
+    shard.grant(index, tokens, Amount::tokens(tokens), levels, cx.limiter.summary().get(), now);
+
+    let entry = shard.at(index, now);
+    cx.limiter.cover_debt(entry, now);
+    (Arc::clone(entry.rule()), entry.part())
+}
+
+/// Counts `tokens` in the stay that the entry at `index` had at the wall-clock time `granted`. If it had none, that is a
+/// stay under the `former` rule, or else under its own. Returns the stay's rule and the number of its period.
+fn count_in_other_stay(
+    shard: &mut Shard,
+    index: EntryIndex,
+    former: Option<Arc<Rule>>,
     tokens: u64,
     granted: WallNanos,
     now: Now,
 ) -> (Arc<Rule>, u64) {
     let entry = shard.at(index, now);
-    let rule = Arc::clone(entry.rule());
-    if entry.running().period().starts <= granted {
-        let levels = entry.levels(now);
-        shard.grant(index, tokens, Amount::tokens(tokens), levels, cx.limiter.summary().get(), now);
-        cx.limiter.cover_debt(shard.at(index, now), now);
-        return (rule, shard.at(index, now).part());
-    }
-
+    let rule = former.unwrap_or_else(|| Arc::clone(entry.rule()));
     let ended = entry.periods().ended().iter().rfind(|ended| ended.period().includes(granted));
     let stay = ended.map_or(Numbered { rule: rule.plain(), part: rule.part_at(granted) }, |ended| ended.numbered());
     let of = entry.periods().skip_cancelled(stay);

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher as _;
+use std::sync::Arc;
 
 use siphasher::sip::SipHasher13;
 
@@ -49,14 +50,16 @@ struct SumId {
     first: WallNanos,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Sum {
     ends: WallNanos,
     tokens: u64,
+    /// The metered rule of the grants. `None` for a loss, and if the limit was not metered when the sum was restored.
+    rule: Option<Arc<Rule>>,
 }
 
-fn grants(SumId { batch, limit, key, plan, first }: SumId, Sum { ends, tokens }: Sum) -> ProvisionalGrants {
-    ProvisionalGrants { batch, limit, key, plan, first, ends, tokens }
+fn grants(SumId { batch, limit, key, plan, first }: SumId, sum: &Sum) -> ProvisionalGrants {
+    ProvisionalGrants { batch, limit, key, plan, first, ends: sum.ends, tokens: sum.tokens }
 }
 
 #[derive(Debug)]
@@ -93,7 +96,7 @@ impl Ledger {
     }
 
     /// Adds the cost of `check`, which the metered `rule` has allowed.
-    pub fn add(&mut self, check: &Check<'_>, rule: &Rule, now: Now) {
+    pub fn add(&mut self, check: &Check<'_>, rule: &Arc<Rule>, now: Now) {
         let ends = rule.period(rule.part_at(now.wall)).ends;
         let plan = if let LimitRef::Plan(_, plan) = check.limit { Some(plan.to_ascii_lowercase()) } else { None };
         let limit = rule.limit().to_owned();
@@ -106,7 +109,7 @@ impl Ledger {
             _ if self.unbilled.len() < self.sums_max => new,
             _ => return self.add_loss(rule, check.cost, now.wall),
         };
-        self.add_to(id, Sum { ends, tokens: check.cost });
+        self.add_to(id, Sum { ends, tokens: check.cost, rule: Some(Arc::clone(rule)) });
     }
 
     /// Notes that `tokens` are missing from the period in which the metered `rule` is at the wall-clock time `at`.
@@ -114,7 +117,7 @@ impl Ledger {
         let ends = rule.period(rule.part_at(at)).ends;
         let new = SumId { batch: self.open_batch, limit: rule.limit().to_owned(), first: at, ..SumId::default() };
         let id = self.latest(&new).map(|(id, _)| id.clone()).unwrap_or(new);
-        self.add_to(id, Sum { ends, tokens });
+        self.add_to(id, Sum { ends, tokens, rule: None });
     }
 
     /// The latest sum that differs from `like` only in its time.
@@ -130,16 +133,19 @@ impl Ledger {
         let sum = self.unbilled.entry(id).or_default();
         sum.ends = sum.ends.max(more.ends);
         sum.tokens = sum.tokens.saturating_add(more.tokens);
+        sum.rule = more.rule;
     }
 
     /// Takes in a sum from the disk, and returns how many of its tokens are new. A disk has several states of a sum.
-    pub fn restore(&mut self, saved: ProvisionalGrants) -> u64 {
+    /// `rule` is the key's metered rule, if it still has one.
+    pub fn restore(&mut self, saved: ProvisionalGrants, rule: Option<Arc<Rule>>) -> u64 {
         let ProvisionalGrants { batch, limit, key, plan, first, ends, tokens } = saved;
         let sum = self.unbilled.entry(SumId { batch, limit, key, plan, first }).or_default();
         let new = tokens.saturating_sub(sum.tokens);
 
         sum.ends = sum.ends.max(ends);
         sum.tokens += new;
+        sum.rule = rule;
         new
     }
 
@@ -164,16 +170,16 @@ impl Ledger {
         (id.batch == batch).then_some(id)
     }
 
-    /// Removes a sum of `batch`, which the caller bills.
-    pub fn take_to_bill(&mut self, batch: u64) -> Option<ProvisionalGrants> {
+    /// Removes a sum of `batch`, which the caller bills. Also returns the metered rule of its grants, if that is known.
+    pub fn take_to_bill(&mut self, batch: u64) -> Option<(ProvisionalGrants, Option<Arc<Rule>>)> {
         let id = self.first_of(batch)?.clone();
         let sum = self.unbilled.remove(&id)?;
 
-        let taken = grants(id, sum);
+        let taken = grants(id, &sum);
         if self.unsaved.is_some() {
             self.billed.push(taken.clone());
         }
-        Some(taken)
+        Some((taken, sum.rule))
     }
 
     /// Begins to keep what a disk needs.
@@ -184,12 +190,12 @@ impl Ledger {
     /// The unbilled sums that have changed since the last call.
     pub fn take_unsaved(&mut self) -> Vec<ProvisionalGrants> {
         let ids = self.unsaved.as_mut().map(std::mem::take).unwrap_or_default();
-        ids.into_iter().filter_map(|id| self.unbilled.get(&id).map(|sum| grants(id, *sum))).collect()
+        ids.into_iter().filter_map(|id| self.unbilled.get(&id).map(|sum| grants(id, sum))).collect()
     }
 
     /// All sums that the disk must have.
     pub fn all(&self) -> Vec<ProvisionalGrants> {
-        let unbilled = self.unbilled.iter().map(|(id, sum)| grants(id.clone(), *sum));
+        let unbilled = self.unbilled.iter().map(|(id, sum)| grants(id.clone(), sum));
         self.billed.iter().cloned().chain(unbilled).collect()
     }
 

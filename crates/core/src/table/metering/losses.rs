@@ -8,11 +8,13 @@ use std::sync::Arc;
 use super::MeteredKeys;
 use crate::cluster::wire::{Forgotten, Loss};
 use crate::model::limit::Rule;
-use crate::model::time::{Now, WallNanos};
+use crate::model::time::{Nanos, Now, WallNanos};
 use crate::table::{EntryIndex, Table};
 
 /// The most losses of one limit that are kept apart. Keys with their own billing days can have many more periods.
 const LOSSES_MAX: usize = 64;
+/// The length of a period that is assumed for a limit that is no longer metered.
+const UNKNOWN_PERIOD: Nanos = Nanos::from_secs(31 * 86_400);
 
 /// Losses, sorted by their limits and ends. Those of one limit don't overlap.
 #[derive(Clone, Debug, Default)]
@@ -139,7 +141,8 @@ impl Table {
         let rule = catalog.limits.find(limit).map(|limit| limit.rule()).filter(|rule| rule.is_metered());
         let rule = rule.map(|rule| rule.for_counting().unwrap_or_else(|| Arc::clone(rule)));
         let after = |periods: fn(&Rule) -> u8| {
-            rule.as_ref().map_or(last_end, |rule| after_periods(rule, last_end, periods(rule)))
+            let unknown = last_end.saturating_add(UNKNOWN_PERIOD.0);
+            rule.as_ref().map_or(unknown, |rule| after_periods(rule, last_end, periods(rule)))
         };
 
         self.known_losses.lock().own.add(Loss {

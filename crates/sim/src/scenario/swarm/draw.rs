@@ -76,7 +76,7 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
         if has_outages && n % 2 == 0 { draw.outage() } else { draw.fault(windowed) }
     }
     if swarm.has_held_node {
-        draw.held_node();
+        draw.held_node(&limits[0]);
     }
     draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
 

@@ -1,10 +1,11 @@
 //! Draws nodes that restart while they can't reach their peers, and so have no share for a while.
 
-use super::{Draw, FAULTS_FROM};
+use super::{Draw, FAULTS_FROM, Limit};
 
 impl Draw {
     /// Cuts a node off, and restarts it once or twice meanwhile. The second process finds what the first has left on the disk.
-    pub(super) fn held_node(&mut self) {
+    /// The node also gets a flood under the first `limit` meanwhile.
+    pub(super) fn held_node(&mut self, limit: &Limit) {
         let node = self.node();
         let cut_at = self.random.between(FAULTS_FROM, self.until / 2);
         let lasts = self.magnitude(600, self.until - cut_at);
@@ -18,5 +19,9 @@ impl Draw {
             self.line(format_args!("\n[[event]]\nat = \"{at}ms\"\nkind = \"{kind}\""));
             self.line(format_args!("node = \"n{node}\"\nfor = \"20ms\""));
         }
+
+        let cost = (limit.rate / 10).clamp(1, limit.capacity);
+        self.line(format_args!("\n[[workload]]\nlimit = \"l0\"\nrate = \"50/s\"\ncost = {cost}\nnodes = \"n{node}\""));
+        self.line(format_args!("from = \"{cut_at}ms\"\nuntil = \"{}ms\"", cut_at + lasts));
     }
 }
