@@ -88,7 +88,7 @@ impl Gaps {
         );
         let forgotten = format!(
             "tokens that are missing here because a full table has forgotten them, or a node has lost its provisional grants: \
-             {forgotten_tokens}; raise max_keys in [node]"
+             {forgotten_tokens}; if a table was full, raise max_keys in [node]"
         );
         [(unnamed_keys, unnamed), (forgotten_tokens, forgotten)]
             .into_iter()

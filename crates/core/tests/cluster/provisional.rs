@@ -105,8 +105,12 @@ fn a_node_without_a_disk_gives_each_key_the_largest_plan_unless_it_has_an_overri
 
 #[test]
 fn a_used_up_key_stays_denied_while_the_table_is_copied() {
-    let cluster = &mut Cluster::formed(3, limits(limit(Algorithm::TokenBucket, "5/365d", Accuracy::Strict)));
-    let keys: Vec<String> = (0..30_000).map(|key| key.to_string()).collect();
+    let cluster = &mut Cluster::new(3, limits(limit(Algorithm::TokenBucket, "5/365d", Accuracy::Strict)));
+    cluster.max_keys = 100_000;
+    cluster.start_all(&vec![Snapshot::default(); 3]);
+
+    // a copy of so many keys comes in several parts
+    let keys: Vec<String> = (0..40_000).map(|key| key.to_string()).collect();
     for key in &keys {
         cluster.call(1, |node, now, _| node.charge(API, key, 5, now)).unwrap();
     }
@@ -177,6 +181,7 @@ fn grants_from_the_disk_whose_limit_is_no_longer_metered_are_reported_as_lost() 
     cluster.limits = bucket;
     cluster.boot(0, &disk);
     cluster.join(0);
+    cluster.run(SECOND);
     assert_eq!(cluster.lost_tokens(1), 7);
 }
 

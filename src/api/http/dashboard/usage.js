@@ -109,7 +109,7 @@ export class Usage {
     }
     this.due = performance.now() + PAUSES * (performance.now() - began);
     const unnamed = page.unnamed_keys > 0 && `Keys that are missing because the node lacks their text: ${exact(page.unnamed_keys)}.`;
-    const forgotten = page.forgotten_tokens > 0 && `Tokens that a full table has forgotten: ${exact(page.forgotten_tokens)}.`;
+    const forgotten = page.forgotten_tokens > 0 && `Tokens that are lost, for example in a full table: ${exact(page.forgotten_tokens)}.`;
     sayMessage(find('usage-problem', HTMLElement), [problem, unnamed, forgotten].filter(Boolean).join(' '));
     // a long list may be minutes old
     say(find('usage-coverage', HTMLElement), `at ${new Date().toLocaleTimeString()}, on ${this.nodes}`);
