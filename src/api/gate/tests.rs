@@ -52,7 +52,9 @@ const ROUTES: &[(&str, &str, Knowledge)] = &[
     ("POST /v1/checks", r#"{"mode":"all","checks":[{"limit":"{limit}","key":"k","cost":5000}]}"#, Counts),
     ("POST /v1/checks", r#"{"mode":"each","checks":[{"limit":"{limit}","key":"k"}]}"#, Counts),
     ("POST /v1/count", TOKEN, Counts),
-    ("POST /json", r#"{"domain":"{limit}","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Counts),
+    // Envoy gets a provisional decision, unless the node lacks the limit
+    ("POST /json", r#"{"domain":"api","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Nothing),
+    ("POST /json", r#"{"domain":"unknown","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Counts),
     ("POST /v1/leases", TOKEN, Counts),
     ("POST /v1/leases", TOO_LARGE, Counts),
     ("POST /v1/charge", TOKEN, Counts),

@@ -174,7 +174,7 @@ async fn a_drained_node_goes_on_deciding() {
 }
 
 #[tokio::test]
-async fn a_joining_node_fails_open_unless_the_rule_fails_closed() {
+async fn a_joining_node_keeps_the_limit_unless_the_rule_fails_closed() {
     let directory = Arc::new(TempDir::new().unwrap());
     let limits = "[[limit]]\nname = 'api'\nrate = '1/h'\naccuracy = 'strict'\n\
         [[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n\
@@ -188,8 +188,8 @@ async fn a_joining_node_fails_open_unless_the_rule_fails_closed() {
     };
     let daemon = Daemon::start(&directory, setup).await;
     assert!(!daemon.ready().await);
-    for _ in 0..3 {
-        assert_eq!((daemon.allowed("web", &[]).await, daemon.allowed("careful", &[]).await), (200, 429));
+    for provisional in [200, 429, 429] {
+        assert_eq!((daemon.allowed("careful", &[]).await, daemon.allowed("web", &[]).await), (429, provisional));
     }
 }
 
