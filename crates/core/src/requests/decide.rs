@@ -57,7 +57,7 @@ pub(super) fn decide(
         return Err(Reason::Unavailable);
     }
     if summary.is_resuming && rule.is_sliced() {
-        return Err(Reason::Unconfirmed);
+        return Err(if summary.is_ready() { Reason::Unconfirmed } else { Reason::Unavailable });
     }
 
     let amount = needed(entry, need, reserved);

@@ -32,6 +32,19 @@ fn the_first_seeds_bound_provisional_decisions_and_have_enough_checker_coverage(
     assert!(checked.iter().all(|one| reaches(one.runs.percent(), 40.0)), "{table}");
 }
 
+fn with_stutter() -> Scenario {
+    let mut scenario = swarm();
+    let drawn = scenario.swarm.as_mut().expect("a swarm");
+    drawn.has_stutter = true;
+    drawn.rate_max = 200;
+    scenario
+}
+
+#[test]
+fn a_guest_without_a_lender_is_unavailable_also_when_it_is_back_from_a_pause() {
+    run_without_violations(&with_stutter(), &[20028, 20532]);
+}
+
 #[test]
 fn random_provisional_grants_are_each_in_one_row() {
     let mut scenario = swarm();

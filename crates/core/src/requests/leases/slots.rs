@@ -167,7 +167,7 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
         return Err(Reason::Partition);
     }
     if summary.is_resuming && levels.total.covers(need) {
-        return Err(Reason::Unconfirmed);
+        return Err(if summary.is_ready() { Reason::Unconfirmed } else { Reason::Unavailable });
     }
 
     let left = levels.own + rounding(summary) - need;
