@@ -25,10 +25,11 @@ impl Membership {
 
     /// Whether this node keeps the current recount from closing any slice.
     ///
-    /// A recount can't wait if a share is missing: the members have changed, or one has closed already. And none waits for
-    /// longer than `forget_after`, because it also brings back the tokens that are in no slice.
+    /// A recount can't wait if a share is missing: the members have changed, or one has closed already. Nor can it wait
+    /// while two sides each hold the whole limit. And none waits for longer than `forget_after`, because it also brings back
+    /// the tokens that are in no slice.
     pub(super) fn puts_off_recount(&self, now: Instant) -> bool {
-        if self.are_all_steady(now) || self.is_recount_overdue(now) {
+        if self.are_all_steady(now) || self.is_recount_overdue(now) || self.has_rival_takeovers() {
             return false;
         }
 

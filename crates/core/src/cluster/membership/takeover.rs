@@ -113,6 +113,14 @@ impl Membership {
         }
     }
 
+    /// Whether two members have taken over without each other, as the sides of a partition do. Each side refills the whole
+    /// limit until the next recount.
+    pub(super) fn has_rival_takeovers(&self) -> bool {
+        let all = self.peers.values().map(|peer| peer.takeover().slices).chain([self.continuing()]);
+        let mut divided = all.filter(|slices| matches!(slices, Continuing::Divided(_)));
+        divided.next().is_some_and(|first| divided.any(|other| other != first))
+    }
+
     /// Whether a living member has overlapped with this node since the slices that continue were last divided. Only the
     /// level then keeps this node from granting what that member has granted.
     pub const fn has_overlapped(&self) -> bool {
@@ -148,7 +156,8 @@ impl Membership {
 
         self.takeover.status.agreed = may_agree.then(|| self.next_takeover(dead));
         let step = self.divide_if_all_closed(now).or_else(|| self.close_if_all_agreed(dead, now));
-        if self.are_all_steady(now.at) && self.continuing() != Continuing::Recounted {
+        let may_recount = self.are_all_steady(now.at) || dead.is_empty() && self.has_rival_takeovers();
+        if may_recount && self.continuing() != Continuing::Recounted {
             self.request_recount();
         }
 
