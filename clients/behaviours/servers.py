@@ -48,6 +48,14 @@ def until(what, look):
         time.sleep(0.02)
 
 
+def until_always(what, look):
+    """Waits until a gateway's health checks have found the node that runs, so that `look` is true each time.
+
+    Until then, Envoy asks either of two nodes, and repeats a failed request once. So three of four looks are true.
+    """
+    until(what, lambda: all(look() for _ in range(100)))
+
+
 def request(port, path, method="GET", body=None, headers=None, source="127.0.0.1"):
     """Sends a request. Without `headers`, it has those for a daemon."""
     headers = headers or {"content-type": "application/json", "authorization": f"Bearer {TOKEN}"}

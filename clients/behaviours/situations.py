@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 
 from far_nodes import ROUND_TRIP, far_nodes
-from servers import TOKEN, daemon, free_port, relay, request, stop, unavailable_node, until
+from servers import TOKEN, daemon, free_port, relay, request, stop, unavailable_node, until, until_always
 
 # The variations of an application. Situations with the same variations share one.
 USUAL = ("keyed", "long timeout", "token", "own limit", "protected")
@@ -273,8 +273,7 @@ def down_with_second(app):
     with node(app):
         pass
     with second_node(app):
-        # a gateway's health check needs a moment
-        until("all requests go to the second node", lambda: all(is_denied(app.get("spent")) for _ in range(30)))
+        until_always("all requests go to the second node", lambda: is_denied(app.get("spent")))
         result = is_limited(app)
     until("a request passes without both", lambda: app.get("spent").status == 200)
     return result

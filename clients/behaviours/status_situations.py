@@ -10,7 +10,7 @@ from itertools import count
 from application import ROOT, Application
 from far_nodes import cluster
 from gateways import SORRY
-from servers import BEFORE_ERROR_PAGE, ERROR_HEADERS, ERROR_PAGE, TOKEN, daemon, free_port, request, stop, until
+from servers import BEFORE_ERROR_PAGE, ERROR_HEADERS, ERROR_PAGE, TOKEN, daemon, free_port, request, stop, until, until_always
 from situations import ask_node, is_denied, send_wrong_password, situation
 from website import basic, before_website
 
@@ -130,8 +130,7 @@ def with_token(app):
 def with_second_node(app):
     ports = {"http": app.ports["8480"], "resp": free_port()}
     with node(app, ports=ports):
-        # until its next health check, Envoy takes both nodes for down, and asks either
-        until("the second node decides each time", lambda: all("ratelimit" in app.get().headers for _ in range(20)))
+        until_always("the second node decides each time", lambda: "ratelimit" in app.get().headers)
 
         for n in range(1, BURST + 1):
             assert log_in(app, "eve").status == 401

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 import gateways
 from application import Application, Integration
 from rule_situations import add_to_rules
-from servers import TOKEN, daemon, free_port, relay, request, until
+from servers import TOKEN, daemon, free_port, relay, request, until, until_always
 from situations import DENYING, counted_key, is_denied, node, reconfigure
 
 # Each has a value that names the client 2001:db8:N::7.
@@ -56,7 +56,7 @@ def odd_requests():
 
 def wait_for_health_checks(app):
     """Until its first checks, a gateway may also ask the node that does not run."""
-    until("only the running node is asked", lambda: all(is_denied(app.get("spent")) for _ in range(20)))
+    until_always("only the running node is asked", lambda: is_denied(app.get("spent")))
 
 
 class Gateway:
