@@ -29,6 +29,8 @@ const LOSS_MAX: f64 = 0.5;
 const HEARD_WITHIN: Nanos = Nanos::SECOND;
 /// While a recount is due, a member may be ended after a silence of this length.
 const ENDED_EARLY_AFTER: Nanos = Nanos::from_secs(3);
+/// A member that was taken for dead is steady after this time. A recount then gives it its share back.
+const STEADY_AFTER: Nanos = Nanos::from_secs(2);
 
 /// The state of the cluster, as far as invariants depend on it.
 ///
@@ -50,6 +52,8 @@ pub(super) struct ClusterState<'s> {
     troubled: Nanos,
     /// When a process last began or ended after the start of the workload.
     changed: Option<Nanos>,
+    /// When a running member was last no longer taken for dead.
+    returned: Option<Nanos>,
     /// The last sample at which the cluster had settled after all faults.
     calm: Nanos,
     settling: Option<Nanos>,
@@ -94,6 +98,7 @@ impl<'s> ClusterState<'s> {
             disturbed: Nanos::ZERO,
             troubled: Nanos::ZERO,
             changed: None,
+            returned: None,
             calm: Nanos::ZERO,
             settling: settling(scenario),
             way: way(scenario),
@@ -218,6 +223,7 @@ impl<'s> ClusterState<'s> {
 
     fn alive(&mut self, at: Nanos, pair: (Endpoint, Endpoint)) {
         if self.called_dead.remove(&pair) {
+            self.returned = Some(at);
             self.trouble(at, false);
         }
     }
@@ -251,7 +257,8 @@ impl<'s> ClusterState<'s> {
     fn was_recount_due(&self) -> bool {
         let forgetting = if self.missing.is_empty() { Nanos::ZERO } else { self.scenario.nodes.forget_after };
         let lasts = self.settling.unwrap_or(Nanos::MAX).plus(forgetting);
-        self.scenario.is_crowded() || self.changed.is_some_and(|changed| changed.plus(lasts) >= self.since)
+        let begun = self.changed.max(self.returned.map(|returned| returned.plus(STEADY_AFTER)));
+        self.scenario.is_crowded() || begun.is_some_and(|begun| begun.plus(lasts) >= self.since)
     }
 
     /// Whether nodes may be in different windows of the rule. The others correct one wrong clock, but only to within a

@@ -46,6 +46,11 @@ fn a_guest_without_a_lender_is_unavailable_also_when_it_is_back_from_a_pause() {
 }
 
 #[test]
+fn a_member_that_stalls_in_the_recount_after_its_return_may_be_ended_early() {
+    run_without_violations(&with_stutter(), &[21679]);
+}
+
+#[test]
 fn random_provisional_grants_are_each_in_one_row() {
     let mut scenario = swarm();
     let drawn = scenario.swarm.as_mut().expect("a swarm");
