@@ -176,9 +176,10 @@ impl<'s> Bills<'s> {
     }
 
     /// The sum of the customer's grants that a forgotten node may still add or refund. A node that has granted
-    /// provisionally may be unknown to the members too.
+    /// provisionally may be unknown to the members too, until it has billed the grant and they have heard of it.
     fn on_forgotten_disks(&self, customer: u32, at: Nanos) -> u64 {
-        let is_late = |one: &Posting| one.counted_at > one.at || self.knowledge.may_be_on_forgotten_disk(one, at);
+        let is_unreported = |one: &Posting| one.counted_at > one.at && !self.knowledge.has_spread(one);
+        let is_late = |one: &Posting| is_unreported(one) || self.knowledge.may_be_on_forgotten_disk(one, at);
         let is_open = |grant: &Grant| grant.postings().any(is_late);
         (0..).zip(self.of(customer)).filter(|(_, grant)| is_open(grant)).map(|(number, _)| cost_of(number)).sum()
     }
