@@ -16,9 +16,11 @@ impl Spillgate {
     /// Lets a node decide a request of a workload that it has found unavailable.
     pub(super) fn decide_provisionally(&self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let scenario = world.scenario();
-        let is_wanted = scenario.nodes.has_gateways && scenario.billing.is_none() && !scenario.has_leases();
-        let Some(process) = self.processes[request.node].as_ref().filter(|_| is_wanted) else { return };
+        if !scenario.nodes.has_gateways || scenario.billing.is_some() || scenario.has_leases() {
+            return;
+        }
 
+        let Some(process) = &self.processes[request.node] else { return };
         let now = time(world, request.node, &process.node);
         let decision = process.node.provisional().check(&check_of(scenario, request), now);
         let decision = &(self.alter_provisional)(decision.expect("the request was valid for the node's own limiter"));
