@@ -54,6 +54,8 @@ const ROUTES: &[(&str, &str, Knowledge)] = &[
     ("POST /v1/count", TOKEN, Counts),
     // Envoy gets a provisional decision, unless the node lacks the limit
     ("POST /json", r#"{"domain":"api","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Nothing),
+    ("POST /json", r#"{"domain":"closed","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Nothing),
+    ("POST /json", r#"{"domain":"jobs","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Counts),
     ("POST /json", r#"{"domain":"unknown","descriptors":[{"entries":[{"key":"user","value":"k"}]}]}"#, Counts),
     ("POST /v1/leases", TOKEN, Counts),
     ("POST /v1/leases", TOO_LARGE, Counts),

@@ -17,10 +17,14 @@ name = 'closed'
 rate = '0/s'
 ";
 
-/// Starts two nodes, and pauses Redis. Then stops the first node while its request for `cost` tokens is at Redis.
-async fn stop_during_request(redis: &Redis, path: &str, cost: u64) -> (Vec<Daemon>, Http1<TcpStream>) {
+async fn start(redis: &Redis) -> Vec<Daemon> {
     let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
     all_decide(&daemons, "redis").await;
+    daemons
+}
+
+/// Pauses Redis. Then stops the `daemon` while its request for `cost` tokens is at Redis.
+async fn stop_during_request(redis: &Redis, daemon: &Daemon, path: &str, cost: u64) -> Http1<TcpStream> {
     redis.signal("STOP");
 
     // the first request needs no Redis, and its response shows that the node has read both
@@ -28,19 +32,20 @@ async fn stop_during_request(redis: &Redis, path: &str, cost: u64) -> (Vec<Daemo
         let body = json!({"limit": limit, "key": "k", "cost": cost}).to_string();
         request("POST", path, &[("content-type", "application/json")], body.as_bytes())
     });
-    let mut connection = daemons[0].connect().await;
+    let mut connection = daemon.connect().await;
     connection.send(pipeline.concat()).await;
     connection.response().await;
 
-    daemons[0].signal("TERM");
-    (daemons, connection)
+    daemon.signal("TERM");
+    connection
 }
 
 /// Stops a node while Redis has its request, and checks that the peer bills `cost` once. If Redis `replies`, it does so
 /// while the node stops. Otherwise the node decides by itself.
 async fn assert_billed_after_stop(path: &str, cost: u64, replies: bool) {
     let redis = Redis::start().await;
-    let (mut daemons, mut connection) = stop_during_request(&redis, path, cost).await;
+    let mut daemons = start(&redis).await;
+    let mut connection = stop_during_request(&redis, &daemons[0], path, cost).await;
     if replies {
         until("the node's port is closed", async || TcpStream::connect(daemons[0].http).await.is_err()).await;
         redis.signal("CONT");
@@ -69,6 +74,20 @@ async fn a_stopping_node_decides_and_reports_what_redis_leaves_open() {
     for (path, cost) in [("/v1/check", 10), ("/v1/count", 101), ("/v1/charge", 101)] {
         assert_billed_after_stop(path, cost, false).await;
     }
+}
+
+#[tokio::test]
+async fn a_stopping_node_makes_and_reports_the_refund_that_redis_leaves_open() {
+    let redis = Redis::start().await;
+    let mut daemons = start(&redis).await;
+    daemons[0].post("/v1/charge", json!({"limit": "quota", "key": "k", "cost": 30})).await.unwrap();
+
+    let response = stop_during_request(&redis, &daemons[0], "/v1/refund", 10).await.response().await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(daemons[0].ended().await, Some(0));
+
+    redis.signal("CONT");
+    assert_eq!(daemons[1].get("/v1/usage/quota/k").await["usage"][0]["used"], 20);
 }
 
 #[tokio::test]

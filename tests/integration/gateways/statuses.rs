@@ -232,7 +232,7 @@ async fn a_limit_that_an_entry_counts_by_status_cannot_become_metered() {
 }
 
 #[tokio::test]
-async fn a_joining_node_takes_a_report_and_a_drained_one_counts_it() {
+async fn a_joining_node_does_not_reject_a_report_and_a_drained_one_counts_it() {
     let (joining, _relay) = joining_with(CONFIG).await;
     let draining = start(CONFIG).await;
     draining.post("/v1/drain", json!({})).await.unwrap();

@@ -111,6 +111,25 @@ fn a_recount_closes_no_slice_until_a_returned_member_is_steady() {
 }
 
 #[test]
+fn a_recount_follows_at_once_if_both_sides_of_a_partition_have_taken_over() {
+    let mut cluster = cluster(2, 2, logins());
+    cluster.hold(0, 1);
+    cluster.hold(1, 0);
+    cluster.run(1500 * MS);
+    report_dead(&mut cluster, 0);
+    report_dead(&mut cluster, 1);
+    cluster.run(SECOND);
+    assert_eq!(count_steps(&cluster, "taken over"), 2);
+
+    cluster.events.clear();
+    cluster.heal();
+    report_up(&mut cluster, 0);
+    report_up(&mut cluster, 1);
+    cluster.run(500 * MS);
+    assert_eq!(count_steps(&cluster, "settled"), 2);
+}
+
+#[test]
 fn a_node_that_joins_does_not_wait_until_a_returned_member_is_steady() {
     let mut cluster = cluster(4, 3, quota());
     stall(&mut cluster, 2, |_| {});
