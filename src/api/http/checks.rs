@@ -99,9 +99,7 @@ async fn decide_for_gateway<'b>(
     }
 
     let decision = api.check_or_fall_back(&wanted, hold, Fallback::Provisional, eof).await?;
-    api.record(&wanted.check(), &decision);
-    api.reject_too_large(wanted.limit.as_ref(), &decision)?;
-    Ok((wanted, decision))
+    conclude(api, wanted, decision)
 }
 
 /// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
@@ -120,6 +118,16 @@ pub(super) async fn decide<'b>(
     }
 
     let decision = api.finish_check(&wanted, first.map_or_else(|| api.begin_check(&wanted, hold), Ok)?, eof).await?;
+    conclude(api, wanted, decision)
+}
+
+/// Records the final decision on a check. A cost that can never be granted is an error.
+#[inline]
+fn conclude<'b>(
+    api: &Api,
+    wanted: CheckRequest<'b>,
+    decision: Decision,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
     api.record(&wanted.check(), &decision);
     api.reject_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))

@@ -104,7 +104,11 @@ impl Call {
 
     /// What is left of the request, if its node has stopped while it waited.
     fn rest(&self, response: &Response<Bytes>) -> Option<Request> {
-        let waited = self.waits_since.filter(|_| self.nodes.all.len() > 1)?.elapsed();
+        if self.nodes.all.len() == 1 {
+            return None;
+        }
+
+        let waited = self.waits_since?.elapsed();
         let json = cut_short::rest(&self.request.json, response, waited)?;
         let timing = Timing { wait: self.request.timing.wait.saturating_sub(waited), ..self.request.timing };
         Some(Request { json, timing, ..self.request.clone() })
@@ -140,9 +144,10 @@ impl Call {
 
             let failure = self.skipped.take().map_or(failure, |rejection| Ok(*rejection));
             // what is left of a check whose node has stopped has its denial already
-            match self.without_share.filter(|_| is_safe && self.request.accepts_provisional && self.moved.is_none()) {
-                Some(node) => self.ask_provisionally(node, failure),
-                None => return failure,
+            let may_repeat = is_safe && self.request.accepts_provisional && self.moved.is_none();
+            match self.without_share {
+                Some(node) if may_repeat => self.ask_provisionally(node, failure),
+                _ => return failure,
             }
         }
     }
@@ -164,7 +169,7 @@ impl Call {
                 Err(Failure::Lost(cause)) => return (Err(cause), false),
                 Err(Failure::Closed) => {
                     self.nodes.note_close(self.node);
-                    let better = self.nodes.choose(&self.tried).filter(|_| self.repeat.is_none());
+                    let better = if self.repeat.is_none() { self.nodes.choose(&self.tried) } else { None };
                     self.send_to(better.unwrap_or(self.node));
                 }
             }

@@ -96,7 +96,7 @@ impl Provisional<'_> {
         let is_billed = match (status, &grants.key) {
             (BatchStatus::Billed, _) => true,
             (BatchStatus::Open, Some(key)) => {
-                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, grants, key, rule, now)).is_some()
+                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, grants, key, rule, now)).is_ok()
             }
             (BatchStatus::Open, None) | (BatchStatus::Unclear, _) => false,
         };

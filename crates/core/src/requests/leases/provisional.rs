@@ -21,10 +21,12 @@ use crate::model::time::{Nanos, Now, WallNanos};
 use crate::requests::provisional::ProvisionalGrants;
 use crate::table::{EntryIndex, Shard};
 
+/// Grants can't be billed: their limit has been removed, or no metered rule is known for them.
+#[derive(Debug)]
+pub struct Unbillable;
+
 impl Leases {
     /// Bills what no node has billed yet of the `grants` to `key`, which were made under the rule `granted_under`.
-    ///
-    /// Returns `None` if they can't be billed: their limit has been removed, or no metered rule is known for them.
     pub fn bill(
         &mut self,
         cx: &mut Context<'_>,
@@ -32,38 +34,39 @@ impl Leases {
         key: &str,
         granted_under: Option<&Arc<Rule>>,
         now: Now,
-    ) -> Option<()> {
+    ) -> Result<(), Unbillable> {
         let id = LeaseId::random(hash(&encode(&(grants.batch, &grants.limit, key, &grants.plan, grants.first))));
         let mut record = new_record(cx, id, key, now);
         record.bookings = self.registry.read(id).map(|known| known.record.bookings.clone()).unwrap_or_default();
         let tokens = grants.tokens.saturating_sub(record.requested());
         if tokens == 0 {
-            return Some(());
+            return Ok(());
         }
 
         let catalog = Arc::clone(&cx.table().catalog());
         let has_plan =
             |plan: &&str| catalog.limits.find(&grants.limit).is_some_and(|all| all.find_plan(plan).is_some());
         let limit = LimitRef::Named(&grants.limit).or_plan(grants.plan.as_deref().filter(has_plan));
-        let rule = catalog.rule(limit, key, now).ok()?.into_owned();
+        let rule = catalog.rule(limit, key, now).or(Err(Unbillable))?.into_owned();
         let rule = rule.for_counting().unwrap_or(rule);
 
         let count = cx.table().key_id(limit, key);
         let mut shard = cx.table().lock(count);
-        let (index, of) = if rule.is_metered() {
-            (locate(&mut shard, RuledKey { key: count, rule: &rule }, key, grants.first, now).ok()?, None)
+        let (index, former) = if rule.is_metered() {
+            let located = locate(&mut shard, RuledKey { key: count, rule: &rule }, key, grants.first, now);
+            (located.or(Err(Unbillable))?, None)
         } else {
-            let of = granted_under?.plain().with_tag_of(&rule);
-            (locate_resting(&mut shard, RuledKey { key: count, rule: &of }, key, now), Some(of))
+            let former = granted_under.ok_or(Unbillable)?.plain().with_tag_of(&rule);
+            (locate_resting(&mut shard, RuledKey { key: count, rule: &former }, key, now), Some(former))
         };
 
         let count = shard.at(index, now).key();
         let reset = Nanos::from_millis(shard.at(index, now).reset().mark()).0;
-        let (of, part) = match of {
-            None if shard.at(index, now).running().period().starts <= grants.first => {
-                count_in_running_stay(cx, &mut shard, index, tokens, now)
-            }
-            of => count_in_other_stay(&mut shard, index, of, tokens, grants.first, now),
+        let is_running = former.is_none() && shard.at(index, now).running().period().starts <= grants.first;
+        let (of, part) = if is_running {
+            count_in_running_stay(cx, &mut shard, index, tokens, now)
+        } else {
+            count_in_other_stay(&mut shard, index, former, tokens, grants.first, now)
         };
 
         record.is_counted = true;
@@ -72,7 +75,7 @@ impl Leases {
         record.granted = now.wall.max(reset);
         record.book_request(booker(&record.run), Counted::grant(tokens));
         self.add_request(cx, shard, record, RuledKey { key: count, rule: &of }, now);
-        Some(())
+        Ok(())
     }
 }
 
