@@ -10,7 +10,18 @@ from itertools import count
 from application import ROOT, Application
 from far_nodes import cluster
 from gateways import SORRY
-from servers import BEFORE_ERROR_PAGE, ERROR_HEADERS, ERROR_PAGE, TOKEN, daemon, free_port, request, stop, until, until_always
+from servers import (
+    BEFORE_ERROR_PAGE,
+    ERROR_HEADERS,
+    ERROR_PAGE,
+    TOKEN,
+    daemon,
+    free_port,
+    request,
+    stop,
+    until,
+    until_always,
+)
 from situations import ask_node, is_denied, send_wrong_password, situation
 from website import basic, before_website
 
