@@ -18,6 +18,8 @@ impl Cluster {
             return;
         }
 
+        self.watch_own_pause(now.at);
+
         let table = limiter.table();
         let has_time = !self.replication.has_table() && self.clock.follows(&self.peers.votes());
         if let Some(id) = self.replication.join(&mut self.peers, table, has_time, now) {

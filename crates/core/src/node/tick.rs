@@ -57,6 +57,7 @@ impl Cluster {
     ///
     /// Also extends the time for which the node may grant.
     fn note_tick(&mut self, limiter: &Limiter, now: Now) {
+        self.watch_own_pause(now.at);
         self.rejoin_after_pause(limiter, now);
         let pace = self.peers.pace();
         let passed = self.last_tick.replace(now).map_or(Nanos::ZERO, |last| now.at.since(last.at));
@@ -72,6 +73,13 @@ impl Cluster {
             self.peers.begin_resuming(now.at);
         }
         self.extend_summary(limiter);
+    }
+
+    /// Tells the membership if this node is back from a pause. A peer's message may come before the next tick.
+    pub(super) fn watch_own_pause(&mut self, now: Instant) {
+        if self.last_tick.is_some_and(|last| now.since(last.at) >= self.risky_gap()) {
+            self.peers.membership_mut().note_own_pause(now);
+        }
     }
 
     /// The shortest time between two ticks after which the node must hear its peers before it grants.

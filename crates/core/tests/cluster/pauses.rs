@@ -129,6 +129,36 @@ fn a_recount_follows_at_once_if_both_sides_of_a_partition_have_taken_over() {
     assert_eq!(count_steps(&cluster, "settled"), 2);
 }
 
+/// Node 2 has lost its connections in a pause, and takes over alone before it has new ones.
+#[test]
+fn a_recount_waits_for_a_stuttering_member_that_has_taken_over_alone() {
+    let mut cluster = cluster(3, 3, logins());
+    for peer in [0, 1] {
+        cluster.hold(peer, 2);
+        cluster.hold(2, peer);
+    }
+    cluster.run(1500 * MS);
+    report_dead(&mut cluster, 2);
+    for peer in [0, 1] {
+        let replica = cluster.node(peer).replica().clone();
+        cluster.call(2, |node, now, _| node.peer_dead(&replica, now));
+    }
+    cluster.run(SECOND);
+    assert_eq!(count_steps(&cluster, "taken over"), 3);
+
+    cluster.events.clear();
+    for _ in 0..3 {
+        stall(&mut cluster, 2, |_| {});
+        cluster.heal();
+        (0..2).for_each(|peer| report_up(&mut cluster, peer));
+        cluster.run(500 * MS);
+    }
+    assert_eq!(count_steps(&cluster, "closed"), 0);
+
+    cluster.run(2 * SECOND);
+    assert_eq!(count_steps(&cluster, "settled"), 3);
+}
+
 #[test]
 fn a_node_that_joins_does_not_wait_until_a_returned_member_is_steady() {
     let mut cluster = cluster(4, 3, quota());

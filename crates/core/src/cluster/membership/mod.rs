@@ -133,6 +133,8 @@ pub(crate) struct Membership {
     wants_recount: bool,
     /// From when all members count as steady, see `steadiness.rs`.
     steady_from: Instant,
+    /// From when this node counts as steady, after a pause of its own.
+    own_steady_from: Instant,
     /// Changes with every change of the list or the status.
     version: u64,
     /// What the driver has yet to log.
@@ -168,6 +170,7 @@ impl Membership {
             outnumbered: None,
             wants_recount: false,
             steady_from: Instant::START,
+            own_steady_from: Instant::START,
             version: 1,
             events: Vec::new(),
         }

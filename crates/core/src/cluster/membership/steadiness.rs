@@ -19,17 +19,25 @@ impl Membership {
         }
     }
 
+    /// Notes that this node is back from a pause.
+    pub const fn note_own_pause(&mut self, now: Instant) {
+        self.own_steady_from = now.plus(STEADY_AFTER);
+    }
+
     pub(super) fn are_all_steady(&self, now: Instant) -> bool {
         now >= self.steady_from
     }
 
     /// Whether this node keeps the current recount from closing any slice.
     ///
-    /// A recount can't wait if a share is missing: the members have changed, or one has closed already. Nor can it wait
-    /// while two sides each hold the whole limit. And none waits for longer than `forget_after`, because it also brings back
-    /// the tokens that are in no slice.
+    /// A recount can't wait if a share is missing: the members have changed, or one has closed already. And none waits for
+    /// longer than `forget_after`, because it also brings back the tokens that are in no slice.
+    ///
+    /// After a partition, both sides hold the whole limit, so the recount should not wait either. But a node that stutters
+    /// can lose its connections, and looks like such a side. Only that node knows better, so it puts the recount off itself.
     pub(super) fn puts_off_recount(&self, now: Instant) -> bool {
-        if self.are_all_steady(now) || self.is_recount_overdue(now) || self.has_rival_takeovers() {
+        let is_safe = now >= self.own_steady_from && (self.are_all_steady(now) || self.has_rival_takeovers());
+        if is_safe || self.is_recount_overdue(now) {
             return false;
         }
 
