@@ -14,8 +14,10 @@ use parking_lot::RwLock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType};
 use ring::hkdf;
-use rustls::RootCertStore;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::certificate::{TlsIdentity, Validity, Verifiers};
 use super::names::{NameScheme, SERVER_NAME, hidden_name};
@@ -146,35 +148,43 @@ fn certificate_params() -> CertificateParams {
 
 impl QuicCrypto {
     fn new(identity: TlsIdentity) -> Result<Self, String> {
-        let TlsIdentity { chain, key, roots, validity } = identity;
-        let provider = Arc::new(crypto_provider());
-        let verifiers = Verifiers::new(&roots).map_err(|error| error.to_string())?;
-
-        let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| error.to_string())?
-            .with_client_cert_verifier(verifiers.of_clients)
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(|error| error.to_string())?;
-        server.alpn_protocols = vec![alpn().into_bytes()];
-        // Each connection has a full handshake. Handshakes are rare, and a resumed session would outlive a retired
-        // secret.
-        server.send_tls13_tickets = 0;
-
-        let mut client = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| error.to_string())?
-            .with_webpki_verifier(verifiers.of_servers)
-            .with_client_auth_cert(chain.clone(), key)
-            .map_err(|error| error.to_string())?;
-        client.alpn_protocols = vec![alpn().into_bytes()];
-        client.resumption = rustls::client::Resumption::disabled();
-        client.enable_sni = false;
-
+        let (server, client) = configs(&identity)?;
         let server = QuicServerConfig::try_from(server).map_err(|error| error.to_string())?;
         let client = QuicClientConfig::try_from(client).map_err(|error| error.to_string())?;
+
+        let TlsIdentity { chain, roots, validity, .. } = identity;
         Ok(Self { server: Arc::new(server), client: Arc::new(client), chain, roots, validity })
     }
+}
+
+/// The configurations of the end that accepts a connection, and of the end that dials.
+fn configs(TlsIdentity { chain, key, roots, .. }: &TlsIdentity) -> Result<(ServerConfig, ClientConfig), String> {
+    let verifiers = Verifiers::new(roots).map_err(|error| error.to_string())?;
+
+    let mut server = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(|error| error.to_string())?
+        .with_client_cert_verifier(verifiers.of_clients)
+        .with_single_cert(chain.clone(), key.clone_key())
+        .map_err(|error| error.to_string())?;
+    server.alpn_protocols = vec![alpn().into_bytes()];
+    // Each connection has a full handshake. Handshakes are rare, and a resumed session would outlive a retired secret.
+    server.send_tls13_tickets = 0;
+
+    // A server of rustls chooses P-384 whenever it is offered, whatever the order. That costs milliseconds in ring, and
+    // 50 nodes that start together make over a thousand handshakes.
+    let only_x25519 = CryptoProvider { kx_groups: vec![kx_group::X25519], ..crypto_provider() };
+    let mut client = ClientConfig::builder_with_provider(Arc::new(only_x25519))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(|error| error.to_string())?
+        .with_webpki_verifier(verifiers.of_servers)
+        .with_client_auth_cert(chain.clone(), key.clone_key())
+        .map_err(|error| error.to_string())?;
+    client.alpn_protocols = vec![alpn().into_bytes()];
+    client.resumption = rustls::client::Resumption::disabled();
+    client.enable_sni = false;
+
+    Ok((server, client))
 }
 
 fn reset_seed_of_key(key: &[u8]) -> [u8; 32] {
@@ -192,10 +202,27 @@ fn tls_error(reason: impl ToString) -> ClusterError {
 
 #[cfg(test)]
 mod tests {
+    use rustls::{ClientConnection, HandshakeKind, NamedGroup, ServerConnection};
+
     use super::*;
 
     fn secret(text: &str) -> ClusterSecret {
         ClusterSecret::from_text(text, "test").unwrap()
+    }
+
+    #[test]
+    fn a_handshake_between_nodes_uses_x25519_without_a_retry() {
+        let (server, client) = configs(&from_secret(&secret("0123456789abcdef"), "prod", "a").unwrap()).unwrap();
+        let mut server = ServerConnection::new(Arc::new(server)).unwrap();
+        let mut client = ClientConnection::new(Arc::new(client), SERVER_NAME.try_into().unwrap()).unwrap();
+
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+        server.read_tls(&mut &hello[..]).unwrap();
+        server.process_new_packets().unwrap();
+
+        assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
+        assert_eq!(server.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
     }
 
     #[test]
