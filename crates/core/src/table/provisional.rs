@@ -28,9 +28,12 @@ impl Shard {
             return;
         }
 
+        let mut level = known.known().clone();
         if let Some(index) = self.index_of(id) {
+            // in a sliding window, the key's fewer tokens here may count for longer
+            level.raise_parts_to(self.at(index, now).known(), known.rule(), now);
             self.remove(index);
         }
-        self.entry_under(id, known.rule(), now).restore(known.known().clone(), now);
+        self.entry_under(id, known.rule(), now).restore(level, now);
     }
 }

@@ -51,6 +51,11 @@ fn a_member_that_stalls_in_the_recount_after_its_return_may_be_ended_early() {
 }
 
 #[test]
+fn provisional_grants_stay_in_a_sliding_window_when_older_usage_arrives() {
+    run_without_violations(&with_stutter(), &[157_001_241]);
+}
+
+#[test]
 fn random_provisional_grants_are_each_in_one_row() {
     let mut scenario = swarm();
     let drawn = scenario.swarm.as_mut().expect("a swarm");

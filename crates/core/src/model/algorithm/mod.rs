@@ -283,6 +283,21 @@ impl Gauge {
         uses.get_mut(usize::try_from(newest.checked_sub(part)?).ok()?)
     }
 
+    /// Raises the tokens used in each part of a sliding window to those in `other`, where that has more.
+    pub(crate) fn raise_parts_to(&mut self, other: &Self, rule: &Rule, now: Now) {
+        if !matches!(self, Self::Sliding(_)) {
+            return;
+        }
+
+        self.roll(rule, now);
+        let (newest, uses) = other.uses();
+        for (part, used) in (0..=newest).rev().zip(uses) {
+            if let Some(own) = self.used_in(part) {
+                *own = (*own).max(*used);
+            }
+        }
+    }
+
     /// Scales this gauge of a slice with `capacity` down to a fraction of the slice. `part_of` returns that fraction of
     /// an amount. The tokens of a window come back at the same times as before.
     pub fn scale(&mut self, rule: &Rule, capacity: Amount, now: Now, part_of: impl Fn(Amount) -> Amount) {
