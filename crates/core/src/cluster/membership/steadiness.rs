@@ -36,7 +36,7 @@ impl Membership {
     /// After a partition, both sides hold the whole limit, so the recount should not wait either. But a node that stutters
     /// can lose its connections, and looks like such a side. Only that node knows better, so it puts the recount off itself.
     pub(super) fn puts_off_recount(&self, now: Instant) -> bool {
-        let is_safe = now >= self.own_steady_from && (self.are_all_steady(now) || self.has_rival_takeovers());
+        let is_safe = if self.has_rival_takeovers() { now >= self.own_steady_from } else { self.are_all_steady(now) };
         if is_safe || self.is_recount_overdue(now) {
             return false;
         }
