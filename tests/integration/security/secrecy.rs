@@ -38,7 +38,7 @@ async fn secrets_appear_in_no_trace_log_response_or_data_file() {
         ..member(&directory, name, LIMIT)
     };
 
-    let a = Daemon::start(&directory, setup("a", vec![])).await;
+    let mut a = Daemon::start(&directory, setup("a", vec![])).await;
     let mut b = Daemon::start(&directory, setup("b", vec![a.cluster.unwrap().to_string()])).await;
     let right = format!("Bearer {TOKEN}");
     let headers = [("content-type", "application/json"), ("authorization", right.as_str())];
@@ -60,7 +60,9 @@ async fn secrets_appear_in_no_trace_log_response_or_data_file() {
 
     let snapshot = directory.path().join("data-b/spillgate.snapshot");
     until("b has written a snapshot", async || snapshot.exists()).await;
+    // a node that runs would rename its files while they are read
     b.stop().await;
+    a.stop().await;
     assert!(a.log().len() > 10_000, "everything was to be logged");
     said += &a.log();
     said += &b.log();
