@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -65,8 +66,13 @@ pub async fn run_in(directory: &Path, args: &[&str]) -> Outcome {
 }
 
 /// Runs a command to its end.
-pub async fn finish(mut command: Command) -> Outcome {
-    let ended = timeout(DEADLINE, command.output()).await.expect("it does not end").unwrap();
+pub async fn finish(command: Command) -> Outcome {
+    finish_within(DEADLINE, command).await
+}
+
+/// Like [`finish`], for a command that may compute for longer than [`DEADLINE`].
+pub async fn finish_within(deadline: Duration, mut command: Command) -> Outcome {
+    let ended = timeout(deadline, command.output()).await.expect("it does not end").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Outcome { code: ended.status.code().expect("no signal"), out: text(ended.stdout), err: text(ended.stderr) }
 }

@@ -1,6 +1,7 @@
 //! Runs `spillgate tune` beside a test's requests.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -9,6 +10,10 @@ use tokio::time::timeout;
 
 use crate::command::command;
 use crate::daemon::{DEADLINE, Daemon, until};
+
+/// How long the analysis of a recording may take before it counts as hung. Without optimisation, a full one needs five
+/// seconds of a processor that other tests share.
+pub const ANALYSIS_DEADLINE: Duration = DEADLINE.saturating_mul(6);
 
 /// A running `spillgate tune`. It is killed when dropped.
 pub struct Tune {
@@ -43,7 +48,7 @@ impl Tune {
             crate::signals::send(pid, "INT");
         }
 
-        let ended = timeout(DEADLINE, self.child.wait_with_output()).await.expect("it does not end").unwrap();
+        let ended = timeout(ANALYSIS_DEADLINE, self.child.wait_with_output()).await.expect("it does not end").unwrap();
         assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
         let results = std::fs::read(self.directory.path().join("out/results.json")).unwrap();
         let text = String::from_utf8(ended.stdout).unwrap();

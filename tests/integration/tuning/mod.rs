@@ -8,9 +8,9 @@ mod protocols;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use spillgate_harness::command::run;
+use spillgate_harness::command::{command, finish_within};
 use spillgate_harness::daemon::{Daemon, Setup};
-use spillgate_harness::tune::Tuned;
+use spillgate_harness::tune::{ANALYSIS_DEADLINE, Tuned};
 use tempfile::TempDir;
 
 /// No token comes back during a test.
@@ -36,5 +36,5 @@ fn counts(results: &Value) -> Value {
 async fn replay(tuned: &Tuned, flags: &[&str]) -> Value {
     let saved = tuned.path("saved.csv");
     let arguments = [&["replay", "--json", saved.to_str().unwrap()], flags].concat();
-    serde_json::from_str(&run(&arguments).await.good()).unwrap()
+    serde_json::from_str(&finish_within(ANALYSIS_DEADLINE, command(&arguments)).await.good()).unwrap()
 }
