@@ -168,7 +168,7 @@ fn configs(TlsIdentity { chain, key, roots, .. }: &TlsIdentity) -> Result<(Serve
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(|error| error.to_string())?;
     server.alpn_protocols = vec![alpn().into_bytes()];
-    // Each connection has a full handshake. Handshakes are rare, and a resumed session would outlive a retired secret.
+    // Each connection has a full handshake, because a resumed session would outlive a retired secret.
     server.send_tls13_tickets = 0;
 
     // A server of rustls chooses P-384 whenever it is offered, whatever the order. That costs milliseconds in ring, and

@@ -30,7 +30,7 @@ impl Shard {
 
         let mut level = known.known().clone();
         if let Some(index) = self.index_of(id) {
-            // in a sliding window, the key's fewer tokens here may count for longer
+            // provisional grants may be newer than the known usage, and so stay in a sliding window for longer
             level.raise_parts_to(self.at(index, now).known(), known.rule(), now);
             self.remove(index);
         }

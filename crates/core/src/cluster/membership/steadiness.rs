@@ -33,8 +33,9 @@ impl Membership {
     /// A recount can't wait if a share is missing: the members have changed, or one has closed already. And none waits for
     /// longer than `forget_after`, because it also brings back the tokens that are in no slice.
     ///
-    /// After a partition, both sides hold the whole limit, so the recount should not wait either. But a node that stutters
-    /// can lose its connections, and looks like such a side. Only that node knows better, so it puts the recount off itself.
+    /// After a partition, each side may hold the whole limit, so the recount should not wait either. But a node that
+    /// stutters can lose its connections, and take over alone. Its peers can't tell that from a partition. So the node that
+    /// was paused puts the recount off itself.
     pub(super) fn puts_off_recount(&self, now: Instant) -> bool {
         let is_safe = if self.has_rival_takeovers() { now >= self.own_steady_from } else { self.are_all_steady(now) };
         if is_safe || self.is_recount_overdue(now) {
