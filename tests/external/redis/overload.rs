@@ -8,12 +8,15 @@ use spillgate_harness::redis_server::Redis;
 use tokio::task::JoinSet;
 
 use super::agreement::cluster_with;
+use crate::seeds;
 
 /// The checks that find no room to wait.
 const BEYOND: usize = 10;
 
 #[tokio::test]
 async fn grants_made_while_the_queue_to_redis_is_full_reach_redis_later() {
+    // thousands of checks must be answered within one timeout
+    let _without_random_tests = seeds::exclude().await;
     raise_file_limit().unwrap();
     let redis = Redis::start().await;
     let daemons = cluster_with(&redis).await;
