@@ -247,7 +247,10 @@ fn samples() -> &'static Path {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_cluster_has_all_that_each_release_has_stored() {
-    join_all(SAMPLES.iter().map(|sample| sample.open(&["a", "b", "c"], 250, None))).await;
+    // With all clusters at once, the relay gets so little CPU time on two cores that nodes take their peers for dead.
+    for samples in SAMPLES.chunks(3) {
+        join_all(samples.iter().map(|sample| sample.open(&["a", "b", "c"], 250, None))).await;
+    }
 }
 
 #[tokio::test]
