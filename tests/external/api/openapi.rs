@@ -126,7 +126,8 @@ async fn responses_to_generated_requests_match_the_openapi_description() {
     // after a drain, the node would close each connection; other tests cover it
     command.args(["--exclude-path", "/v1/drain", "--no-color"]);
     command.args(["openapi.json", "--url"]).arg(format!("http://{}", daemon.http));
-    let ended = timeout(20 * DEADLINE, command.output()).await.expect("it ends").unwrap();
+    // Schemathesis needs minutes of CPU time, and shares the cores with other tests
+    let ended = timeout(60 * DEADLINE, command.output()).await.expect("it ends").unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{said}{}", String::from_utf8_lossy(&ended.stderr));
     assert!(said.contains(" passed"), "{said}");
