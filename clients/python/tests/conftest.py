@@ -23,7 +23,7 @@ import pytest
 import uvicorn
 from django.conf import settings
 
-from spillgate import AsyncClient, Client
+from spillgate import AsyncClient, Client, retries
 
 # a lease that leaks outlasts every test
 CONFIG = """
@@ -84,6 +84,14 @@ class Daemon:
     def die(self) -> None:
         self.process.kill()
         self.process.wait()
+
+
+@pytest.fixture(autouse=True)
+def end_retries() -> Iterator[None]:
+    """Give up the retries that a test has left open. They would write to the log of a later test."""
+    yield
+    for of_client in list(retries._all):
+        of_client.finish(deadline=time.monotonic())
 
 
 @pytest.fixture
