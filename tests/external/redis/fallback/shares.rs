@@ -84,8 +84,8 @@ async fn two_cut_off(redis: &Redis) -> (Vec<Daemon>, Relay) {
 async fn nodes_that_keep_to_their_shares_restore_deleted_counts_once() {
     let redis = Redis::start().await;
     let (daemons, _relay) = two_cut_off(&redis).await;
-    // A known fault lies outside this test. Three seconds after its first heartbeat, a node may begin a new round of
-    // comparisons. A key's first query in that round lacks the last total from Redis, so a deleted count comes back wrong.
+    // This wait avoids a known fault. Three seconds after its first heartbeat, a node may begin a new round of
+    // comparisons. If that falls between a key's grants and its next query, a deleted count is restored wrongly.
     sleep(Duration::from_secs(4)).await;
 
     for loss in [Loss::Both, Loss::Notes, Loss::Flush] {
