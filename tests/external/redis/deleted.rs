@@ -1,5 +1,7 @@
 //! Redis loses keys while the connections stay open, so requests arrive before a heartbeat can show the loss.
 
+use std::time::Duration;
+
 use serde_json::json;
 use spillgate_harness::daemon::{Daemon, until};
 use spillgate_harness::redis_node::{ALWAYS, check, start};
@@ -27,6 +29,11 @@ async fn delete(redis: &Redis, pattern: &str) {
 
 /// Lets two daemons take tokens before and after the loss, in both orders. Redis must then have each token once.
 pub async fn assert_counts_survive(redis: &Redis, daemons: &[Daemon], loss: Loss) {
+    assert_idle_counts_survive(redis, daemons, loss, Duration::ZERO).await;
+}
+
+/// The same for keys that have been `idle` for some time at the loss.
+pub async fn assert_idle_counts_survive(redis: &Redis, daemons: &[Daemon], loss: Loss, idle: Duration) {
     let orders = [(format!("{loss:?}-ab"), [0, 1]), (format!("{loss:?}-ba"), [1, 0])];
     let counts = || SLOW_LIMITS.into_iter().flat_map(|limit| orders.iter().map(move |order| (limit, order)));
     for daemon in daemons {
@@ -36,6 +43,7 @@ pub async fn assert_counts_survive(redis: &Redis, daemons: &[Daemon], loss: Loss
         }
     }
 
+    tokio::time::sleep(idle).await;
     match loss {
         Loss::Flush => redis.ask::<()>(&["FLUSHALL"]).await,
         Loss::Both => delete(redis, "*{Both-*").await,

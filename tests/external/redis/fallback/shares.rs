@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{FALLBACK, SLACK, all_ask, all_decide, asks_beside_others, limits, redis_of};
 use crate::redis::agreement::SLOW_LIMITS;
-use crate::redis::deleted::{Loss, assert_counts_survive};
+use crate::redis::deleted::{Loss, assert_counts_survive, assert_idle_counts_survive};
 
 #[tokio::test]
 async fn a_node_cut_off_from_the_majority_keeps_to_its_share() {
@@ -84,12 +84,18 @@ async fn two_cut_off(redis: &Redis) -> (Vec<Daemon>, Relay) {
 async fn nodes_that_keep_to_their_shares_restore_deleted_counts_once() {
     let redis = Redis::start().await;
     let (daemons, _relay) = two_cut_off(&redis).await;
-    // This wait avoids a known fault. Three seconds after its first heartbeat, a node may begin a new round of
-    // comparisons. If that falls between a key's grants and its next query, a deleted count is restored wrongly.
-    sleep(Duration::from_secs(4)).await;
-
     for loss in [Loss::Both, Loss::Notes, Loss::Flush] {
         assert_counts_survive(&redis, &daemons[2..], loss).await;
+    }
+}
+
+/// Three seconds after their first heartbeats, the nodes no longer take Redis for one that has just lost its data.
+#[tokio::test]
+async fn nodes_that_are_cut_off_right_after_their_start_restore_counts_that_are_deleted_later() {
+    for loss in [Loss::Both, Loss::Notes] {
+        let redis = Redis::start().await;
+        let (daemons, _relay) = two_cut_off(&redis).await;
+        assert_idle_counts_survive(&redis, &daemons[2..], loss, Duration::from_secs(4)).await;
     }
 }
 

@@ -25,7 +25,8 @@ pub(super) struct Episodes {
     current: Episode,
     /// Whether the store decides only at times, so that its counts may be out of date.
     is_fallback: bool,
-    /// The instant by which all nodes will have synced their changes. The next round of comparisons begins then.
+    /// The instant by which all nodes will have synced their changes. If the store always decides, the next round of
+    /// comparisons begins then.
     caught_up: Option<Instant>,
     /// The [`Presences::made`] of the last heartbeat.
     made: String,
@@ -136,7 +137,11 @@ impl Episodes {
         if self.caught_up.take_if(|at| now >= *at).is_some() {
             episode.is_catching_up = false;
             episode.restores = false;
-            episode.round += 1;
+            // In fallback mode, a later query brings the store's last total, from which a deleted count is restored. In a
+            // new round, it would bring the node's own total instead, which lacks the grants of cut-off nodes.
+            if !self.is_fallback {
+                episode.round += 1;
+            }
         }
         self.caught_up.is_none()
     }

@@ -120,3 +120,17 @@ fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too()
     trial.run(50);
     assert_eq!(trial.connection.status(), Status { shares: false, is_alone: true, ..status });
 }
+
+#[test]
+fn in_fallback_mode_only_a_loss_of_data_begins_a_round_of_comparisons() {
+    let mut trial = Trial::new(When::CutOff { min_peers: 1, expected: true });
+    trial.run(50);
+    let first = trial.connection.episode().round;
+
+    trial.run(4000);
+    assert_eq!(trial.connection.episode().round, first);
+
+    trial.reply.made = "later".to_owned();
+    trial.run(4000);
+    assert_eq!(trial.connection.episode().round, first + 1);
+}
