@@ -34,6 +34,7 @@ use crate::telemetry::history::History;
 pub use self::http::{Http, Reader};
 pub use self::incidents::Polls;
 pub(crate) use self::incidents::unsent_names;
+pub(crate) use self::incidents::{Stock, stock_of};
 pub use self::resp::{Resp, RespCounts};
 pub use self::secret_keys::shown_names;
 pub use self::server::access::{Access, AccessError, AccessSettings};

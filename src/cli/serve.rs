@@ -50,6 +50,10 @@ pub struct ServeArgs {
     /// Use no data directory, so that a restart of all nodes erases everything. For tests and first steps.
     #[arg(long, env = "SPILLGATE_MEMORY_ONLY")]
     pub memory_only: bool,
+    /// Merge the data directory into this node's cluster, although a single node or another cluster has written it. Its
+    /// limits, settings and bans can replace the cluster's, and its usage is added.
+    #[arg(long, env = "SPILLGATE_MERGE_DATA")]
+    pub merge_data: bool,
     /// TCP address of the HTTP API; needs --token-file unless it is a loopback address [default: 127.0.0.1:8470].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_HTTP", value_parser = address)]
     pub http: Option<SocketAddr>,
@@ -114,6 +118,7 @@ impl ServeArgs {
             node_id: self.node_id.clone(),
             data_dir: self.data_dir.clone(),
             memory_only: self.memory_only,
+            merge_data: self.merge_data,
             http: self.http,
             resp: self.resp,
             token_file: self.token_file.clone(),

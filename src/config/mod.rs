@@ -119,6 +119,8 @@ pub struct NodeConfig {
     pub journal_retention: Nanos,
     /// Where the node keeps what survives a restart.
     pub storage: Storage,
+    /// Whether a foreign data directory is merged into the cluster.
+    pub merges_data: bool,
     /// The time between snapshots.
     pub snapshot_interval: Nanos,
 }

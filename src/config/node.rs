@@ -59,6 +59,7 @@ pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides, http: &Htt
         log_denials: section.flag("log_denials").is_some_and(|flag| flag.value),
         journal_retention: section.duration("journal_retention").map_or(JOURNAL_RETENTION_DEFAULT, |d| d.value),
         storage: read_storage(section, overrides, http),
+        merges_data: overrides.merge_data,
         snapshot_interval: every.unwrap_or(SNAPSHOT_INTERVAL_DEFAULT),
     }
 }

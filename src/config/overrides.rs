@@ -27,6 +27,8 @@ pub struct Overrides {
     pub data_dir: Option<PathBuf>,
     /// If true, replaces `node.memory_only` and `node.data_dir`.
     pub memory_only: bool,
+    /// See [`super::NodeConfig::merges_data`]. The file has no such setting, because it is meant for one start.
+    pub merge_data: bool,
     /// Replaces `http.listen`.
     pub http: Option<SocketAddr>,
     /// Replaces `resp.listen`, and turns the Redis protocol on.

@@ -31,6 +31,27 @@ impl Storage {
             Self::MemoryOnly => None,
         }
     }
+
+    /// If the data directory has no files, a sentence that says so. A command in a shell may look elsewhere than a service.
+    #[must_use]
+    pub fn note_if_empty(&self) -> Option<String> {
+        let directory = self.directory().filter(|directory| !has_data_files(directory))?;
+        let hint = match self {
+            Self::Default(_) => " For a systemd service's data, set STATE_DIRECTORY=/var/lib/spillgate.",
+            _ => "",
+        };
+        Some(format!("No data was found in {}.{hint}", directory.display()))
+    }
+}
+
+/// A directory that can't be read may have files.
+fn has_data_files(directory: &Path) -> bool {
+    match directory.read_dir() {
+        Ok(mut files) => {
+            files.any(|file| !file.is_ok_and(|file| file.path().extension().is_some_and(|end| end == "lock")))
+        }
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    }
 }
 
 /// The first directory that systemd has made for the service, or else the user's own, as the XDG specification has it.

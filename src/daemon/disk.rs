@@ -5,17 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::files::Files;
 use super::limits::LiveLimits;
-use super::snapshots::Snapshots;
 use super::usage::SAVE_EVERY;
 use crate::config::Config;
-use crate::driver::Driver;
 use crate::events::Events;
 use crate::journal::{Journal, Wanted};
 use crate::storage::directory::{DataDir, HANGS_AFTER, Part, Pauses, Writer};
 use crate::storage::events::EventsFile;
 use crate::storage::journal::JournalFile;
-use crate::storage::records::RecordLog;
 use crate::telemetry::metrics::DiskSample;
 
 /// How often a write that has failed is repeated, and how often the node checks whether its files are still there.
@@ -57,7 +55,7 @@ impl Reports {
 /// The writers of a node's data directory. Each file has its own, so that a large snapshot delays no other write.
 pub(super) struct Disk {
     pub(super) directory: Arc<DataDir>,
-    snapshots: Arc<Snapshots>,
+    pub(super) files: Arc<Files>,
     listing: Writer,
     records: Writer,
     usage: Writer,
@@ -69,47 +67,46 @@ pub(super) struct Disk {
 impl Disk {
     /// Starts the writers. All that can be restored must have been restored.
     pub(super) fn start(
-        mut log: RecordLog,
+        files: Arc<Files>,
         limits: Arc<LiveLimits>,
-        snapshots: Snapshots,
+        snapshot_interval: Duration,
         Reports { journal, events }: Reports,
     ) -> io::Result<Self> {
-        let directory = Arc::clone(&snapshots.directory);
-        let snapshots = Arc::new(snapshots);
+        let directory = Arc::clone(&files.directory);
         let regular = Pauses { usual: RETRY_EVERY, after_failure: RETRY_EVERY };
         let rare = Pauses { usual: LIST_EVERY, ..regular };
         let listing = Writer::start(&directory, Part::Directory, rare, list_files(Arc::clone(&directory)))?;
         listing.write_soon();
 
-        let driver = snapshots.driver.clone();
-        let is_read = !log.is_unread();
-        let job = move |is_new| write_records(&mut log, &driver, &limits, is_new);
+        let is_read = !files.records.lock().is_unread();
+        let shared = Arc::clone(&files);
+        let job = move |is_new| shared.write_records(&limits, is_new);
         let records = Writer::start(&directory, Part::Records, regular, job)?;
         if is_read {
             // completes a migration
             records.write(HANGS_AFTER);
         }
 
-        let shared = Arc::clone(&snapshots);
+        let shared = Arc::clone(&files);
         let pauses = Pauses { usual: SAVE_EVERY, ..regular };
         let usage = Writer::start(&directory, Part::Usage, pauses, move |is_new| shared.write_usage(is_new))?;
 
         // a whole number of pauses makes up `snapshot_interval`
-        let pause = snapshots.every.div_f64(snapshots.every.div_duration_f64(RETRY_SNAPSHOT_EVERY).ceil());
-        let shared = Arc::clone(&snapshots);
+        let pause = snapshot_interval.div_f64(snapshot_interval.div_duration_f64(RETRY_SNAPSHOT_EVERY).ceil());
+        let shared = Arc::clone(&files);
         let pauses = Pauses { usual: pause, after_failure: pause };
         let table = Writer::start(&directory, Part::Snapshot, pauses, move |is_new| shared.write_table(is_new))?;
 
-        let journal = Writer::start(&directory, Part::Journal, regular, save_journal(journal, Arc::clone(&snapshots)))?;
+        let journal = Writer::start(&directory, Part::Journal, regular, save_journal(journal, Arc::clone(&files)))?;
         // as often as the usage: after a crash, usage without saved topics would count as older than they are
         let pauses = Pauses { usual: SAVE_EVERY, ..regular };
-        let events = Writer::start(&directory, Part::Events, pauses, save_events(events, Arc::clone(&snapshots)))?;
+        let events = Writer::start(&directory, Part::Events, pauses, save_events(events, Arc::clone(&files)))?;
         if is_read {
             // the first rounds read the files
             journal.write(HANGS_AFTER);
             events.write(HANGS_AFTER);
         }
-        Ok(Self { directory, snapshots, listing, records, usage, table, events, journal })
+        Ok(Self { directory, files, listing, records, usage, table, events, journal })
     }
 
     /// Waits until all changes to limits, settings and bans are on disk, unless the disk hangs. Returns whether they are.
@@ -122,9 +119,19 @@ impl Disk {
         self.records.write_soon();
     }
 
+    /// Has the files of a backup written if they are missing, or have an earlier format. Call this when the node has a table.
+    pub(super) fn complete_files(self: Arc<Self>) {
+        drop(tokio::task::spawn_blocking(move || {
+            // the snapshot depends on what the log of usage has, and each file notes that the others exist
+            for writer in [&self.records, &self.usage, &self.table, &self.records, &self.usage] {
+                writer.write(HANGS_AFTER);
+            }
+        }));
+    }
+
     /// Writes everything now, because the node stops.
     pub(super) async fn save_all(self: Arc<Self>) -> Saved {
-        self.snapshots.is_stopping.store(true, Relaxed);
+        self.files.is_stopping.store(true, Relaxed);
         // the snapshot depends on what the log of usage has, and the journal is worth least
         let save = move || {
             [&self.records, &self.usage, &self.table, &self.events, &self.journal]
@@ -152,7 +159,7 @@ impl Disk {
     pub(super) fn sample(&self) -> DiskSample {
         DiskSample {
             files_set_aside: self.files_set_aside().len(),
-            snapshots: self.snapshots.file.written(),
+            snapshots: *self.files.snapshots_written.lock(),
             snapshots_failed: self.directory.failures(Part::Snapshot) + self.directory.failures(Part::Usage),
             is_failing: self.directory.trouble().is_some(),
         }
@@ -173,51 +180,35 @@ fn list_files(directory: Arc<DataDir>) -> impl FnMut(bool) -> io::Result<()> {
 }
 
 /// The job for the journal. Its first round only reads, so that a start does not wait for a large file to be written.
-fn save_journal(journal: Arc<Journal>, snapshots: Arc<Snapshots>) -> impl FnMut(bool) -> io::Result<()> {
-    let mut file = JournalFile::new(snapshots.directory.path(), journal);
+fn save_journal(journal: Arc<Journal>, files: Arc<Files>) -> impl FnMut(bool) -> io::Result<()> {
+    let mut file = JournalFile::new(files.directory.path(), journal);
     let mut is_first = true;
     move |is_new_directory| {
-        file.read(is_new_directory, snapshots.driver.now())?;
-
-        let is_stopping = snapshots.is_stopping.load(Relaxed);
-        if std::mem::take(&mut is_first) && !is_stopping || snapshots.driver.node().only_joins() {
+        if files.access()?.is_none() {
             return Ok(());
         }
-        file.write(if is_stopping { Wanted::Changed } else { Wanted::Due }, snapshots.driver.now())
+        file.read(is_new_directory, files.driver.now())?;
+
+        let is_stopping = files.is_stopping.load(Relaxed);
+        if std::mem::take(&mut is_first) && !is_stopping || files.driver.node().only_joins() {
+            return Ok(());
+        }
+        file.write(if is_stopping { Wanted::Changed } else { Wanted::Due }, files.driver.now())
     }
 }
 
 /// The job for the events. Its first round only reads too.
-fn save_events(events: Arc<Events>, snapshots: Arc<Snapshots>) -> impl FnMut(bool) -> io::Result<()> {
-    let mut file = EventsFile::new(snapshots.directory.path(), events);
+fn save_events(events: Arc<Events>, files: Arc<Files>) -> impl FnMut(bool) -> io::Result<()> {
+    let mut file = EventsFile::new(files.directory.path(), events);
     let mut is_first = true;
     move |is_new_directory| {
-        file.read(is_new_directory, snapshots.driver.now())?;
-        if std::mem::take(&mut is_first) || snapshots.driver.node().only_joins() {
+        if files.access()?.is_none() {
             return Ok(());
         }
-        file.write(snapshots.driver.now())
+        file.read(is_new_directory, files.driver.now())?;
+        if std::mem::take(&mut is_first) || files.driver.node().only_joins() {
+            return Ok(());
+        }
+        file.write(files.driver.now())
     }
-}
-
-/// Appends the unsaved records to `log`. A file that has not been read yet is read first.
-fn write_records(log: &mut RecordLog, driver: &Driver, limits: &LiveLimits, is_new_directory: bool) -> io::Result<()> {
-    if is_new_directory {
-        log.note_new_directory();
-    }
-    // like the files of counts, this one stays as it is until the node has joined
-    if driver.node().only_joins() {
-        return Ok(());
-    }
-    if log.is_unread() {
-        let read = log.read(driver.node(), driver.now());
-        limits.follow_records();
-        read?;
-    }
-
-    let changes = driver.take_unsaved();
-    if changes.is_none() {
-        log.abandon();
-    }
-    log.append(&changes.unwrap_or_default(), driver.node().records())
 }

@@ -22,7 +22,7 @@ use crate::config::{
     STALE_AFTER_DEFAULT, Storage, WebhookSection, read_webhook_secrets,
 };
 use crate::driver::Driver;
-use crate::storage::snapshot::{Identity, Keyring};
+use crate::storage::{Identity, Keyring};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about

@@ -1,11 +1,13 @@
 //! The reasons for which a starting node may only join a running cluster. If it began one, it would serve without the
 //! bills and plans, and a rollout would go on to replace the nodes that have them.
 
+use std::path::Path;
+
 use spillgate_cluster::SeedResponses;
 use spillgate_core::limit::Limits;
 
 use crate::responses::Hold;
-use crate::storage::unusable::{Needed, UnusableFile};
+use crate::storage::unusable::{Cause, Needed, UnusableFile};
 
 /// The most addresses that a message lists.
 const LISTED_MAX: usize = 5;
@@ -15,8 +17,6 @@ pub(super) fn has_metered(limits: &Limits) -> bool {
 }
 
 /// The hold of a node with these `limits`, if it can't use a file with rows or settings.
-///
-/// The remedy covers all unusable files, because the snapshot becomes needed once the log of usage is gone.
 pub(super) fn of_files(files: &[UnusableFile], limits: &Limits) -> Option<Hold> {
     let is_needed = |file: &&UnusableFile| match file.needed {
         Needed::No => false,
@@ -31,7 +31,9 @@ pub(super) fn of_files(files: &[UnusableFile], limits: &Limits) -> Option<Hold> 
     let causes = Vec::from_iter(needed.iter().map(ToString::to_string)).join("; ");
     let mut remedies = Vec::from_iter(needed.iter().map(|file| file.cause.remedy()));
     remedies.dedup();
-    let ways_around = Vec::from_iter(files.iter().map(UnusableFile::way_around)).join(", and ");
+    let mut ways_around = Vec::from_iter(needed.iter().map(|file| file.way_around()));
+    ways_around.dedup();
+    let ways_around = ways_around.join(", and ");
     Some(Hold {
         cause: format!("this node does not serve without its usage and settings: {causes}"),
         remedy: format!(
@@ -39,6 +41,14 @@ pub(super) fn of_files(files: &[UnusableFile], limits: &Limits) -> Option<Hold> 
             remedies.join(" ")
         ),
     })
+}
+
+/// The hold of a node whose `directory` has a single node's data, while its peers have data of their own.
+pub(super) fn of_single_node_data(directory: &Path) -> Hold {
+    Hold {
+        cause: format!("the data in {} {}, and the peers have their own", directory.display(), Cause::SingleNode),
+        remedy: format!("This node sets it aside when it has joined them. {}", Cause::SingleNode.remedy()),
+    }
 }
 
 /// The hold of a node without data, if its seeds may have a cluster. With `may_begin_alone`, silent seeds don't count.

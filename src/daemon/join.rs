@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use spillgate_cluster::{Cluster, DialFailure, SeedReach};
 use spillgate_core::node::{Knowledge, Lack, Suspension};
 use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
+use super::single_data::{self, Gate};
 use super::{holds, systemd};
+use crate::api::{Stock, stock_of};
 use crate::driver::Driver;
 use crate::responses::Hold;
 
@@ -51,11 +54,18 @@ pub(super) struct Join {
 }
 
 impl Join {
-    pub(super) async fn run(mut self) {
+    /// There is a `gate` if a node without a cluster has written the data directory.
+    pub(super) async fn run(mut self, gate: Option<Arc<Gate>>) {
+        let start = Instant::now();
+        if let Some(gate) = gate {
+            self.decide_about_single_data(&gate, start).await;
+            gate.open();
+        }
+
         let mut is_held = false;
-        let began_alone = self.join(&mut is_held).await;
+        let began_alone = self.join(start, &mut is_held).await;
         self.control.began_alone.store(began_alone, Relaxed);
-        self.control.become_ready();
+        self.control.finish_start();
 
         // a restored table may lack the texts of keys, but the settings have them
         let driver = self.driver.clone();
@@ -160,8 +170,7 @@ impl Join {
     }
 
     /// Returns when the node can serve all requests. Returns whether it began alone although its seeds name others.
-    async fn join(&mut self, is_held: &mut bool) -> bool {
-        let start = Instant::now();
+    async fn join(&mut self, start: Instant, is_held: &mut bool) -> bool {
         let mut waiting_since = start;
         let mut has_warned = false;
         let mut was_discovering = true;
@@ -180,7 +189,8 @@ impl Join {
             let is_reported = self.unusable_files.is_some() || waited >= self.timeout;
             self.report_hold(hold.as_ref().filter(|_| is_reported), &mut hold_logged_at);
 
-            let is_discovering = *is_held || waited < self.discovery_timeout(others);
+            let has_peers = self.driver.node().summary().members > 1;
+            let is_discovering = *is_held || waited < self.discovery_timeout(others, has_peers);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
                 let is_alone = self.driver.node().summary().members <= 1;
                 if !is_discovering && (others == SeedReach::Missing || others != SeedReach::None && is_alone) {
@@ -213,6 +223,40 @@ impl Join {
             // a long wait must leave the CPU to the handshakes, also when many nodes share a machine
             sleep((POLL_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(POLL_LATER))).await;
         }
+    }
+
+    /// Restores the data of a single node, unless a peer has data. Waits for peers as long as before it would begin a cluster.
+    async fn decide_about_single_data(&mut self, gate: &Gate, start: Instant) {
+        let Some(files) = self.control.records.disk.as_ref().map(|disk| Arc::clone(&disk.files)) else { return };
+        loop {
+            let peers = gate.peers();
+            let has_waited = start.elapsed() >= self.discovery_timeout(self.cluster.others(), !peers.is_empty());
+            let stocks = join_all(peers.iter().map(|peer| stock_of(&self.cluster, peer))).await;
+
+            // a peer that stays up and does not respond may have an earlier version
+            let still_up = gate.peers();
+            let may_have_data = |(peer, stock): (_, &Option<Stock>)| match stock {
+                Some(stock) => *stock == Stock::Data,
+                None => still_up.contains(peer),
+            };
+            if peers.iter().zip(&stocks).any(may_have_data) {
+                self.unusable_files = Some(holds::of_single_node_data(files.directory.path()));
+                return;
+            }
+
+            let is_all_known =
+                still_up == peers && self.cluster.outdated_peers().is_empty() && !self.cluster.is_refused();
+            let has_cluster = stocks.contains(&Some(Stock::NewCluster)) && !self.cluster.may_gain_peers();
+            if is_all_known && (has_waited || has_cluster) {
+                break;
+            }
+            sleep(POLL_LATER / 5).await;
+        }
+
+        let limits = Arc::clone(&self.control.records.limits);
+        let taken = tokio::task::spawn_blocking(move || single_data::take(files, &limits)).await;
+        self.unusable_files = taken.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        self.has_data = !self.driver.node().table().is_empty() || self.driver.node().records().has_data();
     }
 
     /// Tells the core whether this node may only join a running cluster, and returns the reason.
@@ -252,8 +296,8 @@ impl Join {
 
     /// Returns for how long after its start this node keeps a new cluster from beginning. That would have full limits,
     /// although a node that knows the counts may be on its way. If a member has a table, nobody waits.
-    fn discovery_timeout(&self, others: SeedReach) -> Duration {
-        let is_alone = self.driver.node().summary().members < 2;
+    fn discovery_timeout(&self, others: SeedReach, has_peers: bool) -> Duration {
+        let is_alone = !has_peers;
         match others {
             SeedReach::Missing if self.driver.node().has_met_enough(self.driver.now().at) => {
                 self.seeds_timeout.min(MAJORITY_WAIT)

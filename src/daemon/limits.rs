@@ -1,5 +1,6 @@
 //! Keeps the limits in force: those that callers have set at any node, and otherwise those of the configuration.
 
+mod file_changes;
 mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +14,14 @@ use spillgate_core::internals::records::{LimitChange, Source, SwitchedOff};
 use spillgate_core::limit::{Limit, Limits, format_instant};
 use spillgate_gateways::Gateways;
 
+use self::file_changes::rate_of;
 use super::definitions::{definition, definitions};
 use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
 use crate::config::limit_of_change;
 use crate::driver::Driver;
 use crate::events::Events;
-use crate::responses::HidingLimit;
+use crate::responses::{ChangeRow, HidingLimit};
 
 /// A limit that has overridden its file for this long is taken to be forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_hours(7 * 24);
@@ -53,6 +55,8 @@ struct State {
     changes: BTreeMap<String, (LimitChange, Option<Limit>)>,
     /// `None` until the node has restored its data.
     events: Option<Arc<Events>>,
+    /// Whether the node has compared its configuration with the rates that callers have replaced.
+    has_started: bool,
 }
 
 impl State {
@@ -88,6 +92,7 @@ impl LiveLimits {
             unsaved,
             changes: BTreeMap::new(),
             events: None,
+            has_started: false,
         });
         let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state, keeping };
         limits.follow_records();
@@ -102,18 +107,28 @@ impl LiveLimits {
         state.events = Some(events);
     }
 
-    /// Replaces the limits of the configuration. Returns the names of limits whose configuration has changed, but which
-    /// stay as callers have set them.
-    pub(super) fn configure(&self, configured: Limits) -> Vec<String> {
+    /// Replaces the limits of the configuration. A new rate ends the limit that a caller has set.
+    ///
+    /// Returns the journal's rows for those deletions. Also returns the names of limits whose configuration has changed, but
+    /// which stay as callers have set them.
+    pub(super) fn configure(&self, configured: Limits) -> (Vec<ChangeRow>, Vec<String>) {
         let mut state = self.state.lock();
         let last = std::mem::replace(&mut state.configured, configured);
         self.enforce(&mut state);
         let set = state.set_limits().map(|(change, _)| &change.name);
-        let kept = Vec::from_iter(set.filter(|name| last.find(name) != state.configured.find(name)).cloned());
+        let mut kept = Vec::from_iter(set.filter(|name| last.find(name) != state.configured.find(name)).cloned());
+        let has_new_rate = |name: &&String| rate_of(last.find(name)) != rate_of(state.configured.find(name));
+        let outdated = Vec::from_iter(kept.iter().filter(has_new_rate).cloned());
+        drop(state);
+
+        let deleted = self.yield_to_file(&outdated);
+        let mut state = self.state.lock();
+        self.record_replaced_rates(&state);
+        kept.retain(|name| state.is_replaced(name));
 
         let now = self.driver.now().wall_millis();
         state.written_at.extend(kept.iter().map(|name| (name.clone(), now)));
-        kept
+        (deleted, kept)
     }
 
     /// Notes when the file was written that the node has started with. Any of its limits may have changed then.
@@ -218,6 +233,7 @@ impl LiveLimits {
         changed.extend(before.into_values().filter(|(_, limit)| limit.is_some()).map(|(change, _)| change.name));
         if !changed.is_empty() || self.has_new_switches() {
             self.enforce(state);
+            self.record_replaced_rates(state);
         }
         changed
     }

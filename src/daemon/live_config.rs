@@ -1,6 +1,7 @@
 //! The configuration in force: reads its file again, and applies what can change without a restart.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -72,6 +73,26 @@ impl LiveConfig {
         self.unused.lock().clone()
     }
 
+    fn file_name(&self) -> String {
+        self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default()
+    }
+
+    /// Deletes the callers' limits whose configured rates have changed while the node was stopped. Returns the rows for the
+    /// journal.
+    pub(super) fn yield_at_start(&self) -> Vec<ChangeRow> {
+        // a deployment may keep the time at which a file was modified, but not this one
+        let changed =
+            self.file.as_ref().and_then(|file| file.metadata().ok()).map(|file| file.ctime().unsigned_abs() + 1);
+        let is_new =
+            |name: &str, millis| self.has_limit_flag(name) || changed.is_none_or(|seconds| seconds * 1000 > millis);
+
+        let with_author = |row: ChangeRow| {
+            let has_flag = row.limit.as_ref().is_some_and(|name| self.has_limit_flag(name));
+            ChangeRow { by: if has_flag { "--limit".to_owned() } else { self.file_name() }, ..row }
+        };
+        self.limits.yield_at_start(is_new).into_iter().map(with_author).collect()
+    }
+
     /// Reads the configuration, and puts its limits and its rules for gateways in force. Returns what has changed,
     /// and passes each change to `record`.
     pub(super) fn reload(&self, files: &FileReader, record: impl Fn(ChangeRow)) -> Result<String, String> {
@@ -93,26 +114,32 @@ impl LiveConfig {
         }
         self.limits.check_configuration(&new.limits)?;
 
-        let file = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
+        let rows = file_changes::between(&running, &new, self.limits.driver.node().records());
+        let mut report = report(&running, &new);
+        self.unused.lock().restart_needed = sections(&running) != sections(&new);
+        let mut deleted = Vec::new();
+        if running.limits != new.limits {
+            let kept;
+            (deleted, kept) = self.limits.configure(new.limits.clone());
+            if !kept.is_empty() {
+                report += &format!("; the API's limits stay in force for {}", kept.join(", "));
+            }
+            report.extend(
+                deleted.iter().flat_map(|row| &row.limit).map(|name| format!("; {name} follows the file again")),
+            );
+            running.limits = new.limits;
+            self.limits.orphans.scan();
+        }
+
         let set_by_callers = self.limits.changes();
-        for mut row in file_changes::between(&running, &new, self.limits.driver.node().records()) {
+        for mut row in rows.into_iter().chain(deleted) {
             if row.limit.as_ref().is_some_and(|name| set_by_callers.contains_key(name)) {
                 let in_file = row.after.as_deref().unwrap_or("none");
                 row.after = Some(format!("not in force until `limit delete`: {in_file}"));
             }
-            record(ChangeRow { by: file.clone(), ..row });
+            record(ChangeRow { by: self.file_name(), ..row });
         }
 
-        let mut report = report(&running, &new);
-        self.unused.lock().restart_needed = sections(&running) != sections(&new);
-        if running.limits != new.limits {
-            let kept = self.limits.configure(new.limits.clone());
-            if !kept.is_empty() {
-                report += &format!("; the API's limits stay in force for {}", kept.join(", "));
-            }
-            running.limits = new.limits;
-            self.limits.orphans.scan();
-        }
         if running.gateways != new.gateways {
             self.limits.mark_secret(&new.gateways.secret_limits);
             *self.gateways.write() = Arc::new(new.gateways.clone());

@@ -13,6 +13,7 @@ mod events;
 mod file_changes;
 mod file_reader;
 mod file_watcher;
+mod files;
 mod from_config;
 mod gossip;
 mod health;
@@ -22,6 +23,7 @@ mod journal;
 mod limits;
 mod listeners;
 mod live_config;
+mod opening;
 mod orphans;
 mod proxy_watch;
 mod records;
@@ -30,6 +32,7 @@ mod request_sampler;
 mod restore;
 mod runtime_thread;
 mod sampling;
+mod single_data;
 mod snapshots;
 mod socket_store;
 mod stop;
@@ -44,7 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use spillgate_cluster::Cluster;
+use spillgate_cluster::{Cluster, Inbox};
 use spillgate_core::time::Nanos;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -58,18 +61,20 @@ use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
-use disk::Reports;
+use disk::{Disk, Reports};
 use events::EventTasks;
 use from_config::{bind_cluster, first_hash_key, incarnation, live_limits, node_config};
 use listeners::Listeners;
+use opening::{Opened, exit_of_single_node};
 use records::LiveRecords;
-use restore::Opened;
+use restore::Restore;
 use runtime_thread::RuntimeThread;
+use single_data::Gate;
 use store::{Store, StoreTask};
 
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, check_tokens, check_webhooks, credentials};
-pub use restore::hold_of_single_node;
+pub use opening::hold_of_single_node;
 pub use socket_store::{StoredSockets, empty_socket_store};
 
 /// Reads the configuration again.
@@ -90,6 +95,8 @@ pub struct Daemon {
     restored_key: Option<[u8; 16]>,
     /// Set if the node can't use a file with rows or settings.
     unusable_files: Option<Hold>,
+    /// Whether the node has yet to decide about the data that it has stored as a single node.
+    has_single_data: bool,
     hangup: Option<Signal>,
 }
 
@@ -122,14 +129,14 @@ impl Daemon {
         check_webhooks(&config)?;
         let listeners = Listeners::bind(&config, stored).await?;
 
-        let mut opened = Opened::new(&config).await.context(CouldNotStart)?;
-        let last_run = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
-        // if the clock was put back, this run must not look older than the last
-        let incarnation = incarnation().max(last_run.map_or(0, |run| run.incarnation.saturating_add(1)));
-
         let (credentials, keyring) = config.cluster.as_ref().map(|c| credentials(&c.credentials)).transpose()?.unzip();
         let keyring = keyring.unwrap_or_default();
-        let hash_key = first_hash_key(last_run, &keyring)?;
+        let opened = Opened::new(&config, &keyring).await.context(CouldNotStart)?;
+        let has_single_data = opened.as_ref().is_some_and(Opened::is_of_single_node);
+        let last_run = opened.as_ref().and_then(|opened| opened.last_run(&config));
+        // if the clock was put back, this run must not look older than the last
+        let incarnation = incarnation().max(last_run.as_ref().map_or(0, |run| run.incarnation.saturating_add(1)));
+        let hash_key = first_hash_key(last_run.as_ref(), &keyring)?;
         let (cluster, gossip_thread) = bind_cluster(&config, incarnation, credentials).await?.unzip();
 
         let metrics = Arc::new(Metrics::default());
@@ -139,18 +146,15 @@ impl Daemon {
             driver.node().set_on_partition(choice, driver.now());
         }
 
-        if let Some(opened) = &mut opened {
-            opened.restore_records(&driver);
-        }
-        let limits = live_limits(&config, &driver, cluster.clone(), opened.is_some());
+        let mut restore = opened.map(|opened| opened.restore(&config, &hash_key, keyring, &driver));
+        restore.iter_mut().for_each(Restore::records);
+        let limits = live_limits(&config, &driver, cluster.clone(), restore.is_some());
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let (store, store_task) = Store::attach(&config, advertised, &driver).await?;
 
         let reports = Reports::new(&config);
-        let started =
-            opened.map(|opened| opened.start(&config, &hash_key, keyring, &driver, limits.clone(), reports.clone()));
+        let started = restore.map(|restore| start_disk(restore, &config, limits.clone(), reports.clone()));
         let (disk, unusable_files) = started.transpose().context(CouldNotStart)?.unzip();
-        let disk = disk.map(Arc::new);
         limits.report_to(reports.events.clone());
         let records = Arc::new(LiveRecords { limits, driver: driver.clone(), disk, traffic: Arc::default() });
         records.limits.orphans.scan();
@@ -178,6 +182,7 @@ impl Daemon {
             listeners,
             restored_key: has_restored_keys.then_some(hash_key),
             unusable_files: unusable_files.flatten(),
+            has_single_data,
             hangup: Some(hangup),
         })
     }
@@ -216,7 +221,7 @@ impl Daemon {
         tasks.spawn(upkeep(self.metrics.clone(), self.driver.clone(), self.control.clone(), stopped.clone()));
         tasks.spawn(sampling::run(self.driver.clone(), self.control.clone(), stopped.clone()));
         let events = EventTasks::start(&api, self.control.records.disk.as_deref()).context("cannot start a thread")?;
-        self.start_gossip(api.clone(), &mut tasks, &stopped);
+        self.start_gossip(&api, &mut tasks, &stopped);
         self.listeners.serve(&api, &self.control);
         if let Some(task) = self.store_task.take() {
             tasks.spawn(task.run(self.driver.clone(), stopped.clone()));
@@ -267,7 +272,7 @@ impl Daemon {
         })
     }
 
-    fn start_gossip(&self, api: Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
+    fn start_gossip(&self, api: &Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
         let (records, received) = mpsc::channel(records::MESSAGES_MAX);
         tasks.spawn(self.control.records.clone().run(received, stopped.clone()));
 
@@ -275,7 +280,7 @@ impl Daemon {
             (&self.cluster, &self.gossip_thread, &self.config.cluster)
         else {
             tasks.spawn(gossip::run_alone(self.driver.clone(), stopped.clone()));
-            self.control.become_ready();
+            self.control.finish_start();
             return;
         };
 
@@ -290,13 +295,11 @@ impl Daemon {
 
         let history = self.control.history();
         let records = early_records::EarlyRecords::new(self.driver.clone(), records);
-        cluster.start(Arc::new(gossip::Inbound {
-            api: Arc::downgrade(&api),
-            driver: self.driver.clone(),
-            traffic,
-            history,
-            records,
-        }));
+        let driver = self.driver.clone();
+        let inbox: Arc<dyn Inbox> =
+            Arc::new(gossip::Inbound { api: Arc::downgrade(api), driver, traffic, history, records });
+        let gate = self.has_single_data.then(|| Arc::new(Gate::closed(Arc::clone(&inbox))));
+        cluster.start(gate.clone().map_or(inbox, |gate| gate as _));
 
         let join = join::Join {
             driver: self.driver.clone(),
@@ -313,11 +316,30 @@ impl Daemon {
         let mut stopped = stopped.clone();
         tasks.spawn(async move {
             tokio::select! {
-                () = join.run() => {}
+                () = join.run(gate) => {}
                 () = wait_for_shutdown(&mut stopped) => {}
             }
         });
     }
+}
+
+/// Restores the counts, and starts the writers. Also returns the hold of a cluster's node that lacks rows or settings. For a
+/// single node, that is an error.
+fn start_disk(
+    mut restore: Restore,
+    config: &Config,
+    limits: Arc<limits::LiveLimits>,
+    reports: Reports,
+) -> anyhow::Result<(Arc<Disk>, Option<Hold>)> {
+    let has_counts = restore.counts();
+    let of_single_node = if config.cluster.is_none() { exit_of_single_node(config, &restore) } else { None };
+    if let Some(exit) = of_single_node.or_else(|| restore.lack_of_room(config.node.max_keys)) {
+        anyhow::bail!("{exit}");
+    }
+
+    let hold = restore.finish(has_counts);
+    let disk = Disk::start(restore.files, limits, config.node.snapshot_interval.into(), reports);
+    Ok((Arc::new(disk.context("cannot start a thread")?), hold))
 }
 
 /// Returns when the daemon must stop.

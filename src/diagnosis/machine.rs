@@ -339,11 +339,14 @@ fn snapshots(health: &Health) -> Check {
     });
 
     let set_aside = health.files_set_aside.iter().map(|file| {
-        Finding::new(
-            format!("the node could not use the data in {}, and runs without it", printable(file)),
+        let remedy = if file.starts_with("spillgate.data.") {
+            "A single node or another cluster has written it. To merge it into this cluster, start a member once with \
+             `--merge-data` and that folder as its `--data-dir`. Otherwise remove the folder from `data_dir`."
+        } else {
             "The log of that start says why. To use the data, stop the node, correct the cause, and give the file its \
-             earlier name. Otherwise remove the file from `data_dir`.",
-        )
+             earlier name. Otherwise remove the file from `data_dir`."
+        };
+        Finding::new(format!("the node could not use the data in {}, and runs without it", printable(file)), remedy)
     });
     Check::new("snapshots", "none failed", disk.or(snapshot).into_iter().chain(set_aside))
 }

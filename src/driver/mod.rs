@@ -30,7 +30,7 @@ use spillgate_core::internals::events::Event;
 use spillgate_core::internals::store::{Status, When};
 use spillgate_core::internals::wire::DecodeError;
 use spillgate_core::limit::{Limits, OnPartition};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Suspension};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId};
 use tokio::sync::{Notify, oneshot, watch};
@@ -346,14 +346,6 @@ impl Driver {
         self.wake_if_urgent();
         self.wake_if_busy();
         heard
-    }
-
-    /// Restores a part of the table of an earlier run, see [`Node::restore`].
-    ///
-    /// # Errors
-    /// [`DecodeError`]. Nothing was changed then.
-    pub fn restore(&self, part: &[u8]) -> Result<Restored, DecodeError> {
-        self.0.node.restore(part, self.now())
     }
 
     /// Reads the clocks, and lets the node do its regular work.

@@ -9,6 +9,7 @@ use spillgate_core::time::{Instant, Now};
 use super::event::{Event, Id, Occurrence, Topic};
 use super::queue::Queue;
 use crate::config::WebhookSection;
+use crate::journal::CLOCK_TRUSTED_AFTER;
 use crate::responses::WebhookHealth;
 
 /// A mark lasts this much longer than its event can be found, because clocks differ and step.
@@ -203,6 +204,10 @@ impl Ledger {
 
     /// Forgets old marks, and drops the events that have waited for too long. This reads all of both.
     pub fn expire(&mut self, now: Now) {
+        if now.at.since_start() < CLOCK_TRUSTED_AFTER {
+            return;
+        }
+
         let millis = now.wall_millis();
         self.marks.retain(|_, mark| mark.until > millis);
         self.queues.iter_mut().for_each(|queue| queue.expire(millis));

@@ -39,6 +39,9 @@ use crate::responses::ChangeRow;
 /// How long a journal keeps its rows if it is not saved.
 const UNSAVED_KEPT_FOR: Nanos = Nanos::from_secs(3600);
 
+/// A node that starts may have a wrong clock. So no stored entry expires before the node has run for this long.
+pub const CLOCK_TRUSTED_AFTER: Nanos = Nanos::from_secs(900);
+
 /// The limits with secret keys. The value says whether a key that is an address is still shown.
 pub type SecretLimits = BTreeMap<String, bool>;
 
@@ -82,10 +85,15 @@ impl Journal {
         now.wall_millis().saturating_sub(self.kept_for().as_millis_ceil())
     }
 
+    /// The same for dropping rows. 0 while the clock may be wrong.
+    fn dropped_before(&self, now: Now) -> u64 {
+        if now.at.since_start() < CLOCK_TRUSTED_AFTER.min(self.kept_for()) { 0 } else { self.earliest(now) }
+    }
+
     /// Since when the journal has kept rows, in milliseconds since the Unix epoch.
     fn covered_since(&self, now: Now) -> u64 {
         let restored = self.restored_since.lock().unwrap_or(u64::MAX);
-        start_millis(now).min(restored).max(self.earliest(now))
+        start_millis(now).min(restored).max(self.dropped_before(now))
     }
 
     /// Searches the denials of this `node`. `origin` is that of the limit that the search names. `handle` returns the
@@ -121,8 +129,8 @@ impl Journal {
     }
 
     fn forget_old_rows(&self, now: Now) {
-        self.denials.sweep(self.earliest(now), now);
-        self.changes.forget_before(self.earliest(now));
+        self.denials.sweep(self.dropped_before(now), now);
+        self.changes.forget_before(self.dropped_before(now));
     }
 
     /// Must be called every second. `number` counts these calls.

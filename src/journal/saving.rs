@@ -69,14 +69,21 @@ impl Journal {
         self.has_masked.swap(false, Relaxed)
     }
 
-    /// Since when the journal has all rows of denials, in milliseconds since the Unix epoch.
+    /// Since when the journal has all rows of denials, and all changes, in milliseconds since the Unix epoch. That
+    /// includes rows that have expired, but are not dropped yet.
+    pub(crate) fn kept_since(&self, now: Now) -> [u64; 2] {
+        let dropped_until = [self.denials.dropped_until(), self.changes.dropped_until.load(Relaxed)];
+        dropped_until.map(|time| time.max(self.covered_since(now)))
+    }
+
+    /// Since when a search finds all rows of denials, in milliseconds since the Unix epoch.
     pub(crate) fn complete_since(&self, now: Now) -> u64 {
-        self.covered_since(now).max(self.denials.dropped_until())
+        self.kept_since(now)[0].max(self.earliest(now))
     }
 
     /// The same for the changes.
     pub(crate) fn changes_complete_since(&self, now: Now) -> u64 {
-        self.covered_since(now).max(self.changes.dropped_until.load(Relaxed))
+        self.kept_since(now)[1].max(self.earliest(now))
     }
 
     /// Adds the rows of a file that the journal lacks. All rows must be saved again afterwards.

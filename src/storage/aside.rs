@@ -1,6 +1,5 @@
 //! Keeps the files whose data the node has not used, under other names.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -12,8 +11,12 @@ pub(super) const UNREADABLE: &str = "unreadable";
 pub(super) const FOREIGN: &str = "foreign";
 /// The suffix of a snapshot whose keys had all expired. That is usual, unless the clock was wrong. Only the last is kept.
 pub(super) const STALE: &str = "stale";
+/// The suffix of a snapshot of a later version.
+pub(super) const NEWER: &str = "newer";
+/// The suffix of a damaged snapshot.
+pub(super) const TORN: &str = "torn";
 /// The suffixes of all files that are set aside with data in them.
-const SET_ASIDE: [&str; 5] = [UNUSABLE, FOREIGN, "newer", "torn", UNREADABLE];
+const SET_ASIDE: [&str; 5] = [UNUSABLE, FOREIGN, NEWER, TORN, UNREADABLE];
 
 /// The names of the files in `directory` that a node has set aside because it could not use their data, in order.
 pub(super) fn files_set_aside(directory: &Path) -> Vec<String> {
@@ -35,7 +38,7 @@ pub(super) fn path_aside(file: &Path, reason: &str) -> PathBuf {
     (1..).map(|number| numbered_path(file, reason, number)).find(is_free).unwrap_or_default()
 }
 
-fn numbered_path(file: &Path, reason: &str, number: u32) -> PathBuf {
+pub(super) fn numbered_path(file: &Path, reason: &str, number: u32) -> PathBuf {
     let suffix = if number == 1 { String::new() } else { format!(".{number}") };
     let mut name = file.as_os_str().to_owned();
     name.push(format!(".{reason}{suffix}"));
@@ -52,54 +55,4 @@ pub(super) fn copy_aside(file: &Path, reason: &str) -> io::Result<PathBuf> {
         return Err(error);
     }
     Ok(aside)
-}
-
-/// Keeps a file of counts from being replaced although the node has not used all of it. Counts can be restored only at the
-/// start, so such a file is set aside.
-#[derive(Debug, Default)]
-pub(super) struct Unread {
-    /// If such a file may be in the directory, the suffix under which it is kept.
-    suffix: Option<&'static str>,
-    /// The incarnations in the heads of the files that the node has read or written.
-    known: BTreeSet<u64>,
-}
-
-impl Unread {
-    /// Notes that the node could not use the file, or that it has another directory.
-    pub(super) const fn expect_file(&mut self, suffix: &'static str) {
-        self.suffix = Some(suffix);
-    }
-
-    /// Notes that the node has all data of the files with this incarnation.
-    pub(super) fn note_known(&mut self, incarnation: u64) {
-        self.known.insert(incarnation);
-    }
-
-    /// Must precede each replacement of `file`. `incarnation` reads the file's head.
-    pub(super) fn set_aside(&mut self, file: &Path, incarnation: impl FnOnce() -> Option<u64>) -> io::Result<()> {
-        let Some(suffix) = self.suffix else { return Ok(()) };
-        if !incarnation().is_some_and(|found| self.known.contains(&found)) {
-            match keep(file, suffix) {
-                Ok(_) if suffix == STALE => {}
-                Ok(aside) => {
-                    tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.suffix = None;
-        Ok(())
-    }
-}
-
-/// Keeps the content of `file` under a name with that `suffix`, and returns that name.
-fn keep(file: &Path, suffix: &str) -> io::Result<PathBuf> {
-    let aside = match suffix {
-        // a part of the file may be in use, so it must stay until its replacement is on disk
-        UNUSABLE => return copy_aside(file, suffix),
-        STALE => numbered_path(file, suffix, 1),
-        _ => path_aside(file, suffix),
-    };
-    fs::rename(file, &aside).map(|()| aside)
 }

@@ -6,14 +6,11 @@ use std::sync::Arc;
 
 use spillgate_core::time::Now;
 
+use super::files::Kind;
 use super::json_log::{Format, JsonLog, REWRITE_EVERY};
 use crate::events::{Events, Head};
 
-static FORMAT: Format = Format {
-    name: "spillgate.events",
-    first_line: b"spillgate events 1\n",
-    loss: "events for webhooks may be lost, or be sent again",
-};
+static FORMAT: Format = Format { kind: Kind::Events, loss: "events for webhooks may be lost, or be sent again" };
 
 /// Keeps the events in the data directory. There is no file while the node watches for none.
 pub(crate) struct EventsFile {

@@ -3,30 +3,26 @@
 //! Its owner has all entries in memory, so the file is only read at the start. It is written anew when it has doubled,
 //! and from time to time, so that it loses the entries that have expired.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, BufWriter, ErrorKind, Write as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spillgate_core::time::{Instant, Nanos};
 
-use super::frames::{append_frames, write_frame};
-use super::log_reader::LogReader;
-use super::snapshot::replace_file;
+use super::files::Kind;
+use super::log::{Log, Reader};
 use super::unusable::Cause;
 
 /// The most entries in a frame. Damage costs whole frames.
 const FRAME_ENTRIES: usize = 100;
-/// A smaller file is not written anew because of its size.
-const COMPACT_BYTES_MIN: u64 = 1 << 20;
 /// The longest time for which a file has an entry that has expired.
 pub(super) const REWRITE_EVERY: Nanos = Nanos::from_secs(3600);
 
 /// What tells one kind of log from the others.
 pub(super) struct Format {
-    pub name: &'static str,
-    pub first_line: &'static [u8],
+    pub kind: Kind,
     /// What damage costs, for the node's log.
     pub loss: &'static str,
 }
@@ -39,7 +35,7 @@ pub(super) struct Found<H> {
 }
 
 pub(super) struct JsonLog {
-    directory: PathBuf,
+    log: Log,
     format: &'static Format,
     state: State,
 }
@@ -49,18 +45,18 @@ enum State {
     Unread,
     /// The file may lack entries, so nothing may be appended.
     Outdated,
-    /// The file was written anew at that time, with that size.
-    Written(Instant, u64),
+    /// The file was written anew at that time.
+    Written(Instant),
     Removed,
 }
 
 impl JsonLog {
     pub fn new(directory: &Path, format: &'static Format) -> Self {
-        Self { directory: directory.to_owned(), format, state: State::Unread }
+        Self { log: Log::new(directory, format.kind), format, state: State::Unread }
     }
 
     pub fn path(&self) -> PathBuf {
-        self.directory.join(self.format.name)
+        self.log.path()
     }
 
     /// Notes that the directory may have a file that was never read.
@@ -78,16 +74,19 @@ impl JsonLog {
         mut take: impl FnMut(E),
     ) -> io::Result<Option<Found<H>>> {
         let mut head = None;
-        let outcome = LogReader::open(&self.path(), self.format.first_line).and_then(|reader| {
+        let outcome = Reader::open(self.log.directory(), self.format.kind).and_then(|reader| {
             let Some(reader) = reader else { return Ok(()) };
-            head = Some(decode(&reader.head).map_err(Cause::Damaged)?);
-            let take_all = |frame: &[u8]| decode(frame).map(|entries: Vec<E>| entries.into_iter().for_each(&mut take));
-            reader.read_changes(take_all).map(drop)
+            head = Some(reader.head()?);
+            let take_all =
+                |frame: Vec<u8>| decode(&frame).map(|entries: Vec<E>| entries.into_iter().for_each(&mut take));
+            reader.read(take_all).map(drop)
         });
 
         match &outcome {
             Ok(()) => {}
-            Err(cause @ Cause::Unreadable(_)) => return Err(io::Error::other(format!("{} {cause}", self.format.name))),
+            Err(cause @ Cause::Unreadable(_)) => {
+                return Err(io::Error::other(format!("{} {cause}", self.format.kind.name())));
+            }
             Err(cause) => tracing::warn!("{} {cause}, so {}", self.path().display(), self.format.loss),
         }
         self.state = State::Outdated;
@@ -95,34 +94,19 @@ impl JsonLog {
     }
 
     /// Whether entries may be appended. If not, the file must be written anew. That is due after the time `age_max`.
-    pub fn takes_more(&self, age_max: Nanos, now: Instant) -> bool {
-        let State::Written(at, first_bytes) = self.state else { return false };
-        let sizes = first_bytes..COMPACT_BYTES_MIN.max(2 * first_bytes);
-        now.since(at) < age_max
-            && fs::metadata(self.path()).is_ok_and(|file| file.is_file() && sizes.contains(&file.len()))
+    pub fn takes_more(&mut self, age_max: Nanos, now: Instant) -> bool {
+        let State::Written(at) = self.state else { return false };
+        now.since(at) < age_max && self.log.is_open() && !self.log.is_due_for_compaction()
     }
 
     pub fn append(&mut self, entries: &[impl Serialize]) -> io::Result<()> {
-        if entries.is_empty() {
-            return Ok(());
-        }
-        let file = OpenOptions::new().append(true).open(self.path());
-        file.and_then(|file| append_frames(&file, frames(entries))).inspect_err(|_| self.state = State::Outdated)
+        self.log.append(&Vec::from_iter(frames(entries))).inspect_err(|_| self.state = State::Outdated)
     }
 
     pub fn rewrite(&mut self, head: &impl Serialize, entries: &[impl Serialize], now: Instant) -> io::Result<()> {
         self.state = State::Outdated;
-        let bytes = replace_file(&self.directory, self.format.name, |file| {
-            let mut writer = BufWriter::new(&*file);
-            writer.write_all(self.format.first_line)?;
-            for frame in std::iter::once(encode(head)).chain(frames(entries)) {
-                write_frame(&mut writer, &frame)?;
-            }
-            writer.flush()?;
-            Ok(file.metadata()?.len())
-        })?;
-
-        self.state = State::Written(now, bytes);
+        self.log.rewrite(head, frames(entries))?;
+        self.state = State::Written(now);
         Ok(())
     }
 

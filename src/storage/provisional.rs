@@ -9,14 +9,12 @@ use spillgate_core::node::{Node, ProvisionalGrants};
 use spillgate_core::time::{Nanos, Now};
 
 use super::aside::{FOREIGN, UNUSABLE, copy_aside};
-use super::check_owner;
+use super::files::Kind;
 use super::json_log::{Format, JsonLog};
+use super::unusable::Trust;
 
-static FORMAT: Format = Format {
-    name: "spillgate.provisional",
-    first_line: b"spillgate provisional 1\n",
-    loss: "metered usage may be missing, and exports of its periods fail",
-};
+static FORMAT: Format =
+    Format { kind: Kind::Provisional, loss: "metered usage may be missing, and exports of its periods fail" };
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -70,7 +68,7 @@ impl ProvisionalFile {
     }
 
     /// Gives the node the file's grants, unless that has been done for this directory.
-    pub fn read(&mut self, node: &Node, now: Now) -> io::Result<()> {
+    pub fn read(&mut self, node: &Node, trust: &Trust, now: Now) -> io::Result<()> {
         if !self.log.is_unread() {
             return Ok(());
         }
@@ -79,7 +77,7 @@ impl ProvisionalFile {
         let found = self.log.read::<Head, _>(|Entry(grants)| all.push(grants))?;
         self.is_outdated = true;
         let owner = found.as_ref().and_then(|found| found.head.cluster.as_deref());
-        if check_owner(owner, self.cluster.as_deref()).is_err() {
+        if trust.check(owner, self.cluster.as_deref()).is_err() {
             self.aside = Some(FOREIGN);
             return Ok(());
         }

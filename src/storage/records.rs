@@ -1,40 +1,38 @@
 //! Keeps the records of limits, settings and bans on disk, so that they survive a restart of the whole cluster.
 //!
-//! The file is a log. After its first line come frames (`frames.rs`). The first
-//! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
-//! completely or not at all. The file is written anew when most of its records are outdated.
+//! The file is a log. Its head has the cluster's name, and each change a list of records. A change is one frame, so it is
+//! kept completely or not at all.
 
 use std::collections::HashMap;
-use std::fs::OpenOptions;
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 
+use serde::{Deserialize, Serialize};
 use spillgate_core::internals::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::node::Node;
 use spillgate_core::time::Now;
 
 use super::aside::copy_aside;
-use super::check_owner;
-use super::frames::{append_frames, write_frame};
-use super::log_reader::{End, LogReader};
-use super::migrations::LegacyFile;
-use super::snapshot::replace_file;
-use super::unusable::{Cause, Needed, UnusableFile};
+use super::files::Kind;
+use super::legacy::LegacyFile;
+use super::log::{End, Log, Reader};
+use super::unusable::{Cause, Needed, Trust, UnusableFile};
 
-/// The file's name in the data directory.
-const NAME: &str = "spillgate.keys";
-const FIRST_LINE: &[u8] = b"spillgate keys 1\n";
-/// How many outdated records a file may have in any case.
-const OUTDATED_MAX: usize = 1000;
+#[derive(Serialize, Deserialize)]
+struct Head {
+    /// The cluster's name, or `None` for a single node.
+    cluster: Option<String>,
+    /// A random number. A node gives up a file that equals one that is set aside, so no two files may be equal.
+    #[serde(default)]
+    id: u64,
+}
 
 /// The file in which a node keeps its records.
 #[derive(Debug)]
 pub struct RecordLog {
-    directory: PathBuf,
+    log: Log,
     /// The cluster's name, or `None` for a single node.
     cluster: Option<String>,
-    /// The number of records in the file. `None` if it is missing or incomplete, so that nothing can be appended.
-    written: Option<usize>,
     /// The file to migrate, while its limits are not yet in this one.
     legacy: Option<LegacyFile>,
     /// Why the file must not be replaced yet. It is then the only place of some records.
@@ -53,12 +51,12 @@ fn merge(node: &Node, records: Vec<Record>, now: Now) -> Result<(), String> {
     node.merge(records, Source::Copy, now).rejected.map_or(Ok(()), |error| Err(error.to_string()))
 }
 
-fn read_records(reader: LogReader, mut take: impl FnMut(Vec<Record>)) -> Result<End, Cause> {
-    reader.read_changes(|change| decode(change).map(&mut take).map_err(|error| error.to_string()))
+fn read_records(reader: Reader, mut take: impl FnMut(Vec<Record>)) -> Result<Option<End>, Cause> {
+    reader.read(|change| decode(&change).map(&mut take).map_err(|error| error.to_string()))
 }
 
 /// Whether a file that the node can't restore has a limit, a setting or a ban that is in force.
-fn has_settings(reader: LogReader, now: Now) -> Needed {
+fn has_settings(reader: Reader, now: Now) -> Needed {
     let mut in_force = HashMap::new();
     let end = read_records(reader, |records| {
         for record in records {
@@ -77,28 +75,24 @@ impl RecordLog {
     /// The file in `directory` for a node of `cluster`. Nothing is written before the file has been read.
     #[must_use]
     pub fn new(directory: &Path, cluster: Option<&str>) -> Self {
-        let directory = directory.to_owned();
         let cluster = cluster.map(str::to_owned);
-        Self { directory, cluster, written: None, legacy: None, unkept: Some(Unkept::Unread) }
+        Self { log: Log::new(directory, Kind::Keys), cluster, legacy: None, unkept: Some(Unkept::Unread) }
     }
 
     /// Gives `node` the records of earlier runs, and changes nothing on the disk. Returns the files that it can't use.
-    pub fn restore(&mut self, node: &Node, now: Now) -> Vec<UnusableFile> {
-        let mut unusable = Vec::from_iter(self.read_file(node, now).err());
+    pub fn restore(&mut self, node: &Node, trust: &Trust, now: Now) -> Vec<UnusableFile> {
+        let mut unusable = Vec::from_iter(self.read_file(node, trust, now).err());
         if !self.is_unread() {
+            let check_owner = |owner: Option<&str>| trust.check(owner, self.cluster.as_deref());
             let take = |record| merge(node, vec![record], now);
-            self.legacy = LegacyFile::read(&self.directory, self.cluster.as_deref(), &mut unusable, take);
+            self.legacy = LegacyFile::read(self.log.directory(), check_owner, &mut unusable, take);
         }
         unusable
     }
 
-    fn path(&self) -> PathBuf {
-        self.directory.join(NAME)
-    }
-
     /// Notes that the directory is not the one that was read.
     pub fn note_new_directory(&mut self) {
-        self.written = None;
+        self.log.abandon();
         self.legacy = None;
         self.unkept = Some(Unkept::Unread);
     }
@@ -114,12 +108,12 @@ impl RecordLog {
     ///
     /// # Errors
     /// The file can't be read.
-    pub fn read(&mut self, node: &Node, now: Now) -> io::Result<()> {
-        let unusable = self.restore(node, now);
-        self.written = None;
+    pub fn read(&mut self, node: &Node, trust: &Trust, now: Now) -> io::Result<()> {
+        let unusable = self.restore(node, trust, now);
+        self.log.abandon();
         for file in unusable {
             if self.is_unread() {
-                return Err(io::Error::other(format!("{NAME} {}", file.cause)));
+                return Err(io::Error::other(format!("{} {}", Kind::Keys.name(), file.cause)));
             }
             tracing::error!("{file}; this node goes on without that data");
         }
@@ -132,24 +126,24 @@ impl RecordLog {
     /// The file, or a part of it, can't be used.
     pub fn inspect(&self, take: impl FnMut(Vec<Record>)) -> Result<(), Cause> {
         let Some((reader, owner)) = self.begin()? else { return Ok(()) };
-        check_owner(owner.as_deref(), self.cluster.as_deref())?;
+        Trust::Own.check(owner.as_deref(), self.cluster.as_deref())?;
         read_records(reader, take).map(drop)
     }
 
     /// Reads the file up to the name of its cluster. Returns `None` if there is no file.
-    fn begin(&self) -> Result<Option<(LogReader, Option<String>)>, Cause> {
-        let Some(reader) = LogReader::open(&self.path(), FIRST_LINE)? else { return Ok(None) };
-        let owner = decode(&reader.head).map_err(|_| Cause::UnknownFormat)?;
-        Ok(Some((reader, owner)))
+    fn begin(&self) -> Result<Option<(Reader, Option<String>)>, Cause> {
+        let Some(reader) = Reader::open(self.log.directory(), Kind::Keys)? else { return Ok(None) };
+        let Head { cluster, .. } = reader.head()?;
+        Ok(Some((reader, cluster)))
     }
 
     /// Gives `node` the records in the file, as far as they can be used.
-    fn read_file(&mut self, node: &Node, now: Now) -> Result<(), UnusableFile> {
+    fn read_file(&mut self, node: &Node, trust: &Trust, now: Now) -> Result<(), UnusableFile> {
         self.unkept = None;
         let Some((reader, owner)) = self.begin().map_err(|cause| self.give_up(cause, Needed::Yes))? else {
             return Ok(());
         };
-        if let Err(cause) = check_owner(owner.as_deref(), self.cluster.as_deref()) {
+        if let Err(cause) = trust.check(owner.as_deref(), self.cluster.as_deref()) {
             return Err(self.give_up(cause, has_settings(reader, now)));
         }
 
@@ -163,7 +157,9 @@ impl RecordLog {
         let end = end.map_err(|cause| self.give_up(cause, Needed::Yes))?;
 
         // the file of a single node must get the cluster's name
-        self.written = (!end.is_torn && owner == self.cluster).then_some(count);
+        let end = end.filter(|_| owner == self.cluster);
+        let bytes_of_record = end.as_ref().map_or(0, End::bytes) / count.max(1) as u64;
+        self.log.resume(end, bytes_of_record * node.records().counts().records as u64);
         Ok(())
     }
 
@@ -171,25 +167,27 @@ impl RecordLog {
     fn give_up(&mut self, cause: Cause, needed: Needed) -> UnusableFile {
         let is_unread = matches!(cause, Cause::Unreadable(_));
         self.unkept = Some(if is_unread { Unkept::Unread } else { Unkept::Uncopied(cause.suffix()) });
-        UnusableFile::new(&self.path(), cause, needed)
+        UnusableFile::new(&self.log.path(), cause, needed)
     }
 
     /// Copies the file, so that it may be replaced.
     fn keep_copy(&mut self, suffix: &str) -> io::Result<()> {
-        match copy_aside(&self.path(), suffix) {
+        match copy_aside(&self.log.path(), suffix) {
             Ok(aside) => {
                 tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(io::Error::new(error.kind(), format!("{NAME} can't be set aside: {error}"))),
+            Err(error) => {
+                return Err(io::Error::new(error.kind(), format!("{} can't be set aside: {error}", Kind::Keys.name())));
+            }
         }
         self.unkept = None;
         Ok(())
     }
 
     /// Makes the next [`Self::append`] write all records, because some changes are not known any more.
-    pub const fn abandon(&mut self) {
-        self.written = None;
+    pub fn abandon(&mut self) {
+        self.log.abandon();
     }
 
     /// Adds `changes`, which are among `all`, and waits until all records are on disk.
@@ -198,43 +196,25 @@ impl RecordLog {
     /// The system's error. The next call writes all records, even if it has no changes.
     pub fn append(&mut self, changes: &[Vec<Record>], all: &Records) -> io::Result<()> {
         match self.unkept {
-            Some(Unkept::Unread) => return Err(io::Error::other(format!("{NAME} has not been read yet"))),
+            Some(Unkept::Unread) => {
+                return Err(io::Error::other(format!("{} has not been read yet", Kind::Keys.name())));
+            }
             Some(Unkept::Uncopied(suffix)) => self.keep_copy(suffix)?,
             None => {}
         }
 
-        let is_complete = || if self.path().exists() { self.written.is_some() } else { all.counts().records == 0 };
-        if changes.is_empty() && self.legacy.is_none() && is_complete() {
-            return Ok(());
+        if self.legacy.is_none() && self.log.is_open() && !self.log.is_due_for_compaction() {
+            return self.log.append(&Vec::from_iter(changes.iter().map(encode))).inspect_err(|_| self.abandon());
         }
 
-        let written = self.written.take();
-        let written = if self.legacy.is_none() { written } else { None };
-        let written = written.map(|written| written + changes.iter().map(Vec::len).sum::<usize>());
-        let file = OpenOptions::new().append(true).open(self.path());
-        self.written = Some(match (written, file) {
-            (Some(written), Ok(file)) if written <= 2 * all.counts().records + OUTDATED_MAX => {
-                append_frames(&file, changes.iter().map(encode))?;
-                written
-            }
-            _ => replace_file(&self.directory, NAME, |file| self.write_all(BufWriter::new(file), all))?,
-        });
+        self.abandon();
+        let head = Head { cluster: self.cluster.clone(), id: rand::random() };
+        let in_batches = |records: Vec<Record>| Vec::from_iter(batches(&records).map(|some| encode(&some)));
+        self.log.rewrite(&head, all.chunks().flat_map(in_batches))?;
         if let Some(legacy) = self.legacy.take() {
             legacy.retire();
         }
         Ok(())
-    }
-
-    fn write_all(&self, mut file: impl Write, all: &Records) -> io::Result<usize> {
-        file.write_all(FIRST_LINE)?;
-        write_frame(&mut file, &encode(&self.cluster))?;
-        let mut written = 0;
-        for records in all.chunks() {
-            batches(&records).try_for_each(|some| write_frame(&mut file, &encode(&some)))?;
-            written += records.len();
-        }
-        file.flush()?;
-        Ok(written)
     }
 }
 
@@ -253,6 +233,7 @@ mod tests {
 
     use super::*;
 
+    const NAME: &str = "spillgate.keys";
     const NOW: Now = Now::at(Nanos::SECOND);
 
     fn node() -> Node {
@@ -283,13 +264,16 @@ mod tests {
     fn restarted(directory: &Path, cluster: &str) -> (Node, RecordLog) {
         let node = node();
         let mut log = RecordLog::new(directory, Some(cluster));
-        log.restore(&node, NOW);
+        log.restore(&node, &Trust::Own, NOW);
         (node, log)
     }
 
     /// Whether a node of `cluster` needs a file that it can't use.
     fn is_held(directory: &Path, cluster: &str, now: Now) -> bool {
-        RecordLog::new(directory, Some(cluster)).restore(&node(), now).iter().any(|file| file.needed == Needed::Yes)
+        RecordLog::new(directory, Some(cluster))
+            .restore(&node(), &Trust::Own, now)
+            .iter()
+            .any(|file| file.needed == Needed::Yes)
     }
 
     fn has_file(directory: &Path, content: &[u8]) -> bool {
@@ -373,7 +357,9 @@ mod tests {
             fs::write(&path, &whole[..length]).unwrap();
             let complete = ends.iter().filter(|end| **end <= length).count();
             assert_eq!(restarted(directory.path(), "c").0.records().counts().bans, complete, "{length}");
-            assert!(!is_held(directory.path(), "c", NOW), "{length}");
+            // only the other files of a backup show that an empty one has had records
+            let is_noticed = (Kind::Keys.first_line().len()..whole.len()).contains(&length);
+            assert_eq!(is_held(directory.path(), "c", NOW), is_noticed, "{length}");
         }
         let mut damaged = whole;
         damaged[ends[1] - 1] ^= 1;
@@ -406,6 +392,6 @@ mod tests {
         }
         let (read, log) = restarted(directory.path(), "c");
         assert_eq!(read.records().digest(), node.records().digest());
-        assert!(log.written <= Some(OUTDATED_MAX + 2), "{log:?}");
+        assert!(log.log.bytes() < Some(2 * Kind::Keys.outdated_bytes_max()), "{log:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Describes a file that a starting node can't use, and what its operator can do about it.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use super::aside::{FOREIGN, UNREADABLE, UNUSABLE, path_aside};
 
@@ -14,13 +14,16 @@ pub enum Cause {
     /// It ends before its first change.
     #[error("is empty")]
     Empty,
+    /// Another file says that the directory has had it.
+    #[error("is missing or empty")]
+    Missing,
     /// None of it can be used.
     #[error("is damaged ({0})")]
     Damaged(String),
     /// The rest of it can be used.
     #[error("is damaged in part ({0})")]
     PartlyDamaged(String),
-    /// It is damaged, or a later version has written it.
+    /// A later version has written it.
     #[error("has an unknown format")]
     UnknownFormat,
     /// It was written in the cluster of that name.
@@ -29,6 +32,15 @@ pub enum Cause {
     /// Its keys are hashed with a key that the node's credentials don't open.
     #[error("was written under another secret or `ca` file")]
     OtherSecret,
+    /// A node without a cluster has written it, and this node's cluster has data of its own.
+    #[error("belongs to a node without a cluster")]
+    SingleNode,
+}
+
+impl From<io::Error> for Cause {
+    fn from(error: io::Error) -> Self {
+        Self::Unreadable(error.to_string())
+    }
 }
 
 impl Cause {
@@ -36,8 +48,8 @@ impl Cause {
     pub(super) const fn suffix(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => UNREADABLE,
-            Self::OtherCluster(_) | Self::OtherSecret => FOREIGN,
-            Self::Empty | Self::Damaged(_) | Self::PartlyDamaged(_) | Self::UnknownFormat => UNUSABLE,
+            Self::OtherCluster(_) | Self::OtherSecret | Self::SingleNode => FOREIGN,
+            Self::Empty | Self::Missing | Self::Damaged(_) | Self::PartlyDamaged(_) | Self::UnknownFormat => UNUSABLE,
         }
     }
 
@@ -48,7 +60,7 @@ impl Cause {
             Self::Unreadable(_) => {
                 "Give the directory and its files to the node's user (`chown -R`), or repair the disk.".to_owned()
             }
-            Self::Empty | Self::Damaged(_) | Self::PartlyDamaged(_) => "Restore a backup.".to_owned(),
+            Self::Empty | Self::Missing | Self::Damaged(_) | Self::PartlyDamaged(_) => "Restore a backup.".to_owned(),
             Self::UnknownFormat => "Run the version that has written it, or restore a backup.".to_owned(),
             Self::OtherCluster(name) => {
                 format!("Start the node with that cluster's secret, and name = {name:?} in [cluster].")
@@ -57,6 +69,29 @@ impl Cause {
                 "Add the earlier secret as a second line of `secret_file`, or put the earlier `ca` file back."
                     .to_owned()
             }
+            Self::SingleNode => "Start the node with --merge-data, if the cluster is to get this data.".to_owned(),
+        }
+    }
+}
+
+/// Which files a node takes for its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// Those of its cluster, and those of a single node.
+    Own,
+    /// None, because the directory is foreign for this cause.
+    Foreign(Cause),
+    /// All, because the operator wants them merged into the node's cluster.
+    Merged,
+}
+
+impl Trust {
+    /// Checks a file that names the cluster `owner`, for a node of the cluster `own`. `None` stands for a single node.
+    pub(super) fn check(&self, owner: Option<&str>, own: Option<&str>) -> Result<(), Cause> {
+        match (self, owner) {
+            (Self::Foreign(cause), _) => Err(cause.clone()),
+            (Self::Own, Some(name)) if owner != own => Err(Cause::OtherCluster(name.to_owned())),
+            _ => Ok(()),
         }
     }
 }
@@ -96,9 +131,17 @@ impl UnusableFile {
     pub fn way_around(&self) -> String {
         let path = self.path.display();
         match self.cause {
-            Cause::PartlyDamaged(_) => format!("copy {path} to {}", path_aside(&self.path, UNUSABLE).display()),
-            _ => format!("move {path} away"),
+            Cause::PartlyDamaged(_) | Cause::Damaged(_) | Cause::UnknownFormat => {
+                format!("copy {path} to {}", path_aside(&self.path, UNUSABLE).display())
+            }
+            // without one of its files, the directory would count as damaged
+            _ => format!("move {} away", self.directory().display()),
         }
+    }
+
+    fn directory(&self) -> &Path {
+        let is_file = self.path.file_stem().is_some_and(|stem| stem == "spillgate") && self.path.extension().is_some();
+        self.path.parent().filter(|_| is_file).unwrap_or(&self.path)
     }
 }
 

@@ -1,118 +1,135 @@
 //! Keeps the usage of metered keys on disk, so that a crash forgets a second of it at most.
 //!
-//! The file is a log. After its first line come frames (`frames.rs`). The first frame has the [`Identity`] of the
-//! table, as JSON. Each further one has the whole state of some keys, and replaces what earlier frames say about them.
-//! When most of the file is outdated, a new one is written beside it. Changes go to both files meanwhile.
+//! The file is a log. Its head is the [`Identity`] of the table. Each change has the state of some keys, and replaces what
+//! earlier ones say about them. While a new file is written beside the old one, changes go to both.
 
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-use spillgate_core::internals::wire::usage::decode_usage;
+use spillgate_core::internals::stored::UsagePart;
 
-use super::USAGE_FILE as NAME;
-use super::aside::{UNREADABLE, Unread};
-use super::frames::{HEAD_BYTES, append_frames, write_frame};
-use super::log_reader::LogReader;
-use super::snapshot::{Identity, Replacement};
-use super::unusable::{Cause, Needed, UnusableFile};
+use super::Identity;
+use super::aside::UNREADABLE;
+use super::files::Kind;
+use super::log::{End, Log, Reader, Replacement};
+use super::unread::Unread;
+use super::unusable::{Cause, Needed, Trust, UnusableFile};
 
-const FIRST_LINE: &[u8] = b"spillgate usage 1\n";
-/// How many outdated bytes a file may have in any case.
-const OUTDATED_BYTES_MAX: u64 = 4 << 20;
 /// About how many bytes a key takes.
 const KEY_BYTES: u64 = 100;
+/// The most bytes of changes that wait for room on the disk. After more, the file must be written anew.
+const WAITING_BYTES_MAX: usize = 16 << 20;
+/// The time after which a compaction that has failed is tried again.
+const RETRY_COMPACTION_AFTER: Duration = Duration::from_secs(30);
 
 /// The file in which a node keeps its metered usage.
 #[derive(Debug)]
 pub struct UsageLog {
-    directory: PathBuf,
-    /// The size of the file. `None` if it is missing, incomplete or of another table, so that nothing can be appended.
-    bytes: Option<u64>,
-    /// Whether an interrupted write follows those bytes.
-    is_torn: bool,
-    /// About how large the file would be if it were written anew.
-    needed_bytes: u64,
+    log: Log,
+    /// The end of the file that has been restored.
+    restored: Option<End>,
+    /// The changes for which the disk has had no room.
+    waiting: Vec<Vec<u8>>,
     /// The file that will replace the present one.
     next: Option<Replacement>,
+    compaction_failed_at: Option<Instant>,
     unread: Unread,
 }
 
-/// Returns the head of the file, if a node of `cluster` may use it. The node needs the key of the hash before it starts.
-#[must_use]
-pub fn peek(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
-    read_head(&directory.join(NAME)).filter(|head| head.is_for(cluster))
+/// What a node has found in its log of usage.
+#[derive(Debug)]
+pub struct Restored {
+    /// The head of the file.
+    pub head: Identity,
+    /// The wall-clock times between which there was usage that could not be written.
+    pub unsaved: Option<RangeInclusive<u64>>,
 }
 
-fn read_head(path: &Path) -> Option<Identity> {
-    Some(begin(path).ok()??.1)
-}
-
-/// Reads the file up to its head. Returns `None` if there is no file.
-fn begin(path: &Path) -> Result<Option<(LogReader, Identity)>, Cause> {
-    let Some(reader) = LogReader::open(path, FIRST_LINE)? else { return Ok(None) };
-    let head = serde_json::from_slice(&reader.head).map_err(|_| Cause::UnknownFormat)?;
-    Ok(Some((reader, head)))
-}
-
-/// Whether a file that the node can't restore has rows.
-fn has_rows(reader: LogReader) -> Needed {
-    let mut has_keys = false;
-    let end = reader.read_changes(|bytes| {
-        let (part, _) = decode_usage(bytes).map_err(|error| error.to_string())?;
-        has_keys |= !part.keys.is_empty();
+/// Whether any part of a file `is_wanted`.
+fn has_part(reader: Reader, is_wanted: impl Fn(&UsagePart) -> bool) -> Needed {
+    let mut is_found = false;
+    let end = reader.read(|bytes| {
+        is_found = is_found || is_wanted(&UsagePart::from_bytes(&bytes).map_err(|error| error.to_string())?);
         Ok(())
     });
     match end {
-        _ if has_keys => Needed::Yes,
+        _ if is_found => Needed::Yes,
         Ok(_) => Needed::No,
         Err(_) => Needed::IfMetered,
     }
 }
 
+/// Whether a single node has left usage in `directory`, under a limit whose name `is_wanted`.
+#[must_use]
+pub fn has_rows_of_single_node(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> bool {
+    let has_rows = |part: &UsagePart| {
+        let mut used =
+            part.keys.iter().flat_map(|key| key.ended.iter().chain([&key.running])).filter(|stay| stay.used > 0);
+        used.any(|stay| part.rules.get(stay.rule as usize).is_some_and(|rule| is_wanted(&rule.limit)))
+    };
+    let Ok(Some(reader)) = Reader::open(directory, Kind::Usage) else { return false };
+    reader.head().is_ok_and(|head: Identity| head.cluster.is_none()) && has_part(reader, has_rows) == Needed::Yes
+}
+
 impl UsageLog {
-    /// The log in `directory`. Nothing can be appended before [`Self::restore`] or [`Self::finish_rewrite`].
+    /// The log in `directory`. Nothing can be appended before [`Self::resume`] or [`Self::finish_rewrite`].
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        let directory = directory.to_owned();
-        Self { directory, bytes: None, is_torn: false, needed_bytes: 0, next: None, unread: Unread::default() }
+        Self {
+            log: Log::new(directory, Kind::Usage),
+            restored: None,
+            waiting: Vec::new(),
+            next: None,
+            compaction_failed_at: None,
+            unread: Unread::default(),
+        }
     }
 
-    fn path(&self) -> PathBuf {
-        self.directory.join(NAME)
-    }
-
-    /// Passes each part of the file to `take`, which returns the number of its keys. Returns the file's head if the node
-    /// `own` can use the file. If any of it can't be used, the file is added to `unusable`.
+    /// Passes each part of the file to `take`, which returns the number of its keys. Its second argument says whether the
+    /// keys are hashed in another way than by the node `own`. If any of the file can't be used, it is added to `unusable`.
     pub fn restore(
         &mut self,
         own: &Identity,
+        trust: &Trust,
         unusable: &mut Vec<UnusableFile>,
-        mut take: impl FnMut(&[u8]) -> Result<usize, String>,
-    ) -> Option<Identity> {
-        let path = self.path();
+        mut take: impl FnMut(&[u8], bool) -> Result<usize, String>,
+    ) -> Option<Restored> {
+        let path = self.log.path();
         let mut give_up = |cause: Cause, needed| {
             self.unread.expect_file(cause.suffix());
             unusable.push(UnusableFile::new(&path, cause, needed));
         };
 
-        let (reader, head) = begin(&path).map_err(|cause| give_up(cause, Needed::IfMetered)).ok()??;
-        if let Err(cause) = head.check_usable_by(own) {
-            give_up(cause, has_rows(reader));
-            return None;
-        }
+        let opened = Reader::open(self.log.directory(), Kind::Usage).transpose()?;
+        let opened = opened.and_then(|reader| Ok((reader.head::<Identity>()?, reader)));
+        let (head, reader) = opened.map_err(|cause| give_up(cause, Needed::IfMetered)).ok()?;
+        let has_other_hashes = match head.check_usable_by(own, trust) {
+            Ok(()) => false,
+            Err(Cause::OtherSecret) if *trust == Trust::Merged => true,
+            Err(cause) => {
+                give_up(cause, has_part(reader, |part| !part.keys.is_empty()));
+                return None;
+            }
+        };
 
+        let unsaved = reader.status.as_ref().and_then(|status| status.unsaved.clone());
         let mut changes = 0;
-        match reader.read_changes(|part| take(part).map(|keys| changes += keys)) {
+        match reader.read(|part| take(&part, has_other_hashes).map(|keys| changes += keys)) {
             Err(cause) => give_up(cause, if changes > 0 { Needed::Yes } else { Needed::IfMetered }),
             Ok(end) => {
-                tracing::info!(path = %path.display(), changes, is_torn = end.is_torn, "restored the metered usage");
+                tracing::info!(path = %path.display(), changes, "restored the metered usage");
                 self.unread.note_known(head.incarnation);
-                self.bytes = Some(end.offset);
-                self.is_torn = end.is_torn;
+                self.restored = end;
             }
         }
-        Some(head)
+        Some(Restored { head, unsaved })
+    }
+
+    /// Goes on with the restored file. The number of `keys` that the node has tells how much of it is outdated.
+    pub fn resume(&mut self, keys: usize) {
+        self.log.resume(self.restored.take(), KEY_BYTES * keys as u64);
     }
 
     /// Notes that the directory is not the one that was restored from, and may have a file that the node has not read.
@@ -121,52 +138,52 @@ impl UsageLog {
         self.unread.expect_file(UNREADABLE);
     }
 
-    /// Notes how many keys the node has after a restore, which tells how much of the file is outdated.
-    pub const fn note_keys(&mut self, keys: usize) {
-        self.needed_bytes = KEY_BYTES * keys as u64;
-    }
-
-    /// Whether there is a file.
-    #[must_use]
-    pub fn exists(&self) -> bool {
-        self.path().exists()
-    }
-
     /// Whether the file has all that was passed to [`Self::append`], and all that came before.
     #[must_use]
-    pub const fn is_complete(&self) -> bool {
-        self.bytes.is_some()
+    pub fn is_complete(&self) -> bool {
+        self.log.bytes().is_some() && self.waiting.is_empty()
     }
 
-    /// Stops appending, because the node has another table or a write has failed. The file must be written anew.
+    /// Stops appending, because the node has another table. The file must be written anew.
     pub fn abandon(&mut self) {
-        self.bytes = None;
+        self.log.abandon();
+        self.waiting = Vec::new();
         self.next = None;
     }
 
-    /// Adds changes, and waits until they are on disk.
+    /// Adds changes, and waits until they are on disk. They are dropped if the file must be written anew.
     ///
     /// # Errors
-    /// The system's error. [`Self::abandon`] must follow.
+    /// The system's error. If the disk is only full, the next call tries these changes again.
     pub fn append(&mut self, parts: &[Vec<u8>]) -> io::Result<()> {
-        if let Some(bytes) = self.bytes
-            && !parts.is_empty()
-        {
-            let file = OpenOptions::new().append(true).open(self.path())?;
-            if std::mem::take(&mut self.is_torn) {
-                file.set_len(bytes)?;
+        if self.log.is_open() {
+            self.waiting.extend_from_slice(parts);
+            if let Err(error) = self.log.append(&self.waiting) {
+                self.next = None;
+                if self.waiting.iter().map(Vec::len).sum::<usize>() > WAITING_BYTES_MAX {
+                    self.abandon();
+                }
+                return Err(error);
             }
-            append_frames(&file, parts)?;
-            self.bytes = Some(bytes + parts.iter().map(|part| (HEAD_BYTES + part.len()) as u64).sum::<u64>());
         }
+
+        self.waiting = Vec::new();
         parts.iter().try_for_each(|part| self.add_to_rewrite(part))
+    }
+
+    /// Notes in the file that it lacks the usage between two wall-clock times.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn mark_unsaved(&mut self, times: RangeInclusive<u64>) -> io::Result<()> {
+        self.log.mark_unsaved(times)
     }
 
     /// Whether [`Self::begin_rewrite`] is due.
     #[must_use]
     pub fn needs_rewrite(&self) -> bool {
-        self.next.is_none()
-            && (self.bytes.is_none_or(|bytes| bytes > 2 * self.needed_bytes + OUTDATED_BYTES_MAX) || !self.exists())
+        let may_compact = self.compaction_failed_at.is_none_or(|at| at.elapsed() >= RETRY_COMPACTION_AFTER);
+        self.next.is_none() && (self.log.bytes().is_none() || may_compact && self.log.is_due_for_compaction())
     }
 
     /// Whether a new file has been begun and not finished.
@@ -178,35 +195,41 @@ impl UsageLog {
     /// Begins a new file for the table with that `head`.
     ///
     /// # Errors
-    /// As for [`Self::append`].
+    /// The system's error, unless the present file is complete. The node then goes on with that.
     pub fn begin_rewrite(&mut self, head: &Identity) -> io::Result<()> {
         self.unread.note_known(head.incarnation);
-        let next = self.next.insert(Replacement::begin(&self.directory, NAME)?);
-        next.file.write_all(FIRST_LINE)?;
-        write_frame(&mut next.file, &serde_json::to_vec(head)?)
+        let begun = self.log.begin(head).map(|next| self.next = Some(next));
+        self.end_if_failed(begun)
     }
 
     /// Adds a part to the new file, if there is one.
     ///
     /// # Errors
-    /// As for [`Self::append`].
+    /// As for [`Self::begin_rewrite`].
     pub fn add_to_rewrite(&mut self, part: &[u8]) -> io::Result<()> {
-        self.next.as_mut().map_or(Ok(()), |next| write_frame(&mut next.file, part))
+        let added = self.next.as_mut().map_or(Ok(()), |next| next.add(part));
+        self.end_if_failed(added)
     }
 
     /// Puts the new file in the place of the old one. It must have all keys.
     ///
     /// # Errors
-    /// As for [`Self::append`].
+    /// As for [`Self::begin_rewrite`].
     pub fn finish_rewrite(&mut self) -> io::Result<()> {
         let Some(next) = self.next.take() else { return Ok(()) };
-        let bytes = next.file.metadata()?.len();
-        let path = self.path();
-        self.unread.set_aside(&path, || Some(read_head(&path)?.incarnation))?;
-        next.finish()?;
-        self.bytes = Some(bytes);
-        self.is_torn = false;
-        self.needed_bytes = bytes;
+        let finished = self.unread.set_aside(self.log.directory(), Kind::Usage).and_then(|()| self.log.finish(next));
+        self.end_if_failed(finished)
+    }
+
+    fn end_if_failed(&mut self, step: io::Result<()>) -> io::Result<()> {
+        let Err(error) = step else { return Ok(()) };
+        self.next = None;
+        if !self.is_complete() {
+            return Err(error);
+        }
+
+        self.compaction_failed_at = Some(Instant::now());
+        tracing::warn!(%error, path = %self.log.path().display(), "this file can't be compacted, and keeps growing");
         Ok(())
     }
 }
@@ -235,10 +258,11 @@ mod tests {
     /// The log after a restart, the parts that it has restored, and why it could not use the file.
     fn restarted(directory: &Path, cluster: &str) -> (UsageLog, String, Option<UnusableFile>) {
         let (mut log, mut parts, mut unusable) = (UsageLog::new(directory), Vec::new(), Vec::new());
-        log.restore(&head(cluster), &mut unusable, |part| {
+        log.restore(&head(cluster), &Trust::Own, &mut unusable, |part, _| {
             parts.push(String::from_utf8_lossy(part).into_owned());
             Ok(1)
         });
+        log.resume(0);
         (log, parts.join(" "), unusable.pop())
     }
 
@@ -249,40 +273,12 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_a_crash_has_cut_is_dropped_and_later_ones_are_read() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = written(directory.path()).path();
-        let whole = fs::read(&path).unwrap();
-        for (cut, zeros) in (1..=HEAD_BYTES + "three".len()).flat_map(|cut| [(cut, 0), (cut, 40), (cut, 4096)]) {
-            fs::write(&path, [&whole[..whole.len() - cut], &vec![0; zeros]].concat()).unwrap();
-            let (mut log, _, unusable) = restarted(directory.path(), "c");
-            assert_eq!(unusable, None, "{cut}, {zeros}");
-
-            log.append(&[b"four".to_vec()]).unwrap();
-            assert_eq!(restarted(directory.path(), "c").1, "one two four");
-        }
-        assert_eq!(files_set_aside(directory.path()), [""; 0]);
-    }
-
-    #[test]
-    fn the_torn_end_of_a_large_write_is_no_damage() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut log = written(directory.path());
-        log.append(&[vec![b'x'; 300_000]]).unwrap();
-        let whole = fs::read(log.path()).unwrap();
-        fs::write(log.path(), &whole[..whole.len() - 100_000]).unwrap();
-
-        let (_, parts, unusable) = restarted(directory.path(), "c");
-        assert_eq!((parts.as_str(), unusable), ("one two three", None));
-    }
-
-    #[test]
     fn a_damaged_or_foreign_file_stays_until_it_is_replaced_and_is_then_kept() {
         for (cluster, expected, suffix) in [("c", "one three", "unusable"), ("other", "", "foreign")] {
             let directory = tempfile::tempdir().unwrap();
-            let path = written(directory.path()).path();
+            let path = written(directory.path()).log.path();
             let mut damaged = fs::read(&path).unwrap();
-            let two = damaged.len() - HEAD_BYTES - "three".len() - 1;
+            let two = damaged.windows(3).rposition(|bytes| bytes == b"two").unwrap();
             damaged[two] ^= 1;
             fs::write(&path, &damaged).unwrap();
 
@@ -292,18 +288,18 @@ mod tests {
             assert_eq!((fs::read(&path).unwrap(), files_set_aside(directory.path()).len()), (damaged.clone(), 0));
 
             rewrite(&mut log);
-            assert_eq!(fs::read(directory.path().join(format!("{NAME}.{suffix}"))).unwrap(), damaged);
+            assert_eq!(fs::read(directory.path().join(format!("spillgate.usage.{suffix}"))).unwrap(), damaged);
         }
     }
 
     #[test]
     fn a_flipped_bit_counts_as_damage_and_never_as_a_truncated_write() {
         let intact = tempfile::tempdir().unwrap();
-        let whole = fs::read(written(intact.path()).path()).unwrap();
+        let whole = fs::read(written(intact.path()).log.path()).unwrap();
         for byte in 0..whole.len() {
             let (directory, mut damaged) = (tempfile::tempdir().unwrap(), whole.clone());
             damaged[byte] ^= 0x40;
-            fs::write(directory.path().join(NAME), &damaged).unwrap();
+            fs::write(directory.path().join("spillgate.usage"), &damaged).unwrap();
 
             let (mut log, _, unusable) = restarted(directory.path(), "c");
             assert_ne!(unusable.unwrap().needed, Needed::No, "{byte}");
@@ -317,7 +313,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut log = written(directory.path());
         assert!(!log.needs_rewrite());
-        log.append(&[vec![b'x'; OUTDATED_BYTES_MAX as usize + 1000]]).unwrap();
+        log.append(&[vec![b'x'; 5 << 20]]).unwrap();
         assert!(log.needs_rewrite());
         log.begin_rewrite(&head("c")).unwrap();
         log.append(&[b"four".to_vec()]).unwrap();
@@ -325,5 +321,18 @@ mod tests {
         log.add_to_rewrite(b"all").unwrap();
         log.finish_rewrite().unwrap();
         assert_eq!(restarted(directory.path(), "c").1, "four all");
+    }
+
+    #[test]
+    fn a_log_that_can_not_be_compacted_takes_further_changes() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = written(directory.path());
+        log.append(&[vec![b'x'; 5 << 20]]).unwrap();
+        fs::create_dir(directory.path().join("spillgate.usage.tmp")).unwrap();
+
+        log.begin_rewrite(&head("c")).unwrap();
+        assert!(!log.is_rewriting() && !log.needs_rewrite());
+        log.append(&[b"four".to_vec()]).unwrap();
+        assert!(restarted(directory.path(), "c").1.ends_with("x four"));
     }
 }

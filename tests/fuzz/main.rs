@@ -115,7 +115,33 @@ fn mutated_messages_of_peers_cause_no_panic_or_hang() {
 #[test]
 fn mutated_snapshots_cause_no_panic_or_hang() {
     let seen = run("part", ROUNDS);
-    assert!(seen.contains("1 0") && seen.contains("3 3") && seen.contains("Trailing"), "{seen:?}");
+    assert!(
+        seen.contains("1 0") && seen.contains("3 3") && seen.iter().any(|s| s.starts_with("Malformed")),
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn mutated_usage_causes_no_panic_or_hang() {
+    let seen = run("usage", ROUNDS);
+    assert!(seen.contains("1") && seen.iter().any(|s| s.starts_with("Malformed")), "{seen:?}");
+}
+
+#[test]
+fn mutated_parts_of_format_1_cause_no_panic_or_hang() {
+    let seen = run("old_part", ROUNDS);
+    for part in ["1 0,", "3 3,", "Trailing,", ", 1"] {
+        assert!(seen.iter().any(|s| s.contains(part)), "{part} was not seen: {seen:?}");
+    }
+}
+
+#[test]
+fn mutated_files_cause_no_panic_or_hang() {
+    let seen = run("log", ROUNDS_TEXT);
+    assert!(
+        ["whole true", "Damaged", "PartlyDamaged"].iter().all(|outcome| seen.iter().any(|s| s.starts_with(outcome))),
+        "{seen:?}"
+    );
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Inputs that the binary itself encodes. The mutations of binary formats start from them.
 
+use spillgate::storage::Identity;
+use spillgate::storage::usage::UsageLog;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::algorithm::Span;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::internals::crdt::{Cell, CellUpdate, Counted, Lineage, Progress, RunId, RunIndex};
 use spillgate_core::internals::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
-use spillgate_core::internals::wire::saved::{Part, SavedKey, SavedLease, encode_leases, encode_part};
+use spillgate_core::internals::stored::{SnapshotPart, UsagePart, schema};
 use spillgate_core::internals::wire::{
     self, Copied, CopyHead, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used, WireRule,
 };
@@ -15,8 +17,8 @@ use spillgate_core::time::{Nanos, Now};
 use crate::targets::node;
 
 /// The inputs of each target.
-pub fn all() -> [(&'static str, Vec<Vec<u8>>); 2] {
-    [("message", messages()), ("part", parts())]
+pub fn all() -> [(&'static str, Vec<Vec<u8>>); 4] {
+    [("message", messages()), ("part", parts()), ("usage", usage_parts()), ("log", vec![log()])]
 }
 
 /// The key "k" of a limit, hashed as in the nodes of the targets.
@@ -169,31 +171,101 @@ const EDGES: [(usize, Used); 6] = [
     (5, Used::Window { number: u64::MAX, current: 1 << 62, previous: 0 }),
 ];
 
-fn replicas() -> Vec<(String, u64)> {
-    vec![("b".to_owned(), 7), ("a".to_owned(), 7), ("c".to_owned(), 3)]
+const SAVED: u64 = 1_699_999_999_000_000_000;
+
+fn id(limit: &str) -> schema::Id {
+    u128::from_le_bytes(key(limit)).into()
+}
+
+fn stored_runs() -> Vec<schema::Run> {
+    [("b", 7), ("a", 7), ("c", 3)].map(|(node, number)| schema::Run { node: node.to_owned(), number }).to_vec()
+}
+
+fn stored_cell(run: u32) -> schema::Cell {
+    schema::Cell { run, serial: 1, granted: 20, refunded: 1, report: 4, is_restored: false }
 }
 
 fn parts() -> Vec<Vec<u8>> {
-    let saved = |rule: u16, (limit, algorithm): (&str, u8)| SavedKey {
-        key: key(limit),
-        rule,
-        used: used(algorithm),
-        counts: vec![(0, 1020, 7), (1, 50, 1), (2, 9, 1)],
-        unheard: 3,
+    let saved = |rule: usize, used| schema::Key {
+        id: id(LIMITS[rule].0),
+        levels: vec![schema::Level::new(rule as u32, used, Some(schema::Lapse { millionths: 7, after: 9 }))],
+        ..schema::Key::default()
     };
-    let part = |keys| Part {
-        wall: 1_699_999_999_000_000_000,
-        replicas: replicas(),
-        rules: LIMITS.map(|(limit, algorithm)| describe(limit, algorithm)).to_vec(),
+    let part = |keys| SnapshotPart {
+        wall: SAVED,
+        rules: LIMITS.map(|(limit, algorithm)| schema::Rule::new(describe(limit, algorithm), None)).to_vec(),
         keys,
+        ..SnapshotPart::default()
     };
-    let keys: Vec<SavedKey> = (0..).zip(LIMITS).map(|(rule, limit)| saved(rule, limit)).collect();
-    let mut parts = vec![encode_part(&part(vec![])), encode_part(&part(keys.clone()))];
-    parts.push(encode_part(&part(EDGES.map(|(i, used)| SavedKey { used, ..keys[i].clone() }).to_vec())));
-    parts.extend(keys.into_iter().map(|key| encode_part(&part(vec![key]))));
+    let keys = Vec::from_iter(LIMITS.iter().enumerate().map(|(rule, (_, algorithm))| saved(rule, used(*algorithm))));
+    let mut parts = vec![part(vec![]), part(keys.clone()), part(EDGES.map(|(rule, used)| saved(rule, used)).to_vec())];
+    parts.extend(keys.iter().map(|key| part(vec![key.clone()])));
+
+    let cells = vec![schema::UnsentCell { cell: stored_cell(1), part: 0, missing: 5 }];
+    let unsent = schema::Key { unsent: vec![schema::UnsentCounts { rule: 0, reset: None, cells }], ..keys[0].clone() };
+    let lineage = Some(schema::Lineage { cluster: 5, ancestors: Vec::new() });
+    let members = vec!["a".to_owned(), "b".to_owned()];
+    parts.push(SnapshotPart {
+        round: 1,
+        ends_round: true,
+        runs: stored_runs(),
+        lineage,
+        members,
+        ..part(vec![unsent])
+    });
+
     for (limit, algorithm) in [("fixed", 2), ("jobs", 6)] {
-        let leases = leases().map(|(record, kept)| SavedLease { key: key(limit), rule: 0, record, kept });
-        parts.push(encode_leases(&Part { rules: vec![describe(limit, algorithm)], ..part(vec![]) }, &leases));
+        let leases = leases().map(|(record, kept)| schema::Lease::new(id(limit), 0, &record, kept)).to_vec();
+        parts.push(SnapshotPart {
+            rules: vec![schema::Rule::new(describe(limit, algorithm), None)],
+            leases,
+            ..part(vec![])
+        });
     }
-    parts
+    parts.iter().map(SnapshotPart::to_bytes).collect()
+}
+
+fn usage_parts() -> Vec<Vec<u8>> {
+    const MONTH: u64 = 646;
+    let calendar = Some((1, "UTC".to_owned(), "1970-01-01T00:00".to_owned()));
+    let monthly = WireRule { calendar, period: 31 * 86_400_000_000_000, ..describe("monthly", 5) };
+    let rule = schema::Rule::new(monthly, Some(wire::WireSource { history: 2, ..Default::default() }));
+    let stay =
+        |part| schema::Stay { rule: 0, part, used: 40_000_000, excess: 0, cells: vec![stored_cell(0), stored_cell(2)] };
+    let span = schema::Span { start: SAVED - 9, end: SAVED };
+
+    let plain = schema::Usage { hash: id("monthly"), text: "k".to_owned(), running: stay(MONTH), ..Default::default() };
+    let with_all = schema::Usage {
+        reset: Some(schema::Reset { mark: SAVED / 1_000_000, carrier: Some(1), report: 2 }),
+        keeps_cells: true,
+        ended: vec![stay(MONTH - 1)],
+        moves: vec![schema::Move { at: 1, from: span, rule: 0, part: MONTH }],
+        cancellations: vec![schema::Cancellation { period: span, stays: span, mark: 3, kept_until: SAVED }],
+        ..plain.clone()
+    };
+    let progress = |run| schema::Progress { run, complete: 3, highest: 4, forgotten_in: None, is_folded: false };
+    let part = |key| UsagePart {
+        wall: SAVED,
+        rules: vec![rule.clone()],
+        runs: stored_runs(),
+        removed: vec![id("api")],
+        keys: vec![key],
+        leases: leases().map(|(record, kept)| schema::Lease::new(id("monthly"), 0, &record, kept)).to_vec(),
+        losses: vec![schema::Loss { limit: "monthly".to_owned(), tokens: 1, ends: span, ..Default::default() }],
+        digest: Some(schema::Digest {
+            progress: stored_runs().into_iter().map(progress).collect(),
+            lacks_cells: false,
+        }),
+        final_until: SAVED,
+    };
+    [plain, with_all].map(|key| part(key).to_bytes()).to_vec()
+}
+
+fn log() -> Vec<u8> {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = UsageLog::new(directory.path());
+    log.begin_rewrite(&Identity::new("a", None, 1, &[1; 16])).unwrap();
+    log.finish_rewrite().unwrap();
+    log.append(&[b"one".to_vec(), b"two".to_vec()]).unwrap();
+    std::fs::read(directory.path().join("spillgate.usage")).unwrap()
 }

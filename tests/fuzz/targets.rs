@@ -18,15 +18,18 @@ use spillgate as daemon;
 use spillgate::api::{Api, Http, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts};
 use spillgate::config::{Config, ConfigError, Overrides, limit_of_change};
 use spillgate::driver::Driver;
-use spillgate::storage::migrations::LegacyChange;
+use spillgate::storage::Identity;
+use spillgate::storage::legacy::LegacyChange;
+use spillgate::storage::unusable::Trust;
+use spillgate::storage::usage::UsageLog;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::internals::escrow::share::WHOLE;
 use spillgate_core::internals::records::LimitChange;
-use spillgate_core::internals::wire::saved::{decode_part, encode_part};
+use spillgate_core::internals::stored::{SnapshotPart, UsagePart, legacy};
 use spillgate_core::internals::wire::{self, Item};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, UsageCursor};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -39,9 +42,12 @@ pub use self::gateway::gateway;
 pub type Target = fn(&[u8]) -> String;
 
 /// All targets, by the name of their corpus.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("message", message),
     ("part", part),
+    ("usage", usage),
+    ("old_part", old_part),
+    ("log", log),
     ("config", config),
     ("change", change),
     ("http", http),
@@ -164,22 +170,68 @@ pub fn message(bytes: &[u8]) -> String {
 
 /// A part of a snapshot with a correct checksum.
 pub fn part(bytes: &[u8]) -> String {
-    let read = match decode_part(bytes) {
+    let read = match SnapshotPart::from_bytes(bytes) {
         Ok(read) => read,
         Err(error) => return label(&error),
     };
-    assert_eq!(decode_part(&encode_part(&read)).as_ref(), Ok(&read), "it does not survive");
+    assert_eq!(SnapshotPart::from_bytes(&read.to_bytes()).as_ref(), Ok(&read), "it does not survive");
     let node = Node::new(node_config(true), limits());
-    let restored = node.restore(bytes, present(1)).expect("it decodes");
+    let restored = node.restore(&[bytes.to_vec()], present(1)).expect("it decodes");
     assert!(node.table().len() <= restored.keys);
-    node.set_discovering(false, present(1), &mut Nowhere);
-    let mut parts = node.saved_parts();
-    while let Some(part) = parts.next(present(2)) {
-        decode_part(&part).expect("what a node keeps can be read");
-    }
-    node.tick(present(3), &mut Nowhere);
-    ask(&node, "api", "other", 1);
+
+    go_on(&node);
     format!("{} {}", restored.keys.min(3), restored.dropped.min(3))
+}
+
+/// A part of the log of usage with a correct checksum. It is restored twice, so that it also meets an earlier state.
+pub fn usage(bytes: &[u8]) -> String {
+    let node = Node::new(node_config(true), limits());
+    node.metering().track_changes();
+    match node.metering().restore(bytes, present(1)).and_then(|_| node.metering().restore(bytes, present(1))) {
+        Ok(keys) => {
+            go_on(&node);
+            keys.min(3).to_string()
+        }
+        Err(error) => label(&error),
+    }
+}
+
+/// A part of either file in format 1.
+pub fn old_part(bytes: &[u8]) -> String {
+    let of_snapshot = legacy::snapshot_part(bytes).map_or_else(|error| label(&error), |read| part(&read.to_bytes()));
+    let of_usage = legacy::usage_part(bytes).map_or_else(|error| label(&error), |read| usage(&read.to_bytes()));
+    format!("{of_snapshot}, {of_usage}")
+}
+
+/// A file of any format, with its frames.
+pub fn log(bytes: &[u8]) -> String {
+    DIRECTORY.with(|directory| {
+        std::fs::write(directory.path().join("spillgate.usage"), bytes).expect("there is room");
+        let own = Identity::new("a", None, 1, &[1; 16]);
+        let mut unusable = Vec::new();
+        let mut read = 0;
+        UsageLog::new(directory.path()).restore(&own, &Trust::Merged, &mut unusable, |part, _| {
+            read += part.len();
+            Ok(1)
+        });
+        unusable.first().map_or_else(|| format!("whole {}", read > 0), |file| label(&file.cause))
+    })
+}
+
+/// Lets a node with restored data begin a cluster, save its table and decide.
+fn go_on(node: &Node) {
+    node.set_discovering(false, present(1), &mut Nowhere);
+    let mut parts = node.saved_parts(present(2));
+    while let Some(part) = parts.next(present(2)) {
+        SnapshotPart::from_bytes(&part).expect("what a node keeps can be read");
+    }
+    let mut cursor = UsageCursor::default();
+    while let Some(part) = node.metering().save(&mut cursor, present(2)) {
+        UsagePart::from_bytes(&part).expect("what a node keeps can be read");
+    }
+
+    node.tick(present(3), &mut Nowhere);
+    ask(node, "api", "other", 1);
 }
 
 thread_local! {

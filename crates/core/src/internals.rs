@@ -58,7 +58,7 @@
 //! | move | A note that the tokens of one row are listed in another, because the key's calendar has changed. |
 //! | stay | A metered key's time in one period. A reset begins a new stay, and so does a return after a move. |
 
-pub use crate::cluster::{events, membership, wire};
+pub use crate::cluster::{events, membership, stored, wire};
 pub use crate::model::{algorithm, amount, key, records};
 pub use crate::requests::queues::deadlines;
 pub use crate::requests::{bans, key_changes, pool};

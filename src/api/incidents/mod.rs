@@ -14,3 +14,4 @@ mod stores;
 pub use self::ban_reach::unsent_names;
 pub use self::queries::Polls;
 pub(super) use self::queries::{Freshness, Query};
+pub(crate) use self::queries::{Stock, stock_of};

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spillgate_cluster::Cluster;
 use spillgate_core::limit::{Origin, format_instant};
-use spillgate_core::view::{PeerState, PeerView};
+use spillgate_core::view::{PeerState, PeerView, ReplicaId};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -27,6 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long polls share a result.
 const CACHED_FOR: Duration = Duration::from_secs(1);
 const CACHED_MAX: usize = 16;
+/// How often a peer is asked for its [`Stock`].
+const STOCK_ATTEMPTS: usize = 6;
 
 /// What a node can be asked for.
 #[derive(Serialize, Deserialize)]
@@ -49,11 +51,23 @@ pub enum Query {
     Recording(recording::Poll),
     /// An [`EventReply`](crate::events::EventReply).
     Events(EventQuery),
+    /// A [`Stock`].
+    Stock,
     /// The text of a key.
     Key {
         limit: String,
         handle: u64,
     },
+}
+
+/// What a node has that a single node's data could harm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stock {
+    /// It has no data, and no cluster yet.
+    Nothing,
+    /// Its cluster has just begun, and has no data.
+    NewCluster,
+    Data,
 }
 
 /// How new the peers' responses must be.
@@ -183,6 +197,7 @@ impl Api {
                 encode(&Response { since, result: part })
             }
             Query::Events(query) => encode(&Response { since, result: self.events.ledger().respond(query, now) }),
+            Query::Stock => encode(&Response { since, result: self.own_stock() }),
             Query::Findings => {
                 let limits = self.driver.limits();
                 let names: Vec<_> = limits.iter().map(|(name, _)| name).collect();
@@ -201,6 +216,15 @@ impl Api {
     pub(crate) fn mask_journal(&self) {
         let secret = self.secret_limits();
         self.journal.mask(secret.iter().map(|limit| (limit.clone(), self.shows_addresses(limit))).collect());
+    }
+
+    fn own_stock(&self) -> Stock {
+        let node = self.driver.node();
+        match node.origin() {
+            _ if node.has_cluster_data(self.driver.now()) => Stock::Data,
+            Some(_) => Stock::NewCluster,
+            None => Stock::Nothing,
+        }
     }
 
     fn own_changes(&self, n: usize, span: Span) -> Response<Vec<ChangeRow>> {
@@ -233,6 +257,18 @@ impl Coverage {
         self.nodes.push(CoveredNode { node: node.to_owned(), since: format_instant(since) });
         Some(result)
     }
+}
+
+/// Asks a peer that the core has not met. `None` if it does not respond to several attempts, or does not know the query.
+pub async fn stock_of(cluster: &Cluster, peer: &ReplicaId) -> Option<Stock> {
+    for _ in 0..STOCK_ATTEMPTS {
+        let response = timeout(TIMEOUT, cluster.query(peer, &encode(&Query::Stock))).await.ok().flatten();
+        if let Some(Response { result, .. }) = response.and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
+            return Some(result);
+        }
+        tokio::time::sleep(TIMEOUT / 4).await;
+    }
+    None
 }
 
 async fn ask(cluster: &Cluster, is_skipped: bool, peer: PeerView, query: &[u8]) -> (String, Option<Vec<u8>>) {

@@ -90,6 +90,8 @@ pub async fn run(
                           message names the remedy, also in `systemctl status spillgate` or the pod's log.";
             let config = file.and_then(|(_, config)| config.as_ref().ok());
             let of_files = config.and_then(hold_of_single_node).map(|hold| Finding::new(hold.cause, hold.remedy));
+            let of_directory = config.and_then(|config| config.node.storage.note_if_empty());
+            let remedy = of_directory.map_or_else(|| remedy.to_owned(), |note| format!("{remedy} {note}"));
             checks.push(Check::new("node", "", [of_files.unwrap_or_else(|| Finding::new(error.to_string(), remedy))]));
         }
         Err(rejected) => return Err(rejected),

@@ -162,7 +162,9 @@ fn single_node(config: &Config, has_file: bool, notes: &mut Vec<String>) -> Node
         (Err(error), _) => {
             notes.push(format!("The settings of keys in {directory} can't be used: their file {error}."))
         }
-        (Ok(()), 0) => {}
+        (Ok(()), 0) => {
+            notes.extend(config.node.storage.note_if_empty().map(|note| format!("No settings of keys apply. {note}")));
+        }
         (Ok(()), keys) => notes.push(format!("The settings of {} in {directory} apply.", counted(keys, "key"))),
     }
 

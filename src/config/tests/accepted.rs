@@ -183,6 +183,7 @@ fn flags_win_over_the_file() {
         node_id: Some("flag".to_owned()),
         data_dir: Some("/data".into()),
         memory_only: false,
+        merge_data: false,
         http: Some("127.0.0.1:11".parse().unwrap()),
         resp: Some("127.0.0.1:14".parse().unwrap()),
         token_file: Some("token".into()),

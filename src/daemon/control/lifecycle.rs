@@ -11,7 +11,14 @@ const DRAINING: u8 = 2;
 
 impl DaemonControl {
     /// Notes that the node has joined, or has waited long enough. A node that is draining stays so.
-    pub(in crate::daemon) fn become_ready(&self) {
+    pub(in crate::daemon) fn finish_start(&self) {
+        for row in self.config.yield_at_start() {
+            self.journal.changes.add(row, self.driver.now());
+        }
+        if let Some(disk) = self.records.disk.clone() {
+            disk.complete_files();
+        }
+
         let _ = self.readiness.compare_exchange(JOINING, READY, Relaxed, Relaxed);
     }
 

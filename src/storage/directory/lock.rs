@@ -1,15 +1,19 @@
 //! Locks a data directory, so that only one process uses it.
 
-use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-/// The lock of a directory, until it is dropped. It is on the directory itself, because a lock file would need free space on
-/// the disk.
+use crate::storage::files::LOCK;
+
+/// The lock of a directory, until it is dropped.
+///
+/// It is on the directory itself, because a full disk may have no room for a file. On NFS, that lock holds only for this
+/// machine. So a file is locked too, if it can be created.
 #[derive(Debug)]
 pub(super) struct Lock {
-    _handle: File,
+    _handles: (File, Option<File>),
     directory: Metadata,
 }
 
@@ -26,17 +30,11 @@ impl Lock {
             DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         }
         let handle = File::open(path)?;
-        match handle.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                return Err(io::Error::new(ErrorKind::ResourceBusy, "it is in use by another process"));
-            }
-            // some network file systems don't support locks
-            Err(TryLockError::Error(error)) => {
-                tracing::warn!(directory = %path.display(), %error, "the data directory can't be locked");
-            }
-        }
-        Ok(Self { directory: handle.metadata()?, _handle: handle })
+        try_lock(&handle, path)?;
+
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path.join(LOCK)).ok();
+        file.iter().try_for_each(|file| try_lock(file, path))?;
+        Ok(Self { directory: handle.metadata()?, _handles: (handle, file) })
     }
 
     /// Whether `path` still leads to the locked directory. That may have been removed, or another disk may be mounted there.
@@ -47,4 +45,26 @@ impl Lock {
             Err(error) => Err(error),
         }
     }
+}
+
+fn try_lock(file: &File, directory: &Path) -> io::Result<()> {
+    match file.try_lock() {
+        Ok(()) => Ok(()),
+        Err(TryLockError::WouldBlock) => {
+            Err(io::Error::new(ErrorKind::ResourceBusy, "it is in use by another process"))
+        }
+        // some network file systems don't support locks
+        Err(TryLockError::Error(error)) => {
+            tracing::warn!(directory = %directory.display(), %error, "the data directory can't be locked");
+            Ok(())
+        }
+    }
+}
+
+/// Whether a process has the lock of the directory at `path`. Nothing is created.
+#[must_use]
+pub fn is_locked(path: &Path) -> bool {
+    let is_taken =
+        |path| File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)));
+    is_taken(path.to_owned()) || is_taken(path.join(LOCK))
 }

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use lock::Lock;
+pub use lock::is_locked;
 pub use start::InUse;
 pub use writer::{Pauses, Writer};
 
@@ -222,14 +223,14 @@ impl DataDir {
         }
     }
 
-    /// Whether the directory exists and is not empty. Waits for the disk.
+    /// Whether the directory exists, and has more than its lock. Waits for the disk.
     ///
     /// # Errors
     /// The system's error.
     pub fn has_files(&self) -> io::Result<bool> {
         match fs::read_dir(&self.path) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(false),
-            files => Ok(files?.next().is_some()),
+            files => Ok(files?.any(|file| !file.is_ok_and(|file| file.file_name() == super::files::LOCK))),
         }
     }
 

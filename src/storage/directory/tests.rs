@@ -26,6 +26,17 @@ async fn only_one_process_can_lock_a_data_directory() {
     assert!(open(&file).await.unwrap_err().to_string().contains("can't be used"));
 }
 
+/// On NFS, another machine's lock shows only on the file.
+#[tokio::test(start_paused = true)]
+async fn a_directory_whose_lock_file_is_locked_is_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = File::create(directory.path().join("spillgate.lock")).unwrap();
+    file.lock().unwrap();
+
+    assert!(is_locked(directory.path()));
+    assert!(matches!(open(directory.path()).await, Err(InUse::Taken(_))));
+}
+
 /// A node may start while the previous process writes its last snapshot. That process must find its file unchanged.
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_directory_leaves_an_unfinished_snapshot_alone() {
@@ -49,7 +60,7 @@ async fn nothing_is_written_to_a_directory_that_another_process_has_taken_meanwh
         })
     };
     assert!(run());
-    fs::remove_dir(&path).unwrap();
+    fs::remove_dir_all(&path).unwrap();
     let second = open(&path).await.unwrap();
     assert!(!run() && first.trouble().unwrap().contains("in use by another process"));
     drop(second);

@@ -7,14 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Now;
 
+use super::files::Kind;
 use super::json_log::{Format, Found, JsonLog, REWRITE_EVERY};
 use crate::journal::{Journal, Saved, Wanted};
 
-static FORMAT: Format = Format {
-    name: "spillgate.journal",
-    first_line: b"spillgate journal 1\n",
-    loss: "earlier denials and changes are lost",
-};
+static FORMAT: Format = Format { kind: Kind::Journal, loss: "earlier denials and changes are lost" };
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -66,9 +63,8 @@ impl JournalFile {
         }
 
         let entries = self.journal.take_entries(Wanted::All, now);
-        let head =
-            Head { since: self.journal.complete_since(now), changes_since: self.journal.changes_complete_since(now) };
-        self.log.rewrite(&head, &entries, now.at)
+        let [since, changes_since] = self.journal.kept_since(now);
+        self.log.rewrite(&Head { since, changes_since }, &entries, now.at)
     }
 }
 

@@ -9,7 +9,7 @@ use super::*;
 use crate::journal::tests::{at, deny, find};
 use crate::journal::{Search, Span};
 use crate::responses::ChangeRow;
-use crate::storage::frames::write_frame;
+use crate::storage::log::Log;
 
 const WEEK: u64 = 7 * 86_400;
 
@@ -23,7 +23,7 @@ fn start(directory: &TempDir, retention: u64, seconds: u64) -> (Arc<Journal>, Jo
 }
 
 fn content(directory: &TempDir) -> Vec<u8> {
-    fs::read(directory.path().join(FORMAT.name)).unwrap()
+    fs::read(FORMAT.kind.path(directory.path())).unwrap()
 }
 
 fn has(directory: &TempDir, text: &str) -> bool {
@@ -46,11 +46,9 @@ fn the_format_of_the_file_is_fixed() {
             "has_credential": false, "reason": "over_limit", "is_dry_run": false, "plan": "pro", "capacity": 100,
             "count": 3, "first": 1800000000000, "last": 1800000001000, "address": "192.0.2.7", "request": "GET /a"}},
         {"change": {"id": 2, "at": 1800000002000, "row": {"action": "reset", "by": "alice"}}}]"#;
-    let mut bytes = b"spillgate journal 1\n".to_vec();
-    write_frame(&mut bytes, br#"{"since": 1799999000000, "changes_since": 1799999000000}"#).unwrap();
-    write_frame(&mut bytes, entries).unwrap();
+    let head = serde_json::json!({"since": 1_799_999_000_000_u64, "changes_since": 1_799_999_000_000_u64});
     let directory = TempDir::new().unwrap();
-    fs::write(directory.path().join("spillgate.journal"), bytes).unwrap();
+    Log::new(directory.path(), Kind::Journal).rewrite(&head, [entries.to_vec()]).unwrap();
 
     let (journal, _) = start(&directory, WEEK, 10);
     let row = &find(&journal, Some("acme"), 10).rows[0];
@@ -150,6 +148,25 @@ fn expired_rows_leave_the_file_and_a_retention_of_zero_removes_it() {
     file.write(Wanted::Due, at(1200)).unwrap();
     assert_eq!(denied(&start(&directory, 0, 1201).0, 1201), 0);
     assert!(!file.log.path().exists());
+}
+
+#[test]
+fn a_start_with_the_clock_ahead_erases_no_row() {
+    let directory = TempDir::new().unwrap();
+    let (journal, mut file) = start(&directory, WEEK, 0);
+    deny(&journal, "api", "acme", 0);
+    file.write(Wanted::Due, at(0)).unwrap();
+
+    let ahead = Now { wall: at(52 * WEEK).wall, ..at(1) };
+    let journal = Arc::new(Journal::new(Nanos::from_secs(WEEK)));
+    let mut file = JournalFile::new(directory.path(), Arc::clone(&journal));
+    file.read(false, ahead).unwrap();
+    journal.end_second(1, ahead);
+    file.write(Wanted::Due, ahead).unwrap();
+
+    let (journal, _) = start(&directory, WEEK, 60);
+    assert_eq!(denied(&journal, 60), 1);
+    assert_eq!(journal.complete_since(at(60)), at(0).wall_millis());
 }
 
 #[test]

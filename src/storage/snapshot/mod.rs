@@ -1,165 +1,162 @@
 //! Writes the table of keys to disk, so that quotas survive a restart.
 //!
-//! A new snapshot is written to a separate file, which replaces the last snapshot only after it has reached the disk
-//! completely. A snapshot that can't be used is renamed before it is replaced.
+//! The file is a log. Its head is the [`Identity`] of the table. Its changes are the parts of a snapshot: first those with
+//! the whole table, and then those with what has changed since. A snapshot that can't be used is renamed before it is
+//! replaced.
 
-mod file;
-mod head;
-mod key;
-mod replace;
 #[cfg(test)]
 mod tests;
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::path::Path;
 
-use parking_lot::Mutex;
+use super::Identity;
+use super::aside::{NEWER, STALE, TORN, UNREADABLE, UNUSABLE};
+use super::files::Kind;
+use super::log::{Log, Reader};
+use super::unread::Unread;
+use super::unusable::{Cause, Needed, Trust, UnusableFile};
 
-pub use file::VERSION;
-pub use head::Identity;
-pub use key::Keyring;
-pub use replace::{Replacement, replace_file};
-
-use super::USAGE_FILE;
-use super::aside::{STALE, UNREADABLE, Unread};
-use super::unusable::{Needed, UnusableFile};
-
-/// The name of the snapshot in the data directory.
-pub const FILE: &str = "spillgate.snapshot";
-/// The average size of a key up to which a snapshot is written completely. Keys are smaller, unless dozens of replicas
-/// have just charged them. A larger snapshot is cut off.
-const KEY_BYTES_MAX: u64 = 256;
-/// How large a snapshot may be in addition to its keys.
-const BYTES_MIN: u64 = 1 << 20;
-
-/// The place where a node keeps its snapshot.
+/// The file in which a node keeps its snapshot.
 #[derive(Debug)]
 pub struct SnapshotFile {
-    directory: PathBuf,
-    identity: Identity,
-    bytes_max: u64,
-    counts: Counts,
-    unread: Mutex<Unread>,
-}
-
-/// Counts the snapshots written by this process.
-#[derive(Debug, Default)]
-struct Counts {
-    written: AtomicU64,
-    bytes: AtomicU64,
+    log: Log,
+    unread: Unread,
 }
 
 /// Statistics of the snapshots written by this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// How many snapshots were written.
+    /// How often the table or its changes were written.
     pub written: u64,
-    /// The size of the last snapshot, in bytes.
+    /// The size of the file, in bytes.
     pub bytes: u64,
 }
 
+/// Returns the head and the parts of a snapshot that has no damage. `None` if there is no file.
+fn read(directory: &Path, own: &Identity, trust: &Trust) -> Result<Option<(Identity, Vec<Vec<u8>>)>, Cause> {
+    let Some(reader) = Reader::open(directory, Kind::Snapshot)? else { return Ok(None) };
+    let head: Identity = reader.head()?;
+
+    let mut parts = Vec::new();
+    let read = reader.read(|part| {
+        parts.push(part);
+        Ok(())
+    });
+    read.map_err(|cause| if let Cause::PartlyDamaged(why) = cause { Cause::Damaged(why) } else { cause })?;
+
+    // this comes last, because a damaged file of format 1 may have any head
+    head.check_usable_by(own, trust)?;
+    Ok(Some((head, parts)))
+}
+
 impl SnapshotFile {
-    /// The snapshot file of the node `identity`, which keeps at most `max_keys` keys and leases.
+    /// The snapshot in `directory`.
     #[must_use]
-    pub fn new(directory: &Path, identity: Identity, max_keys: usize) -> Self {
-        let bytes_max = BYTES_MIN + KEY_BYTES_MAX * max_keys as u64;
-        let mut unread = Unread::default();
-        unread.note_known(identity.incarnation);
-        Self { directory: directory.to_owned(), identity, bytes_max, counts: Counts::default(), unread: unread.into() }
+    pub fn new(directory: &Path) -> Self {
+        Self { log: Log::new(directory, Kind::Snapshot), unread: Unread::default() }
     }
 
-    /// Passes each slice of the last snapshot to `take`, which returns how many keys it accepted and how many it
-    /// dropped. Returns the head of a snapshot that was read to its end. Any other is added to `unusable`.
+    /// Passes the parts of the snapshot to `take`, which returns how many keys it accepted and how many it dropped.
+    /// Returns the head of a snapshot that the node `own` has used. Any other is added to `unusable`.
     pub fn restore(
-        &self,
+        &mut self,
+        own: &Identity,
+        trust: &Trust,
         unusable: &mut Vec<UnusableFile>,
-        take: impl FnMut(&[u8]) -> Result<(usize, usize), String>,
+        take: impl FnOnce(&[Vec<u8>]) -> Result<(usize, usize), String>,
     ) -> Option<Identity> {
-        let path = self.directory.join(FILE);
-        let found = file::open(&path, &self.identity, self.bytes_max)
-            .and_then(|found| Ok((found.identity.clone(), found.hand_out(take)?)));
+        let path = self.log.path();
+        let found = read(self.log.directory(), own, trust).transpose()?;
 
-        match found {
+        match found.and_then(|(head, parts)| Ok((head, take(&parts).map_err(Cause::Damaged)?))) {
             Ok((head, (keys, dropped))) => {
                 tracing::info!(path = %path.display(), keys, dropped, "restored the snapshot");
                 if keys == 0 && dropped > 0 {
-                    self.unread.lock().expect_file(STALE);
+                    self.unread.expect_file(STALE);
                 } else {
-                    self.unread.lock().note_known(head.incarnation);
+                    self.unread.note_known(head.incarnation);
                 }
                 Some(head)
             }
-            Err(error) => {
-                let (cause, suffix) = error.into_cause()?;
-                self.unread.lock().expect_file(suffix);
-                unusable.push(UnusableFile::new(&path, cause, self.needed(&path)));
+            Err(cause) => {
+                self.unread.expect_file(match cause.suffix() {
+                    UNUSABLE if cause == Cause::UnknownFormat => NEWER,
+                    UNUSABLE => TORN,
+                    suffix => suffix,
+                });
+                // a log of usage has all rows
+                let has_log = Kind::Usage.path(self.log.directory()).exists();
+                unusable.push(UnusableFile::new(&path, cause, if has_log { Needed::No } else { Needed::IfMetered }));
                 None
             }
         }
     }
 
-    /// Whether the snapshot at `path` may have rows that no other file has. A log of usage has all rows.
-    fn needed(&self, path: &Path) -> Needed {
-        let is_empty = path.metadata().is_ok_and(|file| file.len() == 0);
-        if is_empty || self.directory.join(USAGE_FILE).exists() { Needed::No } else { Needed::IfMetered }
-    }
-
     /// Notes that the directory is not the one that was restored from, and may have a snapshot that the node has not read.
-    pub fn note_new_directory(&self) {
-        self.unread.lock().expect_file(UNREADABLE);
+    pub fn note_new_directory(&mut self) {
+        self.log.abandon();
+        self.unread.expect_file(UNREADABLE);
     }
 
-    /// This node, and the key of the hash that it started with.
-    #[must_use]
-    pub const fn identity(&self) -> &Identity {
-        &self.identity
-    }
-
-    /// Whether there is a snapshot on disk.
+    /// Whether the directory has a snapshot in today's format.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.directory.join(FILE).is_file()
+        matches!(Reader::open(self.log.directory(), Kind::Snapshot), Ok(Some(Reader { status: Some(_), .. })))
     }
 
-    /// Writes a snapshot of these slices. It replaces the last one if `is_valid` returns true after the last slice.
+    /// Whether the file is as this process has written it.
+    pub fn is_open(&mut self) -> bool {
+        self.log.is_open()
+    }
+
+    /// Whether the whole table should be written, because much of the file is outdated.
+    #[must_use]
+    pub fn is_due_for_compaction(&self) -> bool {
+        self.log.is_due_for_compaction()
+    }
+
+    /// The size of the file, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.log.bytes().unwrap_or(0)
+    }
+
+    /// Writes a snapshot of these parts. It replaces the last one if `is_valid` returns true after the last part.
     /// Returns whether it was replaced.
     ///
     /// # Errors
     /// The system's error. The last snapshot stays.
     pub fn write(
-        &self,
+        &mut self,
         head: &Identity,
-        slices: impl Iterator<Item = Vec<u8>>,
+        mut parts: impl Iterator<Item = Vec<u8>>,
         is_valid: impl FnOnce() -> bool,
     ) -> io::Result<bool> {
-        let mut next = Replacement::begin(&self.directory, FILE)?;
-        let (bytes, whole) = file::write_slices(&mut next.file, head, slices, self.bytes_max)?;
+        let mut next = self.log.begin(head)?;
+        parts.try_for_each(|part| next.add(&part))?;
         if !is_valid() {
             return Ok(false);
         }
-        let incarnation = || Some(peek(&self.directory, self.identity.cluster.as_deref())?.incarnation);
-        self.unread.lock().set_aside(&self.directory.join(FILE), incarnation)?;
-        next.finish()?;
-        self.counts.written.fetch_add(1, Relaxed);
-        self.counts.bytes.store(bytes, Relaxed);
-        if !whole {
-            tracing::warn!(bytes, "the snapshot reached its maximum size: some keys are missing");
-        }
-        Ok(true)
+
+        self.unread.note_known(head.incarnation);
+        self.unread.set_aside(self.log.directory(), Kind::Snapshot)?;
+        self.log.finish(next).map(|()| true)
     }
 
-    /// Returns statistics of the snapshots written so far.
-    #[must_use]
-    pub fn written(&self) -> Written {
-        let Counts { written, bytes } = &self.counts;
-        Written { written: written.load(Relaxed), bytes: bytes.load(Relaxed) }
+    /// Notes in an open snapshot that the other files of a backup exist by now.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn confirm(&mut self) -> io::Result<()> {
+        if self.log.is_open() { self.log.append(&[]) } else { Ok(()) }
     }
-}
 
-/// Returns the head of the last snapshot, which the node needs before it starts: for its incarnation, and for the key of
-/// the hash. Returns `None` if there is no snapshot that a node of `cluster` may use.
-#[must_use]
-pub fn peek(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
-    file::peek(&directory.join(FILE), cluster)
+    /// Adds parts to the [open](Self::is_open) snapshot.
+    ///
+    /// # Errors
+    /// The system's error. The snapshot stays as it was.
+    pub fn append(&mut self, parts: &[Vec<u8>]) -> io::Result<()> {
+        self.log.append(parts)
+    }
 }

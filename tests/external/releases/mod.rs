@@ -5,6 +5,7 @@ mod dead_node;
 mod ledger;
 mod load;
 mod lower_rate;
+mod migration;
 mod redis;
 mod stores;
 mod upgrade;

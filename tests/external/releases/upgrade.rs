@@ -157,16 +157,18 @@ async fn nodes_are_upgraded_and_rolled_back_one_at_a_time_under_load() {
     site.end(old).await;
 }
 
-/// No running peer can make up for a file that the other version misreads. A second upgrade must not use outdated files
-/// of the first one.
+/// No running peer can make up for a file that a version misreads. The rollback is a rolling one, because the last release
+/// can't read the new files. The second upgrade must not use outdated files of the first one.
 #[tokio::test]
 async fn all_nodes_are_upgraded_at_once_and_rolled_back_and_upgraded_again() {
     let (old, new) = (&last_release(), Path::new(program()));
     let mut site = Site::start(old).await;
-    for (program, step) in [(new, "upgrade"), (old, "rollback")] {
-        site.fleet.restart_all(program).await;
-        site.check(&format!("after the {step}")).await;
-        site.work(&format!("after requests that followed the {step}")).await;
+    site.fleet.restart_all(new).await;
+    site.check("after the upgrade").await;
+    site.work("after requests that followed the upgrade").await;
+
+    for node in 0..3 {
+        site.replace(node, old, "rollback").await;
     }
     site.end(new).await;
 }

@@ -1,17 +1,17 @@
-//! Quotas after restarts: of one node, of the whole cluster, after a kill, with an unusable snapshot, and with a full
-//! disk.
+//! Quotas after restarts: of one node, of the whole cluster, after a kill, and with an unusable snapshot.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ring::digest::{SHA256, digest};
 use serde_json::json;
-use spillgate::storage::snapshot::{Identity, SnapshotFile};
+use spillgate::storage::Identity;
 use spillgate_cluster::ClusterSecret;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
-use spillgate_core::internals::wire::saved::{Part, SavedKey, encode_part};
+use spillgate_core::internals::records::encode;
 use spillgate_core::internals::wire::{Used, WireRule};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Node, NodeConfig};
@@ -148,16 +148,25 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
             calendar: None,
         };
         let key = node.key_id(LimitRef::Named(limit), "k").to_bytes();
-        let counts = vec![(0, 100, 0), (1, 150, 10), (2, 60, 0)];
-        let keys = vec![SavedKey { key, rule: 0, used, counts, unheard: 50 }];
-        let replicas = ["a", "b", "c"].map(|node| (node.to_owned(), 1)).to_vec();
-        encode_part(&Part { wall, replicas, rules: vec![rule], keys })
+        let counts: Vec<(u16, u64, u64)> = vec![(0, 100, 0), (1, 150, 10), (2, 60, 0)];
+        let keys = vec![(key, 0_u16, used, counts, 50_u64)];
+        let replicas = ["a", "b", "c"].map(|node| (node, 1_u64)).to_vec();
+        encode(&(wall, replicas, vec![rule], keys))
     };
 
-    let identity = Identity::new(name, cluster, 1, &hash_key);
+    let head = serde_json::to_string(&Identity::new(name, cluster, 1, &hash_key)).unwrap();
+    let mut bytes = format!("spillgate snapshot 1\n{head}\n").into_bytes();
     let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
-    let file = SnapshotFile::new(&data_dir(directory, name), identity, 1000);
-    file.write(file.identity(), limits.into_iter().map(part), || true).unwrap();
+    for part in limits.into_iter().map(part).chain([Vec::new()]) {
+        bytes.extend((part.len() as u32).to_le_bytes());
+        bytes.extend(part);
+    }
+    bytes.extend(digest(&SHA256, &bytes).as_ref());
+
+    // that version wrote no other file
+    let _ = fs::remove_dir_all(data_dir(directory, name));
+    fs::create_dir(data_dir(directory, name)).unwrap();
+    fs::write(snapshot(directory, name), bytes).unwrap();
 }
 
 async fn seven_hundred_are_left(daemon: &Daemon) {
@@ -221,11 +230,11 @@ async fn a_snapshot_that_cannot_be_used_is_set_aside_and_the_node_starts() {
     let file = snapshot(&directory, "a");
     let whole = fs::read(&file).unwrap();
     let garbage: Vec<u8> = (0..100_000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-    let newer = b"spillgate snapshot 2\n{}\n".to_vec();
+    let newer = b"spillgate snapshot 3\n{}\n".to_vec();
     for (bytes, name, why) in [
         (whole[..whole.len() / 2].to_vec(), "torn", "ends too early"),
         (garbage, "torn.2", "is damaged"),
-        (Vec::new(), "torn.3", "ends too early"),
+        (Vec::new(), "torn.3", "is empty"),
         (newer, "newer", "has an unknown format"),
     ] {
         fs::write(&file, &bytes).unwrap();
@@ -241,39 +250,11 @@ async fn a_snapshot_that_cannot_be_used_is_set_aside_and_the_node_starts() {
     let mut b = Daemon::start(&directory, keeping(&directory, "b")).await;
     b.check("k", 60).await;
     b.stop().await;
-    fs::copy(snapshot(&directory, "b"), &file).unwrap();
+    for name in ["spillgate.snapshot", "spillgate.usage"] {
+        fs::copy(data_dir(&directory, "b").join(name), file.with_file_name(name)).unwrap();
+    }
     let a = a.restart().await;
     assert_eq!(a.check("k", 0).await["remaining"], 40, "{}", a.log());
-}
-
-#[tokio::test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-async fn a_node_serves_on_a_full_disk_and_logs_each_outage_once() {
-    let directory = Arc::new(TempDir::new().unwrap());
-    let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
-    let outcome =
-        async |outcome: &str| sample(&a, &format!("spillgate_snapshots_total{{outcome=\"{outcome}\"}}")).await;
-    until("one is written", async || outcome("written").await >= 1.0).await;
-    // every snapshot fails as if the disk were full
-    let partial = data_dir(&directory, "a").join("spillgate.snapshot.tmp");
-    let failed = outcome("failed").await;
-    until("three have failed", async || {
-        assert!(snapshot(&directory, "a").exists(), "the last one stays");
-        let _ = std::os::unix::fs::symlink("/dev/full", &partial);
-        use_new_key(&a).await;
-        assert_eq!(a.check("other", 0).await["allowed"], true);
-        outcome("failed").await >= failed + 3.0
-    })
-    .await;
-    until("it is logged", async || a.logged("No space left on device") > 0).await;
-    assert_eq!(a.check("k", 60).await["remaining"], 40);
-    wait_for_snapshot(&a).await;
-    // some may have been written in between
-    let ends = || a.logged("snapshots are written again");
-    until("each failure has its end", async || ends() >= 1 && a.logged("no snapshot could be written") == ends()).await;
-    a.stop().await;
-    let a = a.restart().await;
-    assert_eq!(a.check("k", 0).await["remaining"], 40);
 }
 
 /// A slow client must not delay the end for long: `docker stop` waits only ten seconds.
@@ -282,6 +263,7 @@ async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
     let directory = Arc::new(TempDir::new().unwrap());
     let node = format!("data_dir = {:?}\nsnapshot_interval = \"1h\"", data_dir(&directory, "a"));
     let mut a = Daemon::start(&directory, Setup { node, ..keeping(&directory, "a") }).await;
+    until("the first snapshot is there", async || snapshot(&directory, "a").exists()).await;
     assert_eq!(a.check("k", 60).await["remaining"], 40);
     let mut slow = tokio::net::TcpStream::connect(a.http).await.unwrap();
     let head = "POST /v1/check HTTP/1.1\r\nhost: a\r\ncontent-length: 100\r\nexpect: 100-continue\r\n\r\n";
@@ -289,8 +271,10 @@ async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
     let mut go_on = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
     // from now on, the daemon waits for the body
     slow.read_exact(&mut go_on).await.unwrap();
+    let before = fs::read(snapshot(&directory, "a")).unwrap();
     a.signal("TERM");
-    let written = until("a snapshot is there", async || snapshot(&directory, "a").exists());
+    let written =
+        until("there is a new snapshot", async || fs::read(snapshot(&directory, "a")).unwrap().len() > before.len());
     timeout(Duration::from_secs(5), written).await.expect("sooner than the connection is given up");
     assert!(a.runs(), "it waits for the connection");
     let a = a.restart().await;

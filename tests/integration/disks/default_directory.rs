@@ -114,3 +114,21 @@ async fn an_unusable_default_stops_only_a_node_with_a_metered_limit() {
         daemon.command("limit set fast 9/s").await.good();
     }
 }
+
+#[tokio::test]
+async fn a_node_with_another_port_does_not_serve_without_the_usage_of_the_earlier_one() {
+    let home = Arc::new(TempDir::new().unwrap());
+    let mut first = Daemon::start(&home, at_home(home.path(), &free_address(), MONTHLY)).await;
+    first.check("acme", 300).await;
+    // a folder that is in use belongs to another node
+    Daemon::start(&home, at_home(home.path(), &free_address(), MONTHLY)).await.stop().await;
+    first.stop().await;
+
+    let address = free_address();
+    let folder = format!("--data-dir {}/.local/state/spillgate/{}", home.path().display(), first.http.port());
+    for _ in 0..2 {
+        let log = Daemon::try_start(&home, at_home(home.path(), &address, MONTHLY)).await.err().expect("it exits");
+        assert!(log.contains(&folder), "{log}");
+    }
+    Daemon::start(&home, at_home(home.path(), &address, &MONTHLY.replace("api", "other"))).await;
+}

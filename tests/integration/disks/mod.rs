@@ -1,8 +1,10 @@
 //! A disk that is full, read-only, gone or hangs, a process without file descriptors, and backups.
 
 mod backups;
+mod damage;
 mod default_directory;
 mod descriptors;
+mod foreign;
 mod running;
 mod starting;
 mod unusable_files;

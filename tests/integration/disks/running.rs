@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::metrics::sample;
 
 use super::{Disk, files_set_aside, furnish, has, until_reported};
 
@@ -106,4 +107,24 @@ async fn files_that_were_removed_are_written_again() {
         fs::remove_file(disk.directory().join(file)).unwrap();
     }
     disk.until_it_has(&a, "k").await;
+}
+
+#[tokio::test]
+async fn a_full_disk_leaves_the_last_snapshot_and_is_logged_once() {
+    let disk = Disk::new();
+    let mut a = disk.start(disk.single()).await;
+    furnish(&a, "before").await;
+    disk.until_it_has(&a, "before").await;
+    let failed = async || sample(&a, "spillgate_snapshots_total{outcome=\"failed\"}").await;
+
+    disk.begin("full");
+    furnish(&a, "during").await;
+    until("several have failed", async || failed().await >= 5.0).await;
+    assert!(!disk.read("spillgate.snapshot").is_empty(), "the last one stays");
+    disk.end("full");
+
+    until("the log says that it is over", async || a.logged("snapshots are written again") == 1).await;
+    assert_eq!(a.logged("no snapshot could be written"), 1);
+    a.stop().await;
+    assert!(has(&a.restart().await, "during").await);
 }

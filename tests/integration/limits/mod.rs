@@ -3,6 +3,7 @@
 mod bans;
 mod bills;
 mod calendars;
+mod file_changes;
 mod growing_bans;
 mod live;
 mod plans;

@@ -1,4 +1,4 @@
-//! An ancestor of a cluster, and the pair of numbers in which messages and snapshots store it.
+//! An ancestor of a cluster, and the pair of numbers in which messages carry it.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;

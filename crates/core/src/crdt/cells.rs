@@ -13,6 +13,9 @@ const EXACT_FOR: u32 = 1 << 14;
 /// The time of an older cell may be rounded down to a multiple of this many tenths of a second (2 minutes).
 const COARSE_UNIT: u32 = 1200;
 
+/// The bit of [`PlainCell::run`] that says that the disk has the cell as it is.
+const SAVED: u16 = 1 << 15;
+
 /// A list of cells.
 #[derive(Clone, Debug)]
 pub(super) enum Cells {
@@ -35,6 +38,7 @@ pub(super) struct PlainCell {
     serial: u32,
     granted: u32,
     report: u32,
+    /// The run, and [`SAVED`].
     run: u16,
     /// The time of the last change, relative to [`Common::origin`]. A positive value is in tenths of a second, and a
     /// negative one in units of `COARSE_UNIT`.
@@ -58,7 +62,7 @@ impl Common {
             serial: cell.serial,
             granted: cell.counted.granted.try_into().ok()?,
             report: cell.report.try_into().ok()?,
-            run: cell.run.0.try_into().ok()?,
+            run: cell.run.0.try_into().ok().filter(|run| *run < SAVED)?,
             changed: changed.try_into().ok()?,
         })
     }
@@ -67,7 +71,7 @@ impl Common {
     fn unpack(self, plain: PlainCell) -> Cell {
         let unit = if plain.changed < 0 { COARSE_UNIT.cast_signed() } else { 1 };
         Cell {
-            run: RunIndex(plain.run.into()),
+            run: RunIndex((plain.run & !SAVED).into()),
             serial: plain.serial,
             part: self.part.into(),
             counted: Counted::grant(plain.granted.into()),
@@ -118,6 +122,18 @@ impl Cells {
     #[inline]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Cell> + Clone {
         (0..self.len()).map(|index| self.get(index))
+    }
+
+    /// Whether the cell at `index` is unchanged since it was [marked](Self::mark_saved). Only plain cells keep the mark.
+    pub fn is_saved(&self, index: usize) -> bool {
+        matches!(self, Self::Plain(_, cells) if cells[index].run & SAVED != 0)
+    }
+
+    pub fn mark_saved(&mut self, is_saved: bool) {
+        let Self::Plain(_, cells) = self else { return };
+        for cell in cells {
+            cell.run = if is_saved { cell.run | SAVED } else { cell.run & !SAVED };
+        }
     }
 
     /// Replaces the cell at `index`.

@@ -124,6 +124,16 @@ impl Counter {
         self.0.iter()
     }
 
+    /// The cells, each with whether it is unchanged since [`Self::mark_saved`]. If any is, no cell has been removed since.
+    pub fn cells_with_marks(&self) -> impl Iterator<Item = (Cell, bool)> {
+        (0..self.0.len()).map(|index| (self.0.get(index), self.0.is_saved(index)))
+    }
+
+    /// Notes whether the disk has all cells as they are now.
+    pub fn mark_saved(&mut self, is_saved: bool) {
+        self.0.mark_saved(is_saved);
+    }
+
     /// Whether there is no cell.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -228,6 +238,7 @@ impl CvRDT for Counter {
     fn merge(&mut self, other: Self) {
         if self.is_empty() {
             *self = other;
+            self.mark_saved(false);
         } else {
             for cell in other.cells() {
                 self.apply(cell);

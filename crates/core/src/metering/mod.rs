@@ -32,7 +32,6 @@
 //! `crdt` defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;
-pub(crate) mod migrations;
 mod periods;
 
 use std::sync::Arc;

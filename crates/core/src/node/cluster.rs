@@ -9,7 +9,7 @@ use crate::cluster::clock::Clock;
 use crate::cluster::summary::{ClusterSummary, Knowledge};
 use crate::cluster::wire::Loss;
 use crate::gossip::peers::Peers;
-use crate::gossip::replication::Replication;
+use crate::gossip::replication::{Doubt, Replication};
 use crate::model::time::{Instant, Nanos, Now, WallClock};
 use crate::node::outbox::Outbox;
 use crate::requests::leases::{Context, Leases, Outcomes};
@@ -21,7 +21,7 @@ use crate::table::{Sweeper, Table};
 #[derive(Debug, Default)]
 pub(super) struct SavedSummary {
     pub losses: Vec<Loss>,
-    /// See [`crate::cluster::wire::usage::Counters::final_until`].
+    /// See [`crate::cluster::stored::UsagePart::final_until`].
     pub final_until: u64,
     /// When `final_until` may be computed again.
     pub final_due: Instant,
@@ -51,6 +51,9 @@ pub(super) struct Cluster {
     pub last_return: Instant,
     /// The names of the members in the last snapshot, whether this process has restored it or written it.
     pub saved_members: Vec<Arc<str>>,
+    /// The number of the snapshot's next round, and the doubt of the earlier ones. `None` unless the last round was
+    /// taken completely.
+    pub next_round: Option<(u64, Doubt)>,
     pub saved_summary: SavedSummary,
     /// For how long the row of an ended period keeps its cells. Two clusters that meet can merge cells, but not totals.
     pub cells_kept: Nanos,
@@ -77,6 +80,7 @@ impl Cluster {
             allowed_sleep: Nanos::ZERO,
             last_return: Instant::START,
             saved_members: Vec::new(),
+            next_round: None,
             saved_summary: SavedSummary::default(),
             cells_kept: Nanos::from_secs(86_400),
         }

@@ -4,7 +4,7 @@ use super::{Lack, Node, Outbox, Suspension};
 use crate::cluster::view::ReplicaId;
 use crate::model::limit::OnPartition;
 use crate::model::records::PulledFrom;
-use crate::model::time::{Instant, Now};
+use crate::model::time::{Instant, Nanos, Now};
 use crate::table::Urgency;
 
 impl Node {
@@ -73,6 +73,20 @@ impl Node {
     #[must_use]
     pub fn only_joins(&self) -> bool {
         !self.lock().peers.membership().may_begin()
+    }
+
+    /// Whether this node has rows or records, or belongs to a cluster that is not new. A cluster is new for a quarter of an
+    /// hour, if it has begun without stored counts. This call may read the whole table.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn has_cluster_data(&self, now: Now) -> bool {
+        const NEW_FOR: Nanos = Nanos::from_secs(900);
+
+        let is_established = match self.origin().map(|origin| origin.lineage) {
+            Some(lineage) => !lineage.ancestors.is_empty() || Nanos(now.wall).since(Nanos(lineage.cluster)) > NEW_FOR,
+            None => self.has_saved_members() || self.lock().peers.membership().lack() == Some(Lack::UsableFiles),
+        };
+        is_established || self.records().has_data() || self.table().room_of_rows() > 0
     }
 
     /// Whether this node has restored or written a snapshot that lists members.

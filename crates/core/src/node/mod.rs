@@ -30,6 +30,7 @@ mod receive;
 mod records;
 mod recount;
 mod requests;
+mod restore;
 mod saved_usage;
 mod send;
 mod snapshots;
@@ -57,8 +58,9 @@ pub use self::metering::Metering;
 pub use self::outbox::Outbox;
 #[doc(hidden)]
 pub use self::provisional::{Provisional, ProvisionalTally};
+pub use self::restore::Restored;
 pub use self::saved_usage::UsageCursor;
-pub use self::snapshots::{Restored, SavedParts, TableOrigin};
+pub use self::snapshots::{SavedParts, TableOrigin};
 #[doc(hidden)]
 pub use self::store::{Backlog, Store};
 #[doc(hidden)]

@@ -1,24 +1,55 @@
 //! The calls that save and restore metered usage, and the leases of metered limits and concurrency limits.
 //!
-//! The usage is saved in parts, each with a limited number of keys or leases. [`crate::cluster::wire::usage`] has their
-//! format.
+//! The usage is saved in parts, each with a limited number of keys or leases. [`UsagePart`] is their format.
 
 use std::sync::Arc;
 
 use super::Metering;
 use super::snapshots::saved_lease;
+use crate::cluster::stored::{KEYS_MAX, Numbers, Rules, UsagePart};
 use crate::cluster::wire::DecodeError;
-use crate::cluster::wire::saved::KEYS_MAX;
-use crate::cluster::wire::usage::{UsageBuilder, decode_usage};
+use crate::crdt::Progress;
 use crate::crdt::lease_state::LeaseId;
-use crate::crdt::{Counted, Progress};
 use crate::model::key::KeyId;
 use crate::model::time::{Nanos, Now, WallNanos};
-use crate::requests::leases::is_saved_at_once;
+use crate::requests::leases::{Lease, is_saved_at_once};
 use crate::table::{Cursor, Entry, Urgency};
 
 /// How often a running node may read all leases, to save how far its rows are final.
 const FINAL_SAVED_EVERY: Nanos = Nanos::SECOND;
+
+/// A part with this many cells and periods gets no further key, so that it stays far below the longest part.
+const ITEMS_ENOUGH: usize = 16_384;
+
+/// Collects one part.
+struct UsageBuilder {
+    part: UsagePart,
+    numbers: Numbers,
+    /// How many cells and periods the keys have.
+    items: usize,
+}
+
+impl UsageBuilder {
+    /// An empty part that is taken when the wall clock shows `wall`.
+    fn new(wall: WallNanos) -> Self {
+        Self { part: UsagePart { wall, ..UsagePart::default() }, numbers: Numbers::default(), items: 0 }
+    }
+
+    /// Whether the part has no room for another key.
+    const fn is_full(&self) -> bool {
+        self.part.keys.len() + self.part.removed.len() >= KEYS_MAX || self.items >= ITEMS_ENOUGH
+    }
+
+    fn add_lease(&mut self, lease: &Lease, now: Now) {
+        self.part.leases.push(saved_lease(lease, self.numbers.rule_with_stay(&lease.rule), now));
+    }
+
+    /// Encodes the part. `None` if it is empty.
+    fn finish(self) -> Option<Vec<u8>> {
+        let is_empty = self.part == Self::new(self.part.wall).part;
+        (!is_empty).then(|| UsagePart { rules: self.numbers.rules, runs: self.numbers.runs, ..self.part }.to_bytes())
+    }
+}
 
 /// How far [`Metering::save`] has come.
 #[derive(Clone, Debug)]
@@ -64,7 +95,7 @@ impl Metering<'_> {
             has_changes |= !keys.is_empty() || !gone.is_empty();
             for key in gone {
                 save_if_full(&mut builder, now, &mut save);
-                builder.part.gone.push(key.to_bytes());
+                builder.part.removed.push(key.0.into());
             }
             while !keys.is_empty() {
                 save_if_full(&mut builder, now, &mut save);
@@ -88,8 +119,7 @@ impl Metering<'_> {
             let mut builder = UsageBuilder::new(now.wall);
             let cluster = self.0.lock();
             for lease in some.iter().filter_map(|id| cluster.leases.get(*id)) {
-                let saved = saved_lease(&lease, builder.number_rule(&lease.rule), now);
-                builder.part.leases.push(saved);
+                builder.add_lease(&lease, now);
             }
             drop(cluster);
             if let Some(bytes) = builder.finish() {
@@ -127,8 +157,7 @@ impl Metering<'_> {
         let leases = &self.0.lock().leases;
         let ids = leases.ids_after(after, KEYS_MAX);
         for lease in ids.iter().filter(|(_, rule)| is_saved_at_once(rule)).filter_map(|(id, _)| leases.get(*id)) {
-            let saved = saved_lease(&lease, builder.number_rule(&lease.rule), now);
-            builder.part.leases.push(saved);
+            builder.add_lease(&lease, now);
         }
         ids.last().map(|(id, _)| *id)
     }
@@ -164,7 +193,7 @@ impl Metering<'_> {
             // Unreported grants are reported before the key is saved, which puts them into cells. Saved outside a cell,
             // they would count twice beside the cell that a peer saves later.
             for key in &keys[first..] {
-                if shard.entry(*key).is_some_and(has_unreported) {
+                if shard.entry(*key).is_some_and(Entry::has_unreported) {
                     shard.note_urgent(*key);
                 }
             }
@@ -175,16 +204,20 @@ impl Metering<'_> {
             && !builder.is_full()
             && let Some(key) = keys.pop()
         {
-            shard.metered().save_usage(key, are_changes, builder, cluster.replication.runs(), now);
+            let runs = cluster.replication.runs();
+            if let Some(saved) = shard.metered().save_usage(key, are_changes, &mut builder.numbers, runs, now) {
+                let stays = saved.ended.iter().chain([&saved.running]);
+                builder.items += stays.map(|stay| 1 + stay.cells.len()).sum::<usize>() + saved.moves.len();
+                builder.part.keys.push(saved);
+            }
         }
     }
 
     /// Adds the data that follows the last key: the evicted usage, the digest, and how far the rows are final. `digest`
     /// and `final_until` were taken before the first key was saved.
     fn add_summary(&self, digest: &[Progress], final_until: WallNanos, builder: &mut UsageBuilder, now: Now) {
-        builder.part.forgotten = self.0.table().forgotten(now);
-        builder.counters.losses = self.0.table().losses(now);
-        builder.counters.final_until = final_until;
+        builder.part.losses = self.0.table().losses(now).into_iter().map(Into::into).collect();
+        builder.part.final_until = final_until;
 
         let cluster = self.0.lock();
         let saved = cluster.replication.digest_to_save(&cluster.peers, digest, now);
@@ -193,7 +226,7 @@ impl Metering<'_> {
         // cut off, and has ended its peers.
         let is_member = self.0.limiter().is_clustered() && cluster.peers.membership().table().is_some();
         let needs_digest = is_member || !saved.progress.is_empty();
-        builder.counters.digest = needs_digest.then_some(saved);
+        builder.part.digest = needs_digest.then_some(saved);
     }
 
     /// Restores a saved part, and returns the number of its keys. Parts must come in the order in which they were made,
@@ -202,20 +235,20 @@ impl Metering<'_> {
     /// # Errors
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<usize, DecodeError> {
-        let (mut part, mut counters) = decode_usage(bytes)?;
+        let part = UsagePart::from_bytes(bytes)?;
         let cluster = &mut *self.0.lock();
         let catalog = Arc::clone(&self.0.table().catalog());
-        let rules = part.rules(&counters, &catalog);
+        let rules = Rules::new(&part.rules, &catalog);
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         if !part.keys.is_empty() {
             cluster.replication.note_saved_usage();
         }
-        cluster.replication.restore_final_until(counters.final_until, now);
-        cluster.replication.restore_cells(&mut counters, part.wall, now);
-        self.0.restore_leases(cluster, std::mem::take(&mut part.leases), &rules, part.wall, now);
+        cluster.replication.restore_final_until(part.final_until, now);
+        let runs = cluster.replication.restore_runs(&part, now);
+        self.0.restore_leases(cluster, &part.leases, &rules, part.wall, now);
         // these leases are saved already
         cluster.leases.take_unsaved();
-        Ok(self.0.table().restore_usage(&part, &counters, &rules, now))
+        Ok(self.0.table().restore_usage(&part, &rules, &runs, now))
     }
 }
 
@@ -227,8 +260,4 @@ fn save_if_full(builder: &mut UsageBuilder, now: Now, save: &mut impl FnMut(Vec<
             save(bytes);
         }
     }
-}
-
-fn has_unreported(entry: &Entry) -> bool {
-    entry.unreported() != Counted::default() || entry.periods().ended().iter().any(|ended| !ended.pending().is_empty())
 }

@@ -1,34 +1,21 @@
-//! Saves the table to snapshots and restores it.
+//! Saves the table to snapshots.
 //!
 //! A snapshot has the level of each key, the leases, the members, and the [`TableOrigin`] of the table. It is written in
-//! parts, so that no lock is held for long. A single node continues from its snapshot, and so does a node that begins
-//! a cluster. A node that joins a cluster adds only what the cluster lacks, see [`crate::gossip::replication`].
+//! parts, so that no lock is held for long. The first round of parts has the whole table, and each later one the changes.
+//! A single node continues from its snapshot, and so does a node that begins a cluster. A node that joins a cluster adds
+//! only what the cluster lacks, see [`crate::gossip::replication`].
 
-use std::borrow::Borrow;
 use std::sync::Arc;
 
 use super::Node;
-use super::cluster::Cluster;
-use crate::cluster::wire::DecodeError;
-use crate::cluster::wire::saved::{self, KEYS_MAX, PartBuilder, SavedKey, SavedLease};
+use crate::cluster::stored::{KEYS_MAX, Numbers, SnapshotPart, schema};
 use crate::crdt::Lineage;
-use crate::crdt::lease_state::{LeaseId, REMEMBERED};
-use crate::gossip::replication::Replication;
+use crate::crdt::lease_state::LeaseId;
 use crate::gossip::replication::metering::HiddenUsage;
-use crate::model::key::KeyHash;
-use crate::model::limit::{Origin, Rule, RuledKey};
-use crate::model::time::{Nanos, Now};
+use crate::gossip::replication::{Doubt, Replication};
+use crate::model::time::Now;
 use crate::requests::leases::Lease;
-use crate::table::Cursor;
-
-/// The result of [`Node::restore`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Restored {
-    /// Restored keys and leases.
-    pub keys: usize,
-    /// Keys that are full again, or whose rule is invalid.
-    pub dropped: usize,
-}
+use crate::table::{Cursor, Entry, Flag};
 
 /// The data about the whole table that the caller must save beside the parts of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,30 +29,40 @@ pub struct TableOrigin {
     pub run: u64,
 }
 
-/// Iterates over the table in parts. The table may change meanwhile.
+/// What a round writes next.
+///
+/// Leases come after the keys. If a lease is refunded in between, the snapshot lacks that refund. In the other order, the
+/// refund could be made twice.
+#[derive(Debug)]
+enum Stage {
+    Keys(Cursor),
+    /// The unsent counts of an earlier snapshot, from the part with that index on.
+    Carried(usize),
+    Handovers(Cursor),
+    /// The leases after that id.
+    AllLeases(Option<LeaseId>),
+    ChangedLeases(Vec<LeaseId>),
+    End,
+    Done,
+}
+
+/// Iterates over the parts of one round. The table may change meanwhile.
 #[derive(Debug)]
 pub struct SavedParts<'a> {
     node: &'a Node,
-    cursor: Cursor,
+    round: u64,
+    doubt: Doubt,
+    stage: Stage,
     /// Whether the parts include the running periods of metered keys.
     with_metered: bool,
     /// Whether the process carries out no request after this snapshot.
     is_last: bool,
-    /// The last lease that was looked at, and the same in the search for pinned leases.
-    lease: Option<LeaseId>,
-    pinned: Option<LeaseId>,
-    /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
-    unsent: (Cursor, usize),
-    /// How far the table has been searched for handovers to a central store.
-    handovers: Cursor,
-    /// Whether the part with the members has yet to come.
-    lacks_members: bool,
 }
 
 impl SavedParts<'_> {
     /// Leaves out the metered keys, for a caller that [saves them apart](super::Metering::take_changes).
     #[must_use]
-    pub const fn without_metered(self) -> Self {
+    pub fn without_metered(self) -> Self {
         Self { with_metered: false, ..self }
     }
 
@@ -73,96 +70,156 @@ impl SavedParts<'_> {
     ///
     /// The snapshot then includes all refunds and resets that a central store may lack.
     #[must_use]
-    pub const fn at_stop(self) -> Self {
+    pub fn at_stop(self) -> Self {
         Self { is_last: true, ..self }
     }
 
-    /// The next part, encoded. `None` at the end of the table. Locks one shard for at most [`KEYS_MAX`] keys.
+    /// The next part, encoded. `None` at the end of the round. Locks one shard for at most [`KEYS_MAX`] keys at a time.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
-        loop {
-            let mut part = PartBuilder::new(now.wall);
-            let has_more = self.node.table().save(&mut self.cursor, &mut part, self.with_metered, now);
-            if !has_more {
-                let next = self.next_leases(now).or_else(|| self.next_unsent(now));
-                let next = next.or_else(|| self.next_handovers(now)).or_else(|| self.next_members(now));
-                return next.or_else(|| self.next_pinned(now));
-            }
-            if let Some(bytes) = part.with_keys(&self.node.replica) {
-                return Some(bytes);
-            }
+        let empty = SnapshotPart { wall: now.wall, round: self.round, ..SnapshotPart::default() };
+        let mut part = empty.clone();
+        let mut numbers = Numbers::default();
+
+        while part == empty || matches!(self.stage, Stage::Keys(_)) && part.keys.len() < KEYS_MAX {
+            self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
+                Stage::Keys(cursor) => self.add_keys(cursor, &mut part, &mut numbers, now),
+                Stage::Carried(index) => match self.carried(index) {
+                    Some(bytes) => return Some(bytes),
+                    None => Stage::Handovers(Cursor::START),
+                },
+                Stage::Handovers(cursor) => self.add_handovers(cursor, &mut part, &mut numbers, now),
+                Stage::AllLeases(after) => self.add_next_leases(after, &mut part, &mut numbers, now),
+                Stage::ChangedLeases(ids) => self.add_changed_leases(ids, &mut part, &mut numbers, now),
+                Stage::End => self.add_end(&mut part),
+                Stage::Done => return None,
+            };
         }
+        Some(SnapshotPart { rules: numbers.rules, runs: numbers.runs, ..part }.to_bytes())
     }
 
-    /// Returns the next part with leases that are not pinned.
-    ///
-    /// Leases are saved after the keys. If a lease is refunded in between, the snapshot lacks that refund. In the other
-    /// order, the refund could be made twice.
-    fn next_leases(&mut self, now: Now) -> Option<Vec<u8>> {
-        loop {
-            let leases = &self.node.lock().leases;
-            let next = Vec::from_iter(leases.after(self.lease).take(KEYS_MAX));
-            self.lease = Some(next.last()?.record.id);
+    /// Adds the next keys of one shard that the round needs.
+    fn add_keys(&self, mut cursor: Cursor, part: &mut SnapshotPart, numbers: &mut Numbers, now: Now) -> Stage {
+        let cluster = self.node.limiter.is_clustered().then(|| self.node.lock());
+        let Some(mut shard) = self.node.table().lock_shard(cursor.shard()) else { return Stage::Carried(0) };
 
-            let wanted = next.into_iter().filter(|lease| !leases.is_pinned(lease.record.id));
-            if let Some(part) = part_with(wanted, now) {
-                return Some(part);
+        // Removals come first, because the key may have a new entry by now.
+        let is_whole = self.round == 0;
+        if is_whole && cursor == Cursor::at(cursor.shard()) {
+            shard.take_removed_levels(usize::MAX);
+        } else if !is_whole && let removed @ [_, ..] = &shard.take_removed_levels(KEYS_MAX)[..] {
+            part.keys.extend(removed.iter().map(|id| schema::Key { id: id.0.into(), ..schema::Key::default() }));
+            return Stage::Keys(cursor);
+        }
+
+        for index in cursor.advance(shard.len(), KEYS_MAX) {
+            if !is_whole && !shard.at_touched(index).has(Flag::UnsavedLevel) {
+                continue;
+            }
+
+            let entry = shard.at(index, now);
+            let mut key = self.key_with_levels(entry, numbers, now);
+            let mut will_change = false;
+            if let Some(cluster) = &cluster {
+                key.unsent = cluster.replication.unsent_counts(&cluster.peers, entry, self.doubt, numbers, now);
+                will_change = Replication::will_unsent_change(entry, self.doubt, !key.unsent.is_empty());
+                if !key.unsent.is_empty() && part.lineage.is_none() {
+                    part.lineage = Some(cluster.replication.lineage().into());
+                }
+            }
+
+            let has_state = !key.levels.is_empty() || !key.unsent.is_empty();
+            entry.set(Flag::UnsavedLevel, will_change);
+            let was_saved = entry.set(Flag::InSnapshot, has_state);
+            if has_state || was_saved && !is_whole {
+                part.keys.push(key);
             }
         }
+        Stage::Keys(cursor)
     }
 
-    /// Returns the next part with the leases that stand for idempotency keys.
-    ///
-    /// These parts come last, so that they take no room from others in a file of bounded size. Leases under metered
-    /// limits are left out together with their keys.
-    fn next_pinned(&mut self, now: Now) -> Option<Vec<u8>> {
-        loop {
-            let leases = &self.node.lock().leases;
-            let next = leases.ids_after(self.pinned, KEYS_MAX);
-            self.pinned = Some(next.last()?.0);
+    fn key_with_levels(&self, entry: &Entry, numbers: &mut Numbers, now: Now) -> schema::Key {
+        let is_left_to_log = entry.rule().is_metered() && !self.with_metered;
+        let levels = if is_left_to_log { Vec::new() } else { entry.saved_levels(numbers, now) };
+        schema::Key { id: entry.key().0.into(), count_tag: entry.rule().count_tag(), levels, unsent: Vec::new() }
+    }
 
-            let wanted = next.into_iter().filter(|(_, rule)| self.with_metered || !rule.is_metered());
-            let wanted = wanted.filter(|(id, _)| leases.is_pinned(*id)).filter_map(|(id, _)| leases.get(id));
-            if let Some(part) = part_with(wanted, now) {
-                return Some(part);
+    /// A part with the unsent counts of an earlier snapshot, which the node has yet to bring to their cluster.
+    fn carried(&mut self, index: usize) -> Option<Vec<u8>> {
+        self.stage = Stage::Carried(index + 1);
+        if self.round == 0 { self.node.lock().replication.restored_unsent(index) } else { None }
+    }
+
+    /// Adds the next refunds and resets that the central store may lack.
+    fn add_handovers(&self, mut cursor: Cursor, part: &mut SnapshotPart, numbers: &mut Numbers, now: Now) -> Stage {
+        if let Some(store) = self.node.store()
+            && let Some(handovers) = store.next_handovers(&mut cursor, self.is_last, now)
+        {
+            let stored = |(rule, handover)| schema::Handover::new(numbers.rule(&rule), handover);
+            part.handovers.extend(handovers.into_iter().map(stored));
+            return Stage::Handovers(cursor);
+        }
+
+        let leases = &mut self.node.lock().leases;
+        if self.round == 0 {
+            leases.track_changes();
+            return Stage::AllLeases(None);
+        }
+        Stage::ChangedLeases(leases.take_changes())
+    }
+
+    fn add_next_leases(
+        &self,
+        after: Option<LeaseId>,
+        part: &mut SnapshotPart,
+        numbers: &mut Numbers,
+        now: Now,
+    ) -> Stage {
+        let leases = &self.node.lock().leases;
+        let next = leases.ids_after(after, KEYS_MAX);
+        // the leases that stand for idempotency keys under metered limits are left out together with their keys
+        let wanted = next.iter().filter(|(id, rule)| self.with_metered || !rule.is_metered() || !leases.is_pinned(*id));
+
+        let wanted = wanted.filter_map(|(id, _)| leases.get(*id));
+        part.leases.extend(wanted.map(|lease| saved_lease(&lease, numbers.rule(&lease.rule), now)));
+        next.last().map_or(Stage::End, |(id, _)| Stage::AllLeases(Some(*id)))
+    }
+
+    fn add_changed_leases(
+        &self,
+        mut ids: Vec<LeaseId>,
+        part: &mut SnapshotPart,
+        numbers: &mut Numbers,
+        now: Now,
+    ) -> Stage {
+        let leases = &self.node.lock().leases;
+        for id in ids.drain(ids.len().saturating_sub(KEYS_MAX)..) {
+            match leases.get(id) {
+                Some(lease) if !lease.rule.is_metered() || !leases.is_pinned(id) => {
+                    part.leases.push(saved_lease(&lease, numbers.rule(&lease.rule), now));
+                }
+                // it was never held, so no earlier round has it
+                Some(lease) if lease.record.is_once() => {}
+                _ => part.removed_leases.push(id.0.into()),
             }
         }
+        if ids.is_empty() { Stage::End } else { Stage::ChangedLeases(ids) }
     }
 
-    /// Returns the next part with counts that the cluster may lack. These parts follow the leases.
-    fn next_unsent(&mut self, now: Now) -> Option<Vec<u8>> {
-        let node = self.node;
-        let (cursor, restored) = &mut self.unsent;
-        while node.limiter.is_clustered() {
-            let cluster = node.lock();
-            let has_leases = *cursor == Cursor::START && !cluster.leases.is_empty() && node.summary().is_cut_off();
-            match cluster.replication.save_unsent(&cluster.peers, node.table(), cursor, has_leases, now) {
-                Some(bytes) if bytes.is_empty() => {}
-                Some(bytes) => return Some(bytes),
-                None => break,
-            }
-        }
-        *restored += 1;
-        node.lock().replication.restored_unsent(*restored - 1)
-    }
-
-    /// Returns the next part with refunds and resets that the central store may lack. These parts follow the unsent
-    /// counts.
-    fn next_handovers(&mut self, now: Now) -> Option<Vec<u8>> {
-        let store = self.node.store()?;
-        let handovers = std::iter::from_fn(|| store.next_handovers(&mut self.handovers, self.is_last, now))
-            .find(|handovers| !handovers.is_empty())?;
-        Some(PartBuilder::new(now.wall).with_handovers(&handovers))
-    }
-
-    /// Returns the part with the names of the members.
-    fn next_members(&mut self, now: Now) -> Option<Vec<u8>> {
-        if !self.lacks_members {
-            return None;
-        }
-        self.lacks_members = false;
+    fn add_end(&self, part: &mut SnapshotPart) -> Stage {
         let cluster = &mut *self.node.lock();
+        cluster.next_round = Some((self.round + 1, self.doubt));
+        part.ends_round = true;
+        if !self.node.limiter.is_clustered() {
+            return Stage::Done;
+        }
+
         cluster.saved_members = cluster.peers.membership().names();
-        Some(PartBuilder::new(now.wall).with_members(&cluster.saved_members))
+        part.members = cluster.saved_members.iter().map(Arc::<str>::to_string).collect();
+        part.has_unsent_leases = !cluster.leases.is_empty() && self.node.summary().is_cut_off();
+        if part.has_unsent_leases {
+            part.lineage = Some(cluster.replication.lineage().into());
+        }
+        Stage::Done
     }
 }
 
@@ -196,7 +253,7 @@ impl Node {
         let mut cluster = self.lock();
         // A snapshot includes the cells that peers may lack. So while a peer may be missing reports, a new cell counts
         // as a change too.
-        let may_be_unheard = self.summary().silent > 0 || Replication::may_be_outnumbered(&cluster.peers, now);
+        let may_be_unheard = self.summary().silent > 0 || Doubt::of(&cluster.peers, now).may_be_outnumbered;
         let has_new_members =
             self.limiter.is_clustered() && cluster.saved_members != cluster.peers.membership().names();
         let have_leases_changed = cluster.leases.take_changed();
@@ -204,126 +261,37 @@ impl Node {
         have_leases_changed || has_table_changed || has_new_members
     }
 
-    /// Encodes the table for a snapshot.
+    /// Begins a snapshot with a round that has the whole table. Changes are tracked from this round on.
     #[must_use]
-    pub const fn saved_parts(&self) -> SavedParts<'_> {
-        let cursor = Cursor::START;
-        let lacks_members = self.limiter.is_clustered();
+    pub fn saved_parts(&self, now: Now) -> SavedParts<'_> {
+        let cluster = &mut *self.lock();
+        cluster.next_round = None;
+
+        let doubt = Doubt::of(&cluster.peers, now);
         SavedParts {
             node: self,
-            cursor,
+            round: 0,
+            doubt,
+            stage: Stage::Keys(Cursor::START),
             with_metered: true,
             is_last: false,
-            lease: None,
-            pinned: None,
-            unsent: (cursor, 0),
-            handovers: cursor,
-            lacks_members,
         }
     }
 
-    /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
-    /// node meets a peer.
-    pub fn restore_origin(&self, lineage: Lineage, saved: u64) {
+    /// Begins a round with the changes since the last one, without metered keys. The caller must have stored all earlier
+    /// rounds, also without metered keys, and of the same [origin](Self::origin). `None` if a new snapshot is needed.
+    #[must_use]
+    pub fn saved_changes(&self, now: Now) -> Option<SavedParts<'_>> {
         let cluster = &mut *self.lock();
-        cluster.replication.restore_lineage(lineage);
-        cluster.replication.note_saved(&mut cluster.peers, saved);
+        let (round, doubt) = cluster.next_round.take()?;
+
+        let is_possible = doubt == Doubt::of(&cluster.peers, now) && cluster.leases.knows_changes();
+        let stage = Stage::Keys(Cursor::START);
+        is_possible.then_some(SavedParts { node: self, round, doubt, stage, with_metered: false, is_last: false })
     }
-
-    /// Restores a part of a snapshot. Must be called before any request, and before the node meets a peer. The wall
-    /// clock says how much time has passed since the snapshot; none if it was set back.
-    ///
-    /// # Errors
-    /// [`DecodeError`]; nothing was changed then.
-    pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
-        let (part, leases, unsent) = saved::decode_all(bytes)?;
-        if let Some(store) = self.store() {
-            for (rule, handover) in part.handovers() {
-                let rule = part.rule(rule, &self.table().catalog());
-                if let Some(rule) = rule {
-                    store.inherit(&rule, &handover, now);
-                }
-            }
-        }
-
-        let cluster = &mut *self.lock();
-        let mut restored = Restored::default();
-        if let Some(unsent) = unsent {
-            cluster.replication.restore_unsent(part.wall, bytes, unsent.has_leases, now);
-            return Ok(restored);
-        }
-
-        cluster.replication.note_saved(&mut cluster.peers, part.wall);
-        if let Some(members) = part.members() {
-            cluster.replication.restore_members(&members);
-            cluster.saved_members = members;
-        }
-
-        let catalog = Arc::clone(&self.table().catalog());
-        let rules: Vec<_> =
-            (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();
-        let rule_at = |number: u16| rules.get(usize::from(number)).and_then(Option::as_ref);
-        let is_inline = |saved: &SavedKey| rule_at(saved.rule).is_some_and(|rule| rule.origin() == Origin::Inline);
-        for windows in part.keys.chunk_by(|one, next| one.key == next.key && is_inline(one)) {
-            let restore = |saved: &&SavedKey| {
-                let Some(rule) = rule_at(saved.rule) else { return false };
-                let key = KeyHash::from_bytes(saved.key).count(rule.count_tag());
-                self.table().restore(RuledKey { key, rule }, saved, windows.len() > 1, part.wall, now)
-            };
-            if windows.iter().filter(restore).count() > 0 {
-                restored.keys += 1;
-            } else {
-                restored.dropped += 1;
-            }
-        }
-
-        restored.keys += self.restore_leases(cluster, leases, &rules, part.wall, now);
-        Ok(restored)
-    }
-
-    /// Restores leases that name `rules` by their indices, and were saved when the wall clock showed `saved`. Returns
-    /// how many are restored.
-    pub(super) fn restore_leases(
-        &self,
-        cluster: &mut Cluster,
-        leases: Vec<SavedLease>,
-        rules: &[Option<Arc<Rule>>],
-        saved: u64,
-        now: Now,
-    ) -> usize {
-        let mut restored = 0;
-        for SavedLease { key, rule, record, kept } in leases {
-            let kept = Nanos(kept).since(Nanos(now.wall).since(Nanos(saved)));
-            // A lease that is refunded on expiry may have expired while the node was stopped. It is kept, so that the
-            // refund can still be made.
-            let kept = if record.awaits_refund() { kept.max(REMEMBERED) } else { kept };
-            if kept > Nanos::ZERO
-                && let Some(Some(rule)) = rules.get(usize::from(rule))
-            {
-                let key = KeyHash::from_bytes(key).count(rule.count_tag());
-                cluster.with_leases(&self.limiter, |leases, cx| {
-                    leases.merge(cx, None, RuledKey { key, rule }, record, kept, now)
-                });
-                restored += 1;
-            }
-        }
-        restored
-    }
-}
-
-/// Encodes a part with these leases. `None` if there are none.
-fn part_with(leases: impl Iterator<Item = impl Borrow<Lease>>, now: Now) -> Option<Vec<u8>> {
-    let mut part = PartBuilder::new(now.wall);
-    let mut saved = Vec::new();
-    for lease in leases {
-        let lease = lease.borrow();
-        saved.push(saved_lease(lease, part.number_rule(&lease.rule), now));
-    }
-    (!saved.is_empty()).then(|| part.with_leases(&saved))
 }
 
 /// Converts a lease for saving. `rule` is the index of the lease's rule in the part that will hold it.
-pub(super) fn saved_lease(lease: &Lease, rule: u16, now: Now) -> SavedLease {
-    let key = lease.key.key_hash(lease.rule.count_tag()).to_bytes();
-    SavedLease { key, rule, record: lease.record.clone(), kept: lease.until.since(now.at).0 }
+pub(super) fn saved_lease(lease: &Lease, rule: u32, now: Now) -> schema::Lease {
+    schema::Lease::new(schema::Id::hash_of(lease.key, &lease.rule), rule, &lease.record, lease.until.since(now.at).0)
 }

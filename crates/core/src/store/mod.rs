@@ -42,7 +42,7 @@ pub(crate) use self::connection::{Connection, Scan, Surroundings};
 pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreLapse, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
-pub use crate::cluster::wire::handover::Handover;
+pub use crate::cluster::stored::Handover;
 use crate::crdt::Counted;
 use crate::crdt::lease_state::LeaseId;
 use crate::model::algorithm::Gauge;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{EntryIndex, Flag, Shard};
+use super::{EntryIndex, Shard};
 use crate::cluster::clock::Jump;
 use crate::model::algorithm::{CLOCK_TOLERANCE, Gauge};
 use crate::model::amount::Amount;
@@ -152,7 +152,7 @@ impl Shard {
             let level = entry.level().clone();
             // A period that was reopened is not treated as wrong, because it also has tokens that were rightly counted
             // in it before the clock was set back.
-            let wrong = if entry.has(Flag::Reopened) { None } else { entry.metered_period() };
+            let wrong = if entry.metered().is_reopened() { None } else { entry.metered_period() };
 
             let mut is_return = jump.is_return;
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
@@ -177,7 +177,7 @@ impl Shard {
     /// once no thread will use the time from before the jump any more.
     pub fn return_to_periods(&mut self, jump: Jump, now: Now) {
         self.entries.wake_all();
-        self.has_changed = true;
+        self.note_all_unsaved();
         for (key, wrong) in std::mem::take(&mut self.left_periods.wrong) {
             let Some(index) = self.index_of(key) else { continue };
             if self.at(index, now).metered().follow_return(wrong, now) {

@@ -44,7 +44,7 @@ struct Collected {
 }
 
 /// The bytes for which an entry counts toward `max_keys`.
-fn size_of_entry(entry: &Entry) -> usize {
+pub(super) fn size_of_entry(entry: &Entry) -> usize {
     ENTRY_BYTES + entry.text().map_or(0, str::len).saturating_sub(SHORT_TEXT_BYTES)
 }
 

@@ -117,6 +117,8 @@ pub struct Shard {
     needs_recount: bool,
     /// See [`Self::take_merged`].
     has_merged: bool,
+    /// The removed entries of which the snapshot still has a state.
+    removed_levels: Vec<KeyId>,
     recent: Recent,
 }
 
@@ -147,6 +149,7 @@ impl Shard {
             evicted: None,
             needs_recount: false,
             has_merged: false,
+            removed_levels: Vec::new(),
             recent: Recent::new(entries_max, 1),
         }
     }
@@ -321,6 +324,7 @@ impl Shard {
     /// Notes that the entry at `index` may have changed.
     #[inline(always)]
     fn note_unsaved(&mut self, index: EntryIndex) {
+        self.entries[index].set(Flag::UnsavedLevel, true);
         if self.entries[index].rule().is_metered() {
             self.metered().note_unsaved_usage(index);
         } else {
@@ -334,6 +338,7 @@ impl Shard {
     }
 
     fn remove_with_counts(&mut self, index: EntryIndex) {
+        self.note_removed_level(index);
         self.eviction.note_removed(self.entries.all(), index);
         self.entries.remove(index);
     }

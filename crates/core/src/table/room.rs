@@ -2,7 +2,7 @@
 //!
 //! No customer is evicted for another key. So a shard that is full of customers takes one key more than it has room for.
 
-use super::entries::ENTRY_BYTES;
+use super::entries::{ENTRY_BYTES, size_of_entry};
 use super::eviction::{Standing, awaits_peers};
 use super::{Entry, EntryIndex, Flag, Shard};
 use crate::model::limit::{KEY_BYTES_MAX, Rule};
@@ -31,6 +31,22 @@ impl Shard {
             }
             self.evict(index, now);
         }
+    }
+
+    /// Runs `restore`, which adds a metered key from the disk, and evicts nothing for it. The shard grows if it has to.
+    pub(super) fn with_room_for_row(&mut self, restore: impl FnOnce(&mut Self)) {
+        let entries_max = std::mem::replace(&mut self.entries_max, usize::MAX / 4);
+        restore(self);
+
+        let needed = self.entries.bytes().saturating_sub(EXCESS_BYTES_MAX).div_ceil(ENTRY_BYTES);
+        self.entries_max = entries_max.max(needed);
+        self.metered().note_restored_row();
+    }
+
+    /// For how many keys the shard's metered entries count toward `max_keys`.
+    pub(super) fn room_of_rows(&self) -> usize {
+        let billed = self.entries.all().iter().filter(|entry| entry.is_billed());
+        billed.map(size_of_entry).sum::<usize>().div_ceil(ENTRY_BYTES)
     }
 
     /// Evicts what has outgrown the shard without a new key. Entries learn their texts, and become customers.

@@ -326,6 +326,7 @@ impl Shard {
         if rule.can_replace(entry.rule()) && entry.rule().count_tag() == rule.count_tag() {
             self.eviction.note_changed(entry.rule(), rule);
             entry.convert(Arc::clone(rule), now);
+            entry.set(Flag::UnsavedLevel, true);
         }
         entry.set(Flag::Stale, rule.origin() == Origin::Configured);
     }
@@ -334,7 +335,7 @@ impl Shard {
     pub fn set_catalog(&mut self, catalog: Arc<Catalog>, now: Now, mut visit: impl FnMut(&mut Entry)) {
         self.tallies.resize(catalog.tally_names().len());
         self.entries.wake_all();
-        self.has_changed = true;
+        self.note_all_unsaved();
         let before = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
         // Iterate backwards. An entry that is merged into another is removed, and the shard's last entry takes its
         // index.

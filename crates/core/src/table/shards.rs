@@ -226,6 +226,12 @@ impl Table {
         self.each_shard().map(|shard| shard.len()).sum()
     }
 
+    /// The `max_keys` that the metered keys need. This call reads the whole table.
+    #[must_use]
+    pub fn room_of_rows(&self) -> usize {
+        self.each_shard().map(|shard| shard.room_of_rows()).sum()
+    }
+
     /// Whether the table has no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {

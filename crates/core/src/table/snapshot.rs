@@ -1,43 +1,43 @@
 //! Saves the levels of keys for a snapshot, and restores them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Cursor, Entry, Table, Timing};
-use crate::cluster::wire::saved::{KEYS_MAX, PartBuilder, SavedKey, SavedLapse};
+use super::{Entry, EntryIndex, Flag, Shard, Table, Timing};
+use crate::cluster::stored::{Numbers, schema};
 use crate::metering::Numbered;
 use crate::model::algorithm::usage::{self, Used};
-use crate::model::limit::{PARKED_MAX, RuledKey};
+use crate::model::amount::Amount;
+use crate::model::key::KeyId;
+use crate::model::limit::RuledKey;
 use crate::model::time::{Nanos, Now, WallNanos};
 
-impl Table {
-    /// Adds the usage of the next keys from `cursor` on to an empty `part`. Returns false at the end of the table. Metered
-    /// keys are left out unless `with_metered` is true.
-    pub(crate) fn save(&self, cursor: &mut Cursor, part: &mut PartBuilder, with_metered: bool, now: Now) -> bool {
-        let number = cursor.shard();
-        let Some(mut shard) = self.lock_shard(number) else { return false };
-
-        let mut room = KEYS_MAX;
-        while room > PARKED_MAX && cursor.shard() == number {
-            let Some(index) = cursor.advance(shard.len(), 1).next() else { break };
-            let entry = shard.at(index, now);
-            room -= 1;
-
-            let is_left_to_log = entry.rule().is_metered() && !with_metered;
-            // the level of a concurrency limit is not saved, because it follows from the leases
-            if is_left_to_log || entry.rule().is_concurrency() {
-                continue;
-            }
-
-            for parked in entry.under_parked_windows(now) {
-                save_entry(&parked, part, now);
-                room -= 1;
-            }
-            save_entry(entry, part, now);
+impl Shard {
+    /// Notes that any entry may have changed.
+    pub(super) fn note_all_unsaved(&mut self) {
+        self.has_changed = true;
+        for index in self.indices() {
+            self.entries[index].set(Flag::UnsavedLevel, true);
         }
-        true
     }
 
+    /// Notes for the snapshot's next round that the entry at `index` is about to be removed.
+    pub(super) fn note_removed_level(&mut self, index: EntryIndex) {
+        if self.entries[index].has(Flag::InSnapshot) {
+            self.removed_levels.push(self.entries[index].key());
+        }
+    }
+
+    /// Takes at most so many of the removed entries of which the snapshot still has a state.
+    pub(crate) fn take_removed_levels(&mut self, most: usize) -> Vec<KeyId> {
+        let taken = self.removed_levels.split_off(self.removed_levels.len().saturating_sub(most));
+        if self.removed_levels.is_empty() {
+            self.removed_levels.shrink_to_fit();
+        }
+        taken
+    }
+}
+
+impl Table {
     /// Restores the `state` that a key had when the wall clock showed `saved`. Returns false if the key is full again, or if
     /// its usage belongs to another kind of algorithm than `rule`.
     ///
@@ -48,13 +48,13 @@ impl Table {
     pub(crate) fn restore(
         &self,
         RuledKey { key, rule }: RuledKey<'_>,
-        state: &SavedKey,
+        state: &schema::Level,
         has_other_window: bool,
         saved: WallNanos,
         now: Now,
     ) -> bool {
         let passed = Nanos(now.wall).since(Nanos(saved));
-        let used = match state.used {
+        let used = match state.used() {
             Used::Bucket(full_in) => Used::Bucket(Nanos(full_in).since(passed).0),
             window @ Used::Window { .. } => window,
         };
@@ -63,8 +63,8 @@ impl Table {
         let then = Now { wall: saved, ..now };
         // The log of usage has been restored, and is at least as new as this snapshot. So it has the last word, even on
         // a metered key that it lacks.
-        let is_covered_by_log = rule.is_metered() || shard.index_of(key).is_some();
-        if is_covered_by_log && saved <= self.usage_saved.load(Relaxed) {
+        let is_covered_by_log = rule.is_metered() || shard.entry(key).is_some_and(|entry| entry.rule().is_metered());
+        if is_covered_by_log && self.has_usage_from(saved) {
             return true;
         }
 
@@ -98,30 +98,52 @@ impl Table {
             // a snapshot names no stay
             let stay = Numbered { rule, part: level.uses().0 };
             let rule = shard.entry(key).map_or_else(|| Arc::clone(rule), |entry| entry.periods().skip_cancelled(stay));
-            let entry = shard.entry_under(key, &rule, at);
-            entry.restore(level, at);
-            if let Some(lapse) = state.lapse() {
-                entry.restore_lapse(lapse.tokens, lapse.after.since(passed), now);
+            if !rule.is_metered() && shard.metered().would_evict_row(key) {
+                return false;
             }
+
+            let restore = |shard: &mut Shard| {
+                let entry = shard.entry_under(key, &rule, at);
+                entry.restore(level, at);
+                if let Some(schema::Lapse { millionths, after }) = state.lapse {
+                    let tokens = Amount::from_millionths(millionths.cast_signed());
+                    entry.restore_lapse(tokens, Nanos(after).since(passed), now);
+                }
+            };
+            if rule.is_metered() { shard.with_room_for_row(restore) } else { restore(&mut shard) }
         }
         true
     }
 }
 
-/// Adds the usage of `entry` to `part`, unless the key has all its tokens and no other window.
-fn save_entry(entry: &Entry, part: &mut PartBuilder, now: Now) {
-    let rule = entry.rule();
-    // A metered key saves its own level, and not a central store's. The store's level includes the grants of silent peers,
-    // which would be counted a second time when those peers report them.
-    let gauge = if rule.is_metered() { entry.level() } else { entry.known() };
-    // Leave out the tokens that count against the running quota but are billed in another period's row. A restore would
-    // put them into the running period.
-    let level = gauge.level(rule, rule.whole(), now) + entry.periods().foreign(entry.running(), now);
-    if level.covers(rule.whole()) && !entry.has_parked() {
-        return;
+impl Entry {
+    /// The usage under each of the key's windows, the latest last. Empty if the key has all its tokens, and no other window.
+    pub(crate) fn saved_levels(&self, numbers: &mut Numbers, now: Now) -> Vec<schema::Level> {
+        // the level of a concurrency limit follows from the leases
+        if self.rule().is_concurrency() {
+            return Vec::new();
+        }
+
+        let parked = self.under_parked_windows(now).filter_map(|parked| parked.saved_level(numbers, now));
+        let mut levels = Vec::from_iter(parked);
+        levels.extend(self.saved_level(numbers, now));
+        levels
     }
 
-    let lapse = if entry.stored().is_some() { None } else { entry.lapse() };
-    let lapse = lapse.map(|lapse| SavedLapse { tokens: lapse.tokens, after: lapse.at.since(now.at) });
-    part.add_key(entry.key(), rule, usage::used(gauge, rule, now, level), lapse);
+    fn saved_level(&self, numbers: &mut Numbers, now: Now) -> Option<schema::Level> {
+        let rule = self.rule();
+        // A metered key saves its own level, and not a central store's. The store's level includes the grants of silent
+        // peers, which would be counted a second time when those peers report them.
+        let gauge = if rule.is_metered() { self.level() } else { self.known() };
+        // Leave out the tokens that count against the running quota but are billed in another period's row. A restore
+        // would put them into the running period.
+        let level = gauge.level(rule, rule.whole(), now) + self.periods().foreign(self.running(), now);
+        if level.covers(rule.whole()) && !self.has_parked() {
+            return None;
+        }
+
+        let lapse = if self.stored().is_some() { None } else { self.lapse() };
+        let lapse = lapse.map(|lapse| schema::Lapse::new(lapse.tokens, lapse.at.since(now.at)));
+        Some(schema::Level::new(numbers.rule(rule), usage::used(gauge, rule, now, level), lapse))
+    }
 }

@@ -271,5 +271,5 @@ fn a_node_keeps_a_bounded_number_of_leases_and_forgets_idle_keys() {
     assert_eq!((cluster.agreed(), expired(&cluster)), (1_000_000, LEASES_MAX as u64));
     assert_eq!(cluster.change(0, ids[0], Change::Release), Err(LeaseError::Unknown));
     cluster.run(601 * SECOND);
-    assert!(cluster.node(0).table().is_empty() && cluster.saved(0).parts.is_empty());
+    assert!(cluster.node(0).table().is_empty() && cluster.saved(0).has_no_keys_or_leases());
 }

@@ -1,6 +1,7 @@
 //! What a node keeps in its data directory.
 
 use spillgate_core::internals::records::{Record, Source};
+use spillgate_core::internals::stored::SnapshotPart;
 use spillgate_core::node::{Node, ProvisionalGrants, TableOrigin, UsageCursor};
 use spillgate_core::time::Now;
 
@@ -17,6 +18,12 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Whether the snapshot has neither, whatever the log of usage has.
+    pub fn has_no_keys_or_leases(&self) -> bool {
+        let mut parts = self.parts.iter().map(|part| SnapshotPart::from_bytes(part).expect("a part"));
+        parts.all(|part| part.keys.is_empty() && part.leases.is_empty())
+    }
+
     /// Restores everything, in the daemon's order.
     pub fn restore(&self, node: &Node, now: Now) {
         node.metering().track_changes();
@@ -25,7 +32,7 @@ impl Snapshot {
             node.restore_origin(origin.lineage.clone(), *at);
         }
         self.usage.iter().for_each(|part| _ = node.metering().restore(part, now).expect("a part"));
-        self.parts.iter().for_each(|part| _ = node.restore(part, now).expect("a part"));
+        node.restore(&self.parts, now).expect("a snapshot");
         node.renew_rules(&self.records, now);
 
         if self.origin.is_some() {
@@ -39,7 +46,7 @@ impl Cluster {
     /// A snapshot of the node.
     pub fn saved(&self, i: usize) -> Snapshot {
         let (node, now) = (self.node(i), self.present(i));
-        let (mut parts, mut cursor) = (node.saved_parts(), UsageCursor::default());
+        let (mut parts, mut cursor) = (node.saved_parts(now), UsageCursor::default());
         Snapshot {
             origin: node.origin().map(|origin| (origin, now.wall)),
             records: node.records().chunks().flatten().collect(),

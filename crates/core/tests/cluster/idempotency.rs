@@ -147,9 +147,9 @@ fn idempotency_keys_are_saved_with_the_counts_of_their_limit() {
         let cluster = &mut Cluster::formed(1, limits(spec));
         charge_all(cluster, 0, 0..1200, Ok(None));
         let mut saved = cluster.saved(0);
-        let mut parts = cluster.node(0).saved_parts().without_metered();
+        let mut parts = cluster.node(0).saved_parts(cluster.present(0)).without_metered();
         saved.parts = std::iter::from_fn(|| parts.next(cluster.present(0))).collect();
-        assert_eq!(saved.parts.is_empty(), is_metered);
+        assert_eq!(saved.has_no_keys_or_leases(), is_metered);
 
         cluster.crash(0);
         cluster.start_from(0, &saved);

@@ -55,6 +55,7 @@ mod rejoining;
 mod reload;
 mod reservations;
 mod resting;
+mod saved_changes;
 mod shares;
 mod small_limits;
 mod snapshots;

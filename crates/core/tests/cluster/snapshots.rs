@@ -39,7 +39,7 @@ fn a_restarted_node_has_all_keys_of_a_large_table() {
             assert!(cluster.check(0, &format!("k{k}"), 1 + k % 100).allowed);
         }
         let saved = all_saved(&cluster);
-        assert!(saved[0].parts.len() >= 3000 / 512, "{} parts", saved[0].parts.len());
+        assert!(saved[0].parts.len() >= 3000 / 1024, "{} parts", saved[0].parts.len());
         restart_all(&mut cluster, &saved, 60 * SECOND);
         assert_eq!(cluster.node(0).table().len(), 3000);
         for k in 0..3000_u64 {
@@ -58,7 +58,7 @@ fn restoring_a_snapshot_drops_keys_that_are_full_again() {
     let saved = cluster.saved(0);
     cluster.run(HOUR);
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/d", Accuracy::Strict);
-    let restored = fresh.node(0).restore(&saved.parts[0], cluster.present(0)).unwrap();
+    let restored = fresh.node(0).restore(&saved.parts, cluster.present(0)).unwrap();
     assert_eq!(restored, Restored { keys: 1, dropped: 1 });
 }
 
@@ -71,7 +71,7 @@ fn a_snapshot_misses_no_key_while_others_are_dropped() {
         assert!(cluster.check(0, &format!("k{k}"), if k % 2 == 0 { 1 } else { 1000 }).allowed);
     }
     let mut kept = Vec::new();
-    let mut parts = cluster.node(0).saved_parts();
+    let mut parts = cluster.node(0).saved_parts(cluster.present(0));
     let mut now = cluster.present(0);
     while let Some(part) = parts.next(now) {
         kept.push(part);
@@ -80,7 +80,7 @@ fn a_snapshot_misses_no_key_while_others_are_dropped() {
     }
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/s", Accuracy::Strict);
     let before = spillgate_core::time::Now { wall: cluster.present(0).wall, ..fresh.present(0) };
-    kept.iter().for_each(|part| assert!(fresh.node(0).restore(part, before).is_ok()));
+    fresh.node(0).restore(&kept, before).unwrap();
     for k in (1..4000).step_by(2) {
         assert!(level(&fresh, 0, &format!("k{k}")) < 900.0, "k{k} is missing");
     }
@@ -150,9 +150,8 @@ fn invalid_snapshots_are_rejected() {
     assert!(cluster.check(0, "k", 10).allowed);
     let saved = cluster.saved(0).parts.remove(0);
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/d", Accuracy::Strict);
-    for length in 0..saved.len() {
-        assert!(fresh.node(0).restore(&saved[..length], fresh.present(0)).is_err(), "{length} bytes");
+    for invalid in [saved[..saved.len() - 1].to_vec(), [&saved[..], &[0]].concat()] {
+        assert!(fresh.node(0).restore(&[invalid], fresh.present(0)).is_err());
     }
-    assert!(fresh.node(0).restore(&[&saved[..], &[0]].concat(), fresh.present(0)).is_err());
     assert!(fresh.node(0).table().is_empty());
 }

@@ -1,7 +1,7 @@
 //! Tests the grants and resets that a node could not send, and brings along when it joins.
 
 use spillgate_core::decision::LimitRef;
-use spillgate_core::internals::wire::saved::decode_all;
+use spillgate_core::internals::stored::SnapshotPart;
 use spillgate_core::limit::{Accuracy, Algorithm};
 
 use crate::network::{Cluster, FORGET, SECOND, limit, limits};
@@ -107,8 +107,9 @@ fn leases_granted_in_a_partition_reach_the_peers_after_a_restart() {
 #[test]
 fn a_snapshot_of_a_healthy_cluster_has_no_unsent_counts() {
     let mut cluster = cut_off(Algorithm::FixedWindow);
-    let has_unsent =
-        |cluster: &Cluster| cluster.saved(2).parts.iter().any(|part| decode_all(part).unwrap().2.is_some());
+    let has_unsent = |cluster: &Cluster| {
+        cluster.saved(2).parts.iter().any(|part| SnapshotPart::from_bytes(part).unwrap().lineage.is_some())
+    };
     take(&mut cluster, 2, 200);
     assert!(has_unsent(&cluster));
     cluster.heal();

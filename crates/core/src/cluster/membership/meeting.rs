@@ -170,6 +170,11 @@ impl Membership {
         }
     }
 
+    /// Why this node may only join a cluster.
+    pub const fn lack(&self) -> Option<Lack> {
+        self.own.only_joins.0
+    }
+
     /// The other members that may only join because they can't use their files.
     pub fn with_unusable_files(&self) -> Vec<String> {
         let held = self.peers.iter().filter(|(_, peer)| peer.status.only_joins.0 == Some(Lack::UsableFiles));

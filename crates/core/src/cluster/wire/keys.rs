@@ -1,4 +1,4 @@
-//! The state of a key, as copies of a table and saved parts hold it.
+//! The state of a key, as the copy of a table holds it.
 
 use bincode::{Decode, Encode};
 
@@ -58,12 +58,12 @@ pub struct Name {
     /// The wall-clock time at which a request last changed the key's plan. 0 if none has. If two nodes have different
     /// plans for the key, the one with the later time wins.
     pub named_at: u64,
-    /// Where the key's tokens have ended up. Only saved usage has any. A message has an empty list, and its sender sends
-    /// [`super::KeyItem::Move`] instead.
+    /// Where the key's tokens have ended up. Only usage that is stored in format 1 has any. A message has an empty list,
+    /// and its sender sends [`super::KeyItem::Move`] instead.
     pub moves: Vec<MovedPeriod>,
 }
 
-/// A move without a time: the usage of one period has become usage of another. See `metering/migrations.rs`.
+/// A move without a time: the usage of one period has become usage of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MovedPeriod {
     /// The period under the old rule.

@@ -9,11 +9,8 @@
 //!
 //! For *run*, *cell*, *report* and other words, see the terms in `internals.rs`.
 
-pub(crate) mod handover;
 mod items;
 mod keys;
-pub mod saved;
-pub mod usage;
 
 use bincode::config::{Configuration, Limit};
 use bincode::error::DecodeError as Bincode;
@@ -55,7 +52,7 @@ pub const CELLS_MAX: usize = 1024;
 const SETTINGS_BYTES_MAX: usize = 2048;
 /// The upper bound for a number of tokens, and for the number of a run, round or report. It is far above any real
 /// value, and far below an overflow.
-const COUNT_MAX: u64 = 1 << 62;
+pub(super) const COUNT_MAX: u64 = 1 << 62;
 
 /// The head of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -214,11 +211,11 @@ impl Iterator for Items<'_> {
     }
 }
 
-const fn within(what: &'static str, is_valid: bool) -> Result<(), DecodeError> {
+pub(super) const fn within(what: &'static str, is_valid: bool) -> Result<(), DecodeError> {
     if is_valid { Ok(()) } else { Err(DecodeError::Value(what)) }
 }
 
-const fn at_most(what: &'static str, found: usize, most: usize) -> Result<(), DecodeError> {
+pub(super) const fn at_most(what: &'static str, found: usize, most: usize) -> Result<(), DecodeError> {
     if found > most { Err(DecodeError::TooMany(what, found, most)) } else { Ok(()) }
 }
 
@@ -245,13 +242,13 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
     }
 }
 
-fn validate_source(source: &WireSource) -> Result<(), DecodeError> {
+pub(super) fn validate_source(source: &WireSource) -> Result<(), DecodeError> {
     let mut plans = source.asked_plan.iter().chain(&source.plan);
     within("a plan's name", plans.all(|plan| plan.len() <= NAME_BYTES_MAX))?;
     at_most("bytes of settings", source.settings.as_ref().map_or(0, |settings| settings.len()), SETTINGS_BYTES_MAX)
 }
 
-fn validate_cancellations(all: &[Cancellation]) -> Result<(), DecodeError> {
+pub(super) fn validate_cancellations(all: &[Cancellation]) -> Result<(), DecodeError> {
     at_most("cancellations", all.len(), CANCELLATIONS_MAX)?;
     within("a cancellation", all.iter().all(|one| one.stays.start <= one.stays.end))
 }
@@ -273,7 +270,7 @@ fn validate_status(listing: Option<&Listing>, status: &Status) -> Result<(), Dec
     validate_digest(&status.ended)
 }
 
-fn validate_digest(digest: &[Progress]) -> Result<(), DecodeError> {
+pub(super) fn validate_digest(digest: &[Progress]) -> Result<(), DecodeError> {
     within("a digest", digest.iter().all(|of| of.run.number.max(of.complete).max(of.highest) <= COUNT_MAX))
 }
 
@@ -315,7 +312,7 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
     }
 }
 
-fn validate_lease(record: &LeaseState, kept: u64) -> Result<(), DecodeError> {
+pub(super) fn validate_lease(record: &LeaseState, kept: u64) -> Result<(), DecodeError> {
     let LeaseState { key, holder, run, cost, ttl, end, bookings, .. } = record;
     at_most("bookings", bookings.len(), BOOKINGS_MAX)?;
     let is_sorted = bookings.of_runs.is_sorted_by(|one, next| one.run < next.run);
@@ -334,7 +331,7 @@ fn is_counted(counted: Counted) -> bool {
     counted.granted.max(counted.refunded) <= COUNT_MAX
 }
 
-fn is_cell(cell: &Cell) -> bool {
+pub(super) fn is_cell(cell: &Cell) -> bool {
     is_run(cell.run) && is_counted(cell.counted) && cell.report <= COUNT_MAX
 }
 

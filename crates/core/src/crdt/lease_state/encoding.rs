@@ -1,4 +1,4 @@
-//! The format of [`Bookings`] in messages and snapshots: one list of bookings, sorted by run.
+//! The format of [`Bookings`] in messages: one list of bookings, sorted by run.
 //!
 //! Each of the [`Notes`] that is set comes first, as the booking of a reserved run. No hash of a real run is that small.
 

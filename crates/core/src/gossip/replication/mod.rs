@@ -30,6 +30,7 @@ use self::joining::Joining;
 use self::metering::HiddenUsage;
 use self::metering::finality::Finality;
 pub use self::report::has_announcement;
+pub use self::unsent::Doubt;
 use crate::cluster::membership::{List, Peer, Stage};
 use crate::crdt::{Ancestor, Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::gossip::peers::{PeerIndex, Peers};

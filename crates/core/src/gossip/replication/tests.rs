@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::cluster::stored::Numbers;
 use crate::cluster::summary::ClusterSummary;
 use crate::cluster::view::ReplicaId;
-use crate::cluster::wire::saved::decode_all;
 use crate::gossip::peers::tests::{PACE, alone, at};
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Algorithm, Limits, Origin, Rule, RuleSpec};
-use crate::table::{Cursor, Table};
+use crate::table::Table;
 
 fn table() -> Table {
     Table::new(Limits::default(), [1; 16], 100, 1, true)
@@ -37,8 +37,12 @@ fn grants_under_a_slow_limit_are_reported_sooner_than_those_under_a_fast_one() {
         [1, 2].map(|key| table.lock(KeyId(key)).entry(KeyId(key)).expect("an entry").counter().cells().count())
     };
     assert_eq!([10, 50, 490, 500].map(&mut reported_at), [[0, 0], [1, 0], [1, 0], [1, 1]]);
-    let part = replication.save_unsent(&peers, &table, &mut { Cursor::START }, false, at(500)).expect("a shard");
-    assert_eq!(decode_all(&part).expect("a part").2.expect("no other node has the counts").keys.len(), 2);
+    for key in [KeyId(1), KeyId(2)] {
+        let shard = table.lock(key);
+        let (entry, doubt) = (shard.entry(key).expect("an entry"), Doubt::of(&peers, at(500)));
+        let unsent = replication.unsent_counts(&peers, entry, doubt, &mut Numbers::default(), at(500));
+        assert_eq!(unsent.len(), 1, "no other node has the counts");
+    }
 }
 
 #[test]

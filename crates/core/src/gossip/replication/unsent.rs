@@ -11,15 +11,16 @@ use super::metering::hidden::Totals;
 use super::metering::saved_cells::{DroppedCells, MeteredAddition};
 use super::report::has_announcement;
 use super::{Replication, reset_stage};
-use crate::cluster::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, Unsent, UnsentCounts, decode_all};
-use crate::crdt::{AWAY_MAX, Addition, Cell, CellUpdate, Counted, Pending, RunId, RunIndex};
+use crate::cluster::stored::{Numbers, Rules, SnapshotPart, schema};
+use crate::cluster::wire::LastReset;
+use crate::crdt::{AWAY_MAX, Addition, Cell, CellUpdate, Counted, Lineage, Pending, RunIndex};
 use crate::gossip::peers::Peers;
 use crate::metering::{Ended, Numbered};
 use crate::model::amount::Amount;
-use crate::model::key::{KeyHash, KeyId};
+use crate::model::key::KeyId;
 use crate::model::limit::{Rule, RuledKey};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
-use crate::table::{Cursor, Entry, Received, Table, Timing};
+use crate::table::{Entry, Received, Table, Timing};
 
 /// A part of a snapshot with unsent counts.
 #[derive(Debug)]
@@ -32,15 +33,42 @@ pub(super) struct UnsentPart {
 }
 
 impl UnsentPart {
-    pub fn new(saved: WallNanos, bytes: &[u8], now: Now) -> Self {
+    pub fn new(part: &SnapshotPart, now: Now) -> Self {
+        let saved = part.carried_from.unwrap_or(part.wall);
         let expires = now.at.plus(AWAY_MAX.since(Nanos(now.wall).since(Nanos(saved))));
-        Self { bytes: bytes.to_vec(), saved, expires }
+        Self { bytes: part.to_bytes(), saved, expires }
     }
 
     /// Whether the part is too old, both by the present wall clock and by the one at the time of the restore. Both must
     /// agree, because either clock may be wrong.
     fn has_expired(&self, now: Now) -> bool {
         Nanos(now.wall).since(Nanos(self.saved)) >= AWAY_MAX && now.at >= self.expires
+    }
+}
+
+/// Why other nodes may lack cells that all current members have confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// Whether the cluster may be split.
+    may_be_split: bool,
+    /// Whether this node may be on the smaller side of a split. That side has to join the other, and bring its counts.
+    /// That is so if the node is the only member, or if the list has at least as many silent runs as members.
+    pub may_be_outnumbered: bool,
+}
+
+impl Doubt {
+    pub fn of(peers: &Peers, now: Now) -> Self {
+        let membership = peers.membership();
+        Self {
+            may_be_split: membership.members() == 1 || membership.list().has_silent(now.at),
+            may_be_outnumbered: membership.members() <= membership.list().silent(now.at).max(1),
+        }
+    }
+
+    /// Whether a snapshot has the confirmed cells of `entry` too. That makes it as large as the table, so for metered keys
+    /// it is done only if this node may be on the smaller side.
+    fn covers(self, entry: &Entry) -> bool {
+        if entry.rule().is_metered() { self.may_be_outnumbered } else { self.may_be_split }
     }
 }
 
@@ -212,20 +240,22 @@ impl Replication {
     /// Adds one part of the snapshot's unsent counts to the cluster's table. Returns whether all parts have been added.
     pub(super) fn add_unsent(&mut self, peers: &Peers, table: &Table, now: Now) -> bool {
         self.expire_unsent(now);
-        let Some(UnsentPart { bytes, .. }) = self.unsent.pop() else { return true };
-        let Ok((part, _, Some(Unsent { lineage, keys, .. }))) = decode_all(&bytes) else { return false };
+        let Some(UnsentPart { bytes, saved, .. }) = self.unsent.pop() else { return true };
+        let Ok(part) = SnapshotPart::from_bytes(&bytes) else { return false };
+        let Some(lineage) = part.lineage.as_ref().map(Lineage::from) else { return false };
         // The part is skipped unless its cells can be merged with the cluster's. A cluster that began from a snapshot
         // already has these tokens in its levels.
         let is_behind = self.lineage.is_ahead_of(&lineage);
-        if !is_behind && self.lineage.addition(&lineage, part.wall) != Addition::Cells {
+        if !is_behind && self.lineage.addition(&lineage, saved) != Addition::Cells {
             return false;
         }
 
+        let rules = Rules::new(&part.rules, &Arc::clone(&table.catalog()));
         let runs = self.runs_of(&part);
-        let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
-        for UnsentCounts { key, rule, reset, mut counts } in keys {
-            let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
-            let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
+        let run = |saved: u32| runs.get(saved as usize).copied().flatten();
+        for (hash, unsent) in part.keys.iter().flat_map(|key| key.unsent.iter().map(|unsent| (key.hash(), unsent))) {
+            let Some(rule) = rules.get(unsent.rule) else { continue };
+            let (key, rule) = table.localize(hash, Arc::clone(rule), now);
             // a snapshot names no stays, so it can't tell which cells a reset has cancelled
             let was_reset = || table.lock(key).entry(key).is_some_and(|own| !own.periods().cancellations().is_empty());
             let is_left_to_log = || table.has_restored_usage() && was_reset();
@@ -235,15 +265,14 @@ impl Replication {
             }
 
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
-            counts.retain_mut(|CellUpdate { cell, reset, .. }| {
-                *reset = 0;
-                let Some(known) = run(cell.run) else { return false };
+            let mut counts = Vec::from_iter(unsent.cells.iter().copied().map(CellUpdate::from));
+            counts.retain_mut(|CellUpdate { cell, .. }| {
+                let Some(known) = run(cell.run.0) else { return false };
                 cell.run = known;
                 cell.report > self.runs.complete(known)
             });
             if !counts.is_empty() && !is_refilled {
-                let carrier = reset.carrier.and_then(|(saved, report)| Some((run(saved)?, report)));
-                let reset = LastReset { carrier, ..reset };
+                let reset = schema::Reset::restored(unsent.reset, run);
                 let began = lineage.cluster;
                 let bases = Vec::new();
                 let after_reset = |count: CellUpdate| {
@@ -268,64 +297,40 @@ impl Replication {
 
     /// The indices of the runs that a snapshot part names. `None` stands for a folded run: its cells are no longer kept
     /// separately, so they can't be compared.
-    fn runs_of(&mut self, part: &Part) -> Vec<Option<RunIndex>> {
-        let ids = part.runs().iter().map(|(node, number)| RunId { node: node.as_str().into(), number: *number });
-        ids.map(|id| Some(self.runs.index(&id)).filter(|run| !self.runs.is_folded(*run))).collect()
+    fn runs_of(&mut self, part: &SnapshotPart) -> Vec<Option<RunIndex>> {
+        let index = |run: &schema::Run| Some(self.runs.index(&run.into())).filter(|run| !self.runs.is_folded(*run));
+        part.runs.iter().map(index).collect()
     }
 
-    /// Whether this node may be on the smaller side of a split. That side has to join the other, and bring its counts.
-    ///
-    /// That is so if the node is the only member, or if the list has at least as many silent runs as members.
-    pub fn may_be_outnumbered(peers: &Peers, now: Now) -> bool {
-        peers.membership().members() <= peers.membership().list().silent(now.at).max(1)
-    }
-
-    /// Encodes the unsent counts of the next keys after `cursor` as a part of a snapshot. Returns `None` at the end of
-    /// the table. `has_leases` says whether the cluster may lack some of this node's leases. The part is empty if
-    /// `has_leases` is false and the keys have no unsent counts.
-    pub fn save_unsent(
+    /// This node's cells of `entry` that some other node may lack, for a snapshot.
+    pub fn unsent_counts(
         &self,
         peers: &Peers,
-        table: &Table,
-        cursor: &mut Cursor,
-        has_leases: bool,
+        entry: &Entry,
+        doubt: Doubt,
+        numbers: &mut Numbers,
         now: Now,
-    ) -> Option<Vec<u8>> {
-        let mut shard = table.lock_shard(cursor.shard())?;
-        let membership = peers.membership();
-        // If the cluster may be split, even cells that all current members have confirmed are saved. A node on the
-        // other side may lack them.
-        let may_be_split = membership.members() == 1 || membership.list().has_silent(now.at);
-        let may_be_outnumbered = Self::may_be_outnumbered(peers, now);
+    ) -> Vec<schema::UnsentCounts> {
         let is_own =
             |cell: &Cell| !cell.is_restored && self.runs.id(cell.run).is_some_and(|id| *id.node == *peers.me());
+        let may_be_unsent = |cell: &Cell| doubt.covers(entry) || !self.runs.is_stable(cell);
+        let all = all_counts(entry, |cell| may_be_unsent(cell) && is_own(cell), now);
 
-        let mut part = PartBuilder::new(now.wall);
-        let mut keys = Vec::new();
-        for index in cursor.advance(shard.len(), KEYS_MAX) {
-            let entry = shard.at(index, now);
-            // Saving confirmed cells makes a snapshot as large as the table. For metered keys, that is done only if
-            // this node may be on the smaller side.
-            let is_unsure = if entry.rule().is_metered() { may_be_outnumbered } else { may_be_split };
-            let may_be_unsent = |cell: &Cell| is_unsure || !self.runs.is_stable(cell);
-            let all = all_counts(entry, |cell| may_be_unsent(cell) && is_own(cell), now);
-            for some in all.chunk_by(|(a, _), (b, _)| Arc::ptr_eq(a, b)) {
-                let mut number = |run: RunIndex| self.runs.id(run).map(|id| part.number_run(id));
-                let numbered = |(_, count): &(_, CellUpdate)| {
-                    Some(CellUpdate { cell: Cell { run: number(count.cell.run)?, ..count.cell }, ..*count })
-                };
-                let counts = some.iter().filter_map(numbered).collect();
-                let LastReset { mark, carrier } = entry.reset().last();
-                let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
-                let key = entry.key().key_hash(entry.rule().count_tag()).to_bytes();
-                keys.push(UnsentCounts { key, rule: part.number_rule(&some[0].0), reset, counts });
-            }
-        }
+        let of_one_rule = |counts: &[(Arc<Rule>, CellUpdate)]| {
+            let numbered = |(_, count): &(_, CellUpdate)| {
+                Some(CellUpdate { cell: numbers.cell(count.cell, &self.runs)?, ..*count }.into())
+            };
+            let cells = counts.iter().filter_map(numbered).collect();
+            let reset = numbers.reset(entry.reset().last(), &self.runs);
+            schema::UnsentCounts { rule: numbers.rule(&counts[0].0), reset, cells }
+        };
+        all.chunk_by(|(one, _), (next, _)| Arc::ptr_eq(one, next)).map(of_one_rule).collect()
+    }
 
-        if !has_leases && keys.is_empty() {
-            return Some(Vec::new());
-        }
-        Some(part.with_unsent(&Unsent { lineage: self.lineage.clone(), keys, has_leases }))
+    /// Whether the [unsent counts](Self::unsent_counts) of `entry` will change without a request: by its next report, or
+    /// because the peers confirm them.
+    pub fn will_unsent_change(entry: &Entry, doubt: Doubt, has_unsent: bool) -> bool {
+        entry.has_unreported() || has_unsent && !doubt.covers(entry)
     }
 
     /// The part at index `number` among the restored parts that have not been added yet. The next snapshot must keep

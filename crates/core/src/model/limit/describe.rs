@@ -47,7 +47,7 @@ pub struct WireRule {
     /// The `max_overshoot` of `bounded`, in millionths.
     pub overshoot_ppm: u32,
     /// The months of a period, the time zone, and the start of a period. This field is only encoded for a calendar
-    /// window, because snapshots of format 1 have no room for further fields.
+    /// window.
     pub calendar: Option<(u16, String, String)>,
 }
 

@@ -171,7 +171,14 @@ impl RecordBucket {
                 self.limit_bytes = self.limit_bytes.wrapping_add_signed(change * record.size().cast_signed());
             }
             Some(Subject {
-                kind: Kind::TopUp | Kind::Off | Kind::BanStep | Kind::Import | Kind::SecretMark | Kind::BilledBatch,
+                kind:
+                    Kind::TopUp
+                    | Kind::Off
+                    | Kind::BanStep
+                    | Kind::Import
+                    | Kind::SecretMark
+                    | Kind::BilledBatch
+                    | Kind::ReplacedRate,
                 ..
             })
             | None => {}

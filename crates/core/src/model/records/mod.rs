@@ -22,6 +22,7 @@ mod networks;
 mod patches;
 mod pull;
 mod record;
+mod replaced_rates;
 mod secret_marks;
 mod switches;
 #[cfg(test)]
@@ -208,7 +209,7 @@ impl Records {
         let name = subject.name();
         let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
-            Kind::Settings | Kind::Limit | Kind::Off | Kind::SecretMark => {
+            Kind::Settings | Kind::Limit | Kind::Off | Kind::SecretMark | Kind::ReplacedRate => {
                 ends.max(now.wall_millis()) + REMOVAL_REMEMBERED
             }
             Kind::Ban

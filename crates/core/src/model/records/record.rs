@@ -70,11 +70,13 @@ pub enum Kind {
     SecretMark,
     /// A batch of provisional grants that is billed. Its limit is empty, and its key is the id of the batch.
     BilledBatch,
+    /// A configured rate that a caller's limit has replaced. Its key is that rate.
+    ReplacedRate,
 }
 
 impl Kind {
     /// All kinds, by their numbers.
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Settings,
         Self::Ban,
         Self::InlineBan,
@@ -86,12 +88,13 @@ impl Kind {
         Self::Import,
         Self::SecretMark,
         Self::BilledBatch,
+        Self::ReplacedRate,
     ];
 
     /// Whether a node makes such records by itself, to remember what it has done.
     #[must_use]
     pub const fn is_note(self) -> bool {
-        matches!(self, Self::BanStep | Self::Import | Self::SecretMark | Self::BilledBatch)
+        matches!(self, Self::BanStep | Self::Import | Self::SecretMark | Self::BilledBatch | Self::ReplacedRate)
     }
 }
 

@@ -245,6 +245,21 @@ impl Leases {
         self.registry.take_changed()
     }
 
+    /// Begins to track which leases change, for a snapshot that is about to get them all.
+    pub fn track_changes(&mut self) {
+        self.registry.changes = Some(BTreeSet::new());
+    }
+
+    /// Whether [`Self::take_changes`] has all changes.
+    pub const fn knows_changes(&self) -> bool {
+        self.registry.changes.is_some()
+    }
+
+    /// Returns the leases that have changed since the last call, for the snapshot's next round.
+    pub fn take_changes(&mut self) -> Vec<LeaseId> {
+        self.registry.changes.as_mut().map(std::mem::take).into_iter().flatten().collect()
+    }
+
     /// Returns the leases that are [saved at once](is_saved_at_once), and may have changed since the last call. The
     /// first call returns none, and begins to track them.
     pub fn take_unsaved(&mut self) -> BTreeSet<LeaseId> {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arcstr::ArcStr;
 
-use crate::cluster::wire::saved::KEYS_MAX;
+use crate::cluster::stored::KEYS_MAX;
 use crate::model::decision::{CheckError, LimitRef};
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Now};

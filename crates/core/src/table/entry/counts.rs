@@ -16,6 +16,19 @@ impl Entry {
         self.shared.as_ref().map_or_else(|| Counter::empty(), |shared| &shared.counter)
     }
 
+    /// See [`Counter::mark_saved`].
+    pub fn mark_cells_saved(&mut self, are_saved: bool) {
+        if let Some(shared) = &mut self.shared {
+            shared.counter.mark_saved(are_saved);
+        }
+    }
+
+    /// Whether this node has counted tokens in any period that are in no cell yet.
+    pub fn has_unreported(&self) -> bool {
+        self.unreported() != Counted::default()
+            || self.periods().ended().iter().any(|ended| !ended.pending().is_empty())
+    }
+
     /// The tokens that are missing from the whole limit, according to the counts.
     pub fn missing(&self, now: Now) -> Amount {
         self.rule.whole() - self.level.level(&self.rule, self.rule.whole(), now)

@@ -17,11 +17,10 @@ pub enum Flag {
     NameDue = 16,
     /// The node has peers.
     Clustered = 32,
-    /// The clock was set back, and has taken this metered key into a period that already had usage.
-    Reopened = 64,
-    /// The next report must begin a new cell of the PN-counter. The current cell was begun before the key became
-    /// metered, so a peer may have assigned it to another period.
-    BeginsCell = 128,
+    /// What a snapshot would say about the entry may differ from what it says.
+    UnsavedLevel = 64,
+    /// The snapshot has a state of the entry.
+    InSnapshot = 128,
 }
 
 /// A bit for each [`Flag`].

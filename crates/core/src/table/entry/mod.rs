@@ -87,6 +87,11 @@ struct Shared {
     reported: Instant,
     /// Whether the key is on the shard's list of keys with a borrowed share.
     has_surplus: bool,
+    /// Whether the clock was set back, and has taken this metered key into a period that already had usage.
+    is_reopened: bool,
+    /// Whether the next report must begin a new cell. The current cell was begun before the key became metered, so a
+    /// peer may have assigned it to another period.
+    begins_cell: bool,
     search: Option<Box<Search>>,
     cold: Option<Box<ColdState>>,
     history: History,

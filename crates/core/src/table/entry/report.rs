@@ -93,8 +93,8 @@ impl Entry {
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         let earlier = cold.map(|cold| std::mem::take(&mut cold.pending)).unwrap_or_default();
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
-            let begins_cell = is_restored || self.flags.set(Flag::BeginsCell, false) || reporter.has_left;
             let shared = self.shared.get_or_insert_default();
+            let begins_cell = is_restored || std::mem::take(&mut shared.begins_cell) || reporter.has_left;
             let is_own = |cell: &Cell| cell.run == reporter.run && cell.part == part && !cell.is_restored;
             let known = if begins_cell { None } else { shared.counter.cells().rfind(is_own) };
             let cell = known.unwrap_or_else(|| reporter.new_cell(part, is_restored));

@@ -1,29 +1,28 @@
-//! Saves and restores the log of usage. It has the whole state of each metered key, with its ended periods and its
-//! PN-counter cells, and is written in parts.
+//! Saves and restores the log of usage. It has the state of each metered key, with its ended periods and its PN-counter
+//! cells, and is written in parts. A change leaves out the cells of the running period that the log has already.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::MeteredKeys;
-use crate::cluster::wire::saved::{KEYS_MAX, PERIODS_MAX};
-use crate::cluster::wire::usage::{
-    Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
-};
+use crate::cluster::stored::{KEYS_MAX, Numbers, Rules, UsagePart, schema};
 use crate::cluster::wire::{Cancellation, LastReset, Name};
-use crate::crdt::{Counter, Runs};
-use crate::metering::migrations::{add_moved_periods, moved_periods};
-use crate::metering::{Ended, Move, Numbered, Periods};
+use crate::crdt::{Cell, Counter, RunIndex, Runs};
+use crate::metering::{Ended, Move, Numbered};
 use crate::model::algorithm::usage::Reading;
 use crate::model::amount::Amount;
-use crate::model::key::{KeyHash, KeyId};
-use crate::model::limit::Rule;
-use crate::model::time::Now;
+use crate::model::key::KeyId;
+use crate::model::time::{Now, WallNanos};
 use crate::table::{Cursor, Entry, Flag, Table};
 
 impl Table {
     /// Whether the node has had a log of usage.
     pub(crate) fn has_restored_usage(&self) -> bool {
         self.usage_saved.load(Relaxed) > 0
+    }
+
+    /// Whether the node has restored usage that was saved at that wall-clock time or later.
+    pub(crate) fn has_usage_from(&self, time: WallNanos) -> bool {
+        time <= self.usage_saved.load(Relaxed)
     }
 
     /// Begins to track which metered keys change, for [`MeteredKeys::take_unsaved`].
@@ -40,68 +39,63 @@ impl Table {
         Some(entries.filter(|entry| entry.is_billed()).map(|entry| entry.key()).collect())
     }
 
-    /// Restores the metered keys in one part of the log of usage. `rules` are the rules that the part refers to by
-    /// index, with `None` for an invalid one. Returns the number of keys that had valid rules.
-    pub(crate) fn restore_usage(
-        &self,
-        part: &UsagePart,
-        counters: &Counters,
-        rules: &[Option<Arc<Rule>>],
-        now: Now,
-    ) -> usize {
+    /// Restores the metered keys in one part of the log of usage, and returns how many had valid rules. `runs` has this
+    /// node's index for each run of the part. The cells of other runs are dropped.
+    pub(crate) fn restore_usage(&self, part: &UsagePart, rules: &Rules, runs: &[RunIndex], now: Now) -> usize {
         self.usage_saved.fetch_max(part.wall, Relaxed);
-        for key in part.gone.iter().copied().map(KeyId::from_bytes) {
+        for key in part.removed.iter().map(|id| KeyId((*id).into())) {
             self.lock(key).metered().discard(key);
         }
-        if counters.losses.is_empty() {
-            part.forgotten.iter().for_each(|total| self.restore_loss(total.into()));
+        part.losses.iter().for_each(|loss| self.restore_loss(loss.clone().into()));
+
+        let mut restored = 0;
+        for saved in &part.keys {
+            let Some(count) = RestoredCount::new(saved, rules, runs) else { continue };
+            let key = saved.hash.count_under(count.running.rule());
+            let then = Now { wall: part.wall, ..now };
+            self.lock(key).with_room_for_row(|shard| shard.metered().restore_usage(key, count, then, now));
+            restored += 1;
         }
-        counters.losses.iter().for_each(|loss| self.restore_loss(loss.clone()));
-
-        (0..part.keys.len()).filter_map(|index| self.restore_metered_key(part, counters, index, rules, now)).count()
-    }
-
-    /// Restores the key with that `index` in `part`. Returns `None` if the rule of its running period is invalid.
-    fn restore_metered_key(
-        &self,
-        part: &UsagePart,
-        counters: &Counters,
-        index: usize,
-        rules: &[Option<Arc<Rule>>],
-        now: Now,
-    ) -> Option<()> {
-        let saved = &part.keys[index];
-        let counter = counters.keys.get(index);
-        let restore_stay = |(saved, PeriodCounter { excess, cells }): (SavedPeriod, PeriodCounter)| {
-            let rule = rules.get(usize::from(saved.rule))?.clone()?;
-            Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(cells, []))
-        };
-        let mut stays = saved.stays(counter).map(restore_stay);
-        let running = stays.next()??;
-        let ended = stays.flatten().collect();
-
-        let restore_move = |&SavedMove { at, from, rule, part }: &SavedMove| {
-            Some(Move::new(at, from, Numbered { rule: rules.get(usize::from(rule))?.as_ref()?, part }))
-        };
-        let moves = counter.iter().flat_map(|counter| &counter.moves).filter_map(restore_move).collect();
-
-        let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
-        let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
-        let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
-        let restored = RestoredCount { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
-        self.lock(key).metered().restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
-        Some(())
+        restored
     }
 }
 
 /// A metered count from a node's disk.
-struct RestoredCount<'a> {
+struct RestoredCount {
     running: Ended,
+    /// See [`schema::Usage::keeps_cells`].
+    keeps_cells: bool,
     ended: Vec<Ended>,
     moves: Vec<Move>,
-    cancellations: &'a [Cancellation],
+    cancellations: Vec<Cancellation>,
     reset: LastReset,
-    name: Option<&'a Name>,
+    name: Option<Name>,
+}
+
+impl RestoredCount {
+    /// Returns `None` if the rule of the running period is invalid.
+    fn new(saved: &schema::Usage, rules: &Rules, runs: &[RunIndex]) -> Option<Self> {
+        let run = |index: u32| runs.get(index as usize).copied();
+        let cell = |cell: &schema::Cell| Some(Cell { run: run(cell.run)?, ..(*cell).into() });
+        let stay = |stay: &schema::Stay| {
+            let ended = Ended::new(rules.get(stay.rule)?.clone(), stay.part, stay.used());
+            Some(ended.with_counts(stay.cells.iter().filter_map(cell), []))
+        };
+        let restore_move = |&schema::Move { at, from, rule, part }| {
+            Some(Move::new(at, from.into(), Numbered { rule: rules.get(rule)?, part }))
+        };
+        let name = Name { text: saved.text.clone(), named_at: saved.named_at, moves: Vec::new() };
+
+        Some(Self {
+            running: stay(&saved.running)?,
+            keeps_cells: saved.keeps_cells,
+            ended: saved.ended.iter().filter_map(stay).collect(),
+            moves: saved.moves.iter().filter_map(restore_move).collect(),
+            cancellations: saved.cancellations.iter().map(Into::into).collect(),
+            reset: schema::Reset::restored(saved.reset, run),
+            name: (!name.text.is_empty()).then_some(name),
+        })
+    }
 }
 
 impl MeteredKeys<'_> {
@@ -116,53 +110,61 @@ impl MeteredKeys<'_> {
         (std::mem::take(&mut self.shard.metering.unsaved.keys), std::mem::take(&mut self.shard.metering.unsaved.gone))
     }
 
-    /// Adds the state of a metered key to the part of the log that `builder` is building.
+    /// Notes that the shard has got a metered key from the disk.
+    pub(in crate::table) const fn note_restored_row(&mut self) {
+        self.shard.metering.has_restored_rows = true;
+    }
+
+    /// Whether a restored key could take the place of a restored row.
+    pub(in crate::table) fn would_evict_row(&self, key: KeyId) -> bool {
+        self.shard.metering.has_restored_rows && self.shard.is_full() && self.shard.index_of(key).is_none()
+    }
+
+    /// Returns the state of a metered key for the log.
     ///
-    /// If `is_change` is true, the key is only added if it has changed since it was last saved, and is then marked as
+    /// If `is_change` is true, that is only done if the key has changed since it was last saved. It is then marked as
     /// saved.
-    pub fn save_usage(&mut self, id: KeyId, is_change: bool, builder: &mut UsageBuilder, runs: &Runs, now: Now) {
-        let Some(entry) = self.shard.index_of(id).map(|index| self.shard.at(index, now)) else { return };
+    pub fn save_usage(
+        &mut self,
+        id: KeyId,
+        is_change: bool,
+        numbers: &mut Numbers,
+        runs: &Runs,
+        now: Now,
+    ) -> Option<schema::Usage> {
+        let entry = self.shard.index_of(id).map(|index| self.shard.at(index, now))?;
         if is_change && !entry.set(Flag::Unsaved, false) {
-            return;
+            return None;
         }
 
-        let key = id.key_hash(entry.rule().count_tag()).to_bytes();
-        let LastReset { mark, carrier } = entry.reset().last();
-        let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
-        let (mut rows, periods) = saved_stays(entry, builder, runs);
-        let mut name = entry.name();
-        let mut counter = SavedCounter { carrier, periods, ..SavedCounter::default() };
-        if let Some(merged) = with_merged_stays(entry, now) {
-            counter.stays = std::mem::replace(&mut rows, saved_stays(&merged, builder, runs).0);
-            name = name.map(|name| Name { moves: moved_periods(entry.periods(), entry.running()), ..name });
-        }
-
-        for one in entry.periods().moves() {
-            let Numbered { rule, part } = one.target();
-            counter.moves.push(SavedMove { at: one.at, from: one.from, rule: builder.number_rule(rule), part });
-        }
-        let cancellations = entry.periods().cancellations();
-        if !cancellations.is_empty() {
-            builder.counters.cancellations.insert(builder.part.keys.len() as u32, cancellations.to_vec());
-        }
-
-        let ended = rows.drain(1..).take(PERIODS_MAX).collect();
-        builder.part.keys.push(SavedUsage { key, name, reset: mark, running: rows[0], ended });
-        builder.counters.keys.push(counter);
-
+        let saved = saved_usage(entry, is_change, numbers, runs);
         if is_change {
+            entry.mark_cells_saved(entry.rule().is_metered());
             self.note_if_near_threshold(id, now);
         }
+        Some(saved)
+    }
+
+    /// The cells of the period that was running in the key's previous saved state. It may have ended since.
+    fn earlier_cells(&self, key: KeyId, part: u64) -> Vec<Cell> {
+        let Some(entry) = self.shard.entry(key) else { return Vec::new() };
+        let ended = entry.periods().ended().iter().rfind(|ended| ended.part() == part);
+        let counter =
+            if entry.part() == part { entry.counter() } else { ended.map_or(Counter::empty(), Ended::counter) };
+        counter.cells().collect()
     }
 
     /// Replaces a key's entry with the state that was saved at the time `then`.
-    fn restore_usage(
-        &mut self,
-        key: KeyId,
-        RestoredCount { running, ended, moves, cancellations, reset, name }: &RestoredCount<'_>,
-        then: Now,
-        now: Now,
-    ) {
+    fn restore_usage(&mut self, key: KeyId, count: RestoredCount, then: Now, now: Now) {
+        let RestoredCount { mut running, keeps_cells, ended, moves, cancellations, reset, name } = count;
+        if keeps_cells {
+            // a cell that the state lists anew has only grown, so it wins the merge
+            let earlier = self.earlier_cells(key, running.part());
+            let listed = Vec::from_iter(running.counter().cells());
+            let stay = Ended::new(running.rule().clone(), running.part(), running.used());
+            running = stay.with_counts(earlier.into_iter().chain(listed), []);
+        }
+
         let rule = running.rule();
         let part = running.part();
         let uses = vec![running.used()];
@@ -182,11 +184,11 @@ impl MeteredKeys<'_> {
         if let Some(level) = level {
             entry.restore(level, now);
         }
-        entry.restore_counter(*reset, running.counter(), now);
+        entry.restore_counter(reset, running.counter(), now);
         entry.metered().edit_periods(now, |periods, running| {
-            periods.cancel(cancellations);
-            periods.add_moves(running, moves);
-            for stay in ended {
+            periods.cancel(&cancellations);
+            periods.add_moves(running, &moves);
+            for stay in &ended {
                 periods.add(running, stay);
             }
         });
@@ -195,37 +197,59 @@ impl MeteredKeys<'_> {
         }
 
         if let Some(name) = name {
-            if moves.is_empty() {
-                entry.metered().edit_periods_only(|periods, running| add_moved_periods(periods, running, &name.moves));
-            }
-            self.install_name(key, rule, name);
+            self.install_name(key, rule, &name);
         }
         self.shard.metering.unsaved.is_tracked = is_tracked;
     }
 }
 
-/// The stays of an entry in the form in which they are saved: the running one, and then the ended ones, the newest
-/// first.
-fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<SavedPeriod>, Vec<PeriodCounter>) {
+/// The state of an entry for the log. A state that `is_change` may leave out cells that the previous one has.
+fn saved_usage(entry: &Entry, is_change: bool, numbers: &mut Numbers, runs: &Runs) -> schema::Usage {
     let (used, counter) = if entry.rule().is_metered() {
         (entry.running_stay().used(), entry.counter())
     } else {
         (Amount::ZERO, Counter::empty())
     };
-    let running = builder.period(entry.rule(), entry.part(), used, counter, runs);
-    let ended = entry.periods().ended().iter().rev();
-    let ended = ended.map(|ended| builder.period(ended.rule(), ended.part(), ended.used(), ended.counter(), runs));
-    [running].into_iter().chain(ended).unzip()
+    let periods = entry.periods();
+    let marked = || counter.cells_with_marks().filter(|(cell, _)| cell.part == entry.part());
+    let keeps_cells = is_change && periods.moves().is_empty() && marked().any(|(_, is_saved)| is_saved);
+    let listed = marked().filter(|(_, is_saved)| !(keeps_cells && *is_saved)).map(|(cell, _)| cell);
+    let running = saved_stay(entry.running(), used, listed, numbers, runs);
+
+    let ended = periods.ended().iter().rev();
+    let ended = ended.map(|ended| saved_stay(ended.numbered(), ended.used(), ended.counter().cells(), numbers, runs));
+    let ended = ended.collect();
+    let saved_move = |one: &Move| {
+        let Numbered { rule, part } = one.target();
+        schema::Move { at: one.at, from: one.from.into(), rule: numbers.rule_with_stay(rule), part }
+    };
+    let moves = periods.moves().iter().map(saved_move).collect();
+
+    let mut reset = entry.reset().last();
+    reset.carrier.take_if(|(run, _)| runs.is_folded(*run));
+    let (text, named_at) = entry.name().map(|name| (name.text, name.named_at)).unwrap_or_default();
+    schema::Usage {
+        hash: schema::Id::hash_of(entry.key(), entry.rule()),
+        text,
+        named_at,
+        reset: numbers.reset(reset, runs),
+        running,
+        keeps_cells,
+        ended,
+        moves,
+        cancellations: periods.cancellations().iter().map(Into::into).collect(),
+    }
 }
 
-/// A copy of the entry with the stays of each row merged into one. `None` if no tokens have moved.
-///
-/// [`SavedUsage::ended`] is cut to [`PERIODS_MAX`]. That is enough for the rows, but a key with moves can have more stays.
-fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
-    if entry.periods().moves().iter().all(Move::is_in_place) {
-        return None;
-    }
-    let mut merged = entry.clone();
-    merged.metered().edit_periods(now, Periods::merge_stays);
-    Some(merged)
+/// `used` is the stay's whole usage. The cells of folded runs are left out.
+fn saved_stay(
+    Numbered { rule, part }: Numbered<'_>,
+    used: Amount,
+    cells: impl Iterator<Item = Cell>,
+    numbers: &mut Numbers,
+    runs: &Runs,
+) -> schema::Stay {
+    let cells = cells.filter(|cell| cell.part == part && !runs.is_folded(cell.run));
+    let cells = cells.filter_map(|cell| Some(numbers.cell(cell, runs)?.into())).collect();
+    schema::Stay::new(numbers.rule_with_stay(rule), part, used, cells)
 }

@@ -25,6 +25,8 @@ pub(super) struct MeteringState {
     losses: Losses,
     /// When the node last began to copy a member's table, or 0.
     copied_at: WallNanos,
+    /// Whether the shard has got a metered key from the disk.
+    has_restored_rows: bool,
 }
 
 impl MeteringState {

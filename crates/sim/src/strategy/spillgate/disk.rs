@@ -48,9 +48,7 @@ impl Disk {
         for part in &self.usage.parts {
             node.metering().restore(part, now).expect("the core has written it");
         }
-        for part in &self.snapshot.parts {
-            node.restore(part, now).expect("the core has written it");
-        }
+        node.restore(&self.snapshot.parts, now).expect("the core has written it");
         let heads = [&self.usage, &self.snapshot].into_iter().filter_map(|file| file.head.as_ref());
         if let Some((origin, saved)) = heads.max_by_key(|(_, saved)| *saved) {
             node.restore_origin(origin.lineage.clone(), *saved);
@@ -99,11 +97,24 @@ impl Disk {
         }
         self.writes += 1;
         if is_stopping || self.writes.is_multiple_of(WRITES_PER_SNAPSHOT) {
-            let mut parts =
-                if is_stopping { node.saved_parts().at_stop() } else { node.saved_parts().without_metered() };
-            self.snapshot = File { head, parts: std::iter::from_fn(|| parts.next(now)).collect() };
+            self.save_snapshot(node, head, is_stopping, now);
         }
         true
+    }
+
+    /// Appends the changes to a snapshot that this process has written of the same table, or writes a new one.
+    fn save_snapshot(&mut self, node: &Node, head: Option<(TableOrigin, u64)>, is_stopping: bool, now: Now) {
+        let origin = |head: &Option<(TableOrigin, u64)>| head.as_ref().map(|(origin, _)| origin.clone());
+        if !is_stopping
+            && origin(&self.snapshot.head) == origin(&head)
+            && let Some(mut parts) = node.saved_changes(now)
+        {
+            return self.snapshot.parts.extend(std::iter::from_fn(|| parts.next(now)));
+        }
+
+        let parts = node.saved_parts(now).without_metered();
+        let mut parts = if is_stopping { parts.at_stop() } else { parts };
+        self.snapshot = File { head, parts: std::iter::from_fn(|| parts.next(now)).collect() };
     }
 }
 

@@ -12,6 +12,7 @@ use super::Replication;
 use super::metering::saved_cells::{MeteredAddition, PreviousOrigin, SavedCells};
 use super::unsent::UnsentPart;
 use crate::cluster::membership::{List, TableId};
+use crate::cluster::stored::SnapshotPart;
 use crate::cluster::wire::{CopyHead, Item, KeyItem};
 use crate::crdt::{Addition, Cell, Lineage, Progress, RunId};
 use crate::gossip::peers::{PeerIndex, PeerRef, Peers};
@@ -106,12 +107,12 @@ impl Replication {
         }
     }
 
-    /// Keeps a part of the snapshot with unsent counts, until the node has joined. See [`crate::cluster::wire::saved::Unsent`].
-    pub fn restore_unsent(&mut self, saved: WallNanos, part: &[u8], has_leases: bool, now: Now) {
+    /// Keeps a part of the snapshot that has only unsent counts, until the node has joined.
+    pub fn restore_unsent(&mut self, part: &SnapshotPart, now: Now) {
         if let Some(joining) = &mut self.joining {
-            joining.has_unsent_leases |= has_leases;
+            joining.has_unsent_leases |= part.has_unsent_leases;
         }
-        self.unsent.push(UnsentPart::new(saved, part, now));
+        self.unsent.push(UnsentPart::new(part, now));
     }
 
     /// Whether the previous table has reports that the copy of the cluster's table lacks. Always false before a copy

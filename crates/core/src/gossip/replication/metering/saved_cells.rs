@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use super::overlap::ImportOverlap;
 use crate::cluster::membership::{Status, TableId};
-use crate::cluster::wire::usage::{Counters, SavedDigest};
+use crate::cluster::stored::{UsagePart, schema};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
 use crate::gossip::peers::Peers;
 use crate::gossip::replication::Replication;
@@ -33,7 +33,7 @@ use crate::table::{Entry, Table};
 pub(crate) struct SavedCells {
     /// The wall-clock time at which the digest of the cells was saved.
     saved: WallNanos,
-    /// See [`SavedDigest::have_all_cells`].
+    /// Whether all nodes of the cluster have saved their cells.
     have_all_cells: bool,
 }
 
@@ -148,7 +148,7 @@ impl Replication {
     /// `before` is the digest from before the first of those cells was saved. Only its reports are marked as complete,
     /// because later ones may be saved in part. The result also names the silent runs of which this node has no report,
     /// so that the next cluster waits for them too.
-    pub fn digest_to_save(&self, peers: &Peers, before: &[Progress], now: Now) -> SavedDigest {
+    pub fn digest_to_save(&self, peers: &Peers, before: &[Progress], now: Now) -> schema::Digest {
         let complete_before =
             |of: &Progress| before.iter().find(|known| known.run == of.run).map(|known| known.complete);
         let progress =
@@ -158,38 +158,31 @@ impl Replication {
             let has_reported = self.runs.find(&run).is_some_and(|run| self.runs.highest(run) > 0);
             (!has_reported).then_some(Progress { run, complete: 0, highest: 0, forgotten_in: None, is_folded: false })
         });
-        SavedDigest { progress: progress.chain(unreported).collect(), have_all_cells: true }
+        schema::Digest { progress: progress.chain(unreported).map(|of| (&of).into()).collect(), lacks_cells: false }
     }
 
-    /// Takes in the cells and the digest of a part of the saved usage. The part was written at the wall-clock time
-    /// `saved`.
-    ///
-    /// Replaces the part's run indices in `counters` by this node's. Removes the cells from `counters` unless the node
-    /// is joining a cluster.
-    pub fn restore_cells(&mut self, counters: &mut Counters, saved: WallNanos, now: Now) {
-        let has_cells = !counters.runs.is_empty() || counters.digest.is_some();
-        let mut runs = Vec::new();
-        if has_cells && let Some(joining) = &mut self.joining {
-            joining.saved_cells.get_or_insert_default();
-            runs.extend(counters.runs.iter().map(|id| self.runs.index(id)));
-        }
-        let index = |saved: RunIndex| runs.get(saved.0 as usize).copied();
-        for key in &mut counters.keys {
-            key.carrier = key.carrier.and_then(|(run, report)| Some((index(run)?, report)));
-            for period in &mut key.periods {
-                period.cells =
-                    period.cells.iter().filter_map(|cell| Some(Cell { run: index(cell.run)?, ..*cell })).collect();
-                for cell in &period.cells {
-                    self.runs.note(cell.run, cell.report);
-                }
+    /// Takes in the runs and the digest of a part of the saved usage. Returns this node's index for each of the part's
+    /// runs. There are none unless the node is joining a cluster, because only then does it need cells.
+    pub fn restore_runs(&mut self, part: &UsagePart, now: Now) -> Vec<RunIndex> {
+        let has_cells = !part.runs.is_empty() || part.digest.is_some();
+        let Some(joining) = self.joining.as_mut().filter(|_| has_cells) else { return Vec::new() };
+        joining.saved_cells.get_or_insert_default();
+
+        let runs = Vec::from_iter(part.runs.iter().map(|run| self.runs.index(&run.into())));
+        let stays = part.keys.iter().flat_map(|key| key.ended.iter().chain([&key.running]));
+        for cell in stays.flat_map(|stay| &stay.cells) {
+            if let Some(run) = runs.get(cell.run as usize) {
+                self.runs.note(*run, cell.report);
             }
         }
-        let Some(SavedDigest { progress, have_all_cells }) = counters.digest.take() else { return };
-        if let Some(joining) = &mut self.joining {
-            joining.saved_cells = Some(SavedCells { saved, have_all_cells });
+
+        if let Some(digest) = &part.digest {
+            let progress = Vec::from_iter(digest.progress.iter().map(Progress::from));
+            joining.saved_cells = Some(SavedCells { saved: part.wall, have_all_cells: !digest.lacks_cells });
             self.runs.restore(&progress, self.own, now.at);
             joining.silent_runs = progress.into_iter().filter(|of| of.highest == 0).map(|of| of.run).collect();
         }
+        runs
     }
 
     /// Whether this node must wait a moment before it brings usage that the cluster lacks. Its previous table was current

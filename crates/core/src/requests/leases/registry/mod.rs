@@ -30,6 +30,8 @@ use crate::requests::pool::has_room;
 ///
 /// A peer that falls behind can't hold more leases than this.
 const MISSED_MAX: usize = 2 * LEASES_MAX;
+/// After this many changed leases, a snapshot is written anew. That costs about as much as writing the changes.
+const CHANGES_MAX: usize = 2 * (LEASES_MAX + ENDED_MAX);
 /// Other nodes may go on sending leases to a peer for this long after this node has found it silent.
 const NOTICED_WITHIN: Nanos = Nanos::SECOND;
 
@@ -54,6 +56,8 @@ pub struct Registry {
     taken: BTreeMap<KeyId, Taken>,
     /// Whether a lease has changed since the last call of `take_changed`.
     has_changed: bool,
+    /// The leases that have changed since the snapshot's last round. `None` if that is not known.
+    pub changes: Option<BTreeSet<LeaseId>>,
     /// The leases that are saved at once, and may have changed since they were last saved. `None` if none are saved.
     pub unsaved: Option<BTreeSet<LeaseId>>,
 }
@@ -62,6 +66,14 @@ impl Registry {
     /// Returns whether a lease has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
+    }
+
+    fn note_changed(&mut self, id: LeaseId) {
+        self.has_changed = true;
+        self.changes.take_if(|changes| changes.len() >= CHANGES_MAX);
+        if let Some(changes) = &mut self.changes {
+            changes.insert(id);
+        }
     }
 
     /// Returns an error if the node must grant no further lease for the key.
@@ -118,7 +130,7 @@ impl Registry {
                 return false;
             }
             self.leases.insert(id, Box::new(lease));
-            self.has_changed = true;
+            self.note_changed(id);
             return true;
         };
 
@@ -140,13 +152,13 @@ impl Registry {
 
         known.until = known.until.max(until);
         known.source = lease.source;
-        self.has_changed = true;
         let differs = known.record != lease.record;
         if is_superseded {
             known.key = lease.key;
             known.rule = lease.rule;
             self.set_held(id, was_held, was_paid);
         }
+        self.note_changed(id);
 
         if differs {
             // The merged state differs from the sender's, so this node has to send it. No other node may have it.
@@ -160,7 +172,7 @@ impl Registry {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.logged = self.log.push(id, lease.logged);
         lease.source = None;
-        self.has_changed = true;
+        self.note_changed(id);
     }
 
     /// Logs the leases whose last change came from a run that `has_ended` or is `silent`. That run may not have reached

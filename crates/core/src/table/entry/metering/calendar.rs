@@ -46,8 +46,9 @@ impl Entry {
         let latest = if is_own_later { &self.rule } else { &other.rule };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
 
-        for flag in [Flag::NameDue, Flag::BeginsCell] {
-            self.flags.set(flag, self.flags.has(flag) || other.flags.has(flag));
+        self.flags.set(Flag::NameDue, self.flags.has(Flag::NameDue) || other.flags.has(Flag::NameDue));
+        if other.shared.as_ref().is_some_and(|shared| shared.begins_cell) {
+            self.shared.get_or_insert_default().begins_cell = true;
         }
         let named_at = self.named_at().max(other.named_at());
         self.metered().set_named_at(named_at);
@@ -117,8 +118,10 @@ impl MeteredKey<'_> {
         let begins_anew = left.is_some_and(|left| left.rule.outlasts(rule) || left.period().ends <= now.wall);
         let left = left.map(Numbered::period);
         let used = self.entry.missing(now);
-        if left.is_none() {
-            self.entry.flags.set(Flag::BeginsCell, true);
+        if left.is_none()
+            && let Some(shared) = &mut self.entry.shared
+        {
+            shared.begins_cell = true;
         }
         self.end_stay();
 

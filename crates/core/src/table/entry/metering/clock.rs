@@ -8,9 +8,20 @@ use super::MeteredKey;
 use crate::model::algorithm::Gauge;
 use crate::model::limit::Period;
 use crate::model::time::Now;
-use crate::table::entry::Flag;
 
 impl MeteredKey<'_> {
+    /// Whether the clock was set back, and has taken the key into a period that already had usage.
+    pub(crate) fn is_reopened(&self) -> bool {
+        self.entry.shared.as_ref().is_some_and(|shared| shared.is_reopened)
+    }
+
+    pub(super) fn set_reopened(&mut self, is_reopened: bool) {
+        // a key that has had usage in the period has a history, and so a shared state
+        if let Some(shared) = &mut self.entry.shared {
+            shared.is_reopened = is_reopened;
+        }
+    }
+
     /// Ends the running stay after the clock was set back, and begins one in the earlier period that the clock now
     /// shows.
     ///
@@ -26,7 +37,7 @@ impl MeteredKey<'_> {
             cold.division.drop_level();
         }
         self.entry.forget_stored();
-        self.entry.flags.set(Flag::Reopened, self.entry.periods().has_row(self.entry.running().period()));
+        self.set_reopened(self.entry.periods().has_row(self.entry.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
         if self.entry.periods().is_moved_away(self.entry.running()) {
             self.begin_stay(self.entry.periods().next_stay(0), now);

@@ -260,7 +260,7 @@ impl MeteredKey<'_> {
     pub(crate) fn end_period(&mut self) {
         debug_assert!(self.entry.rule.is_metered(), "only a metered key has a running stay");
         let ended = self.take_running();
-        self.entry.flags.set(Flag::Reopened, false);
+        self.set_reopened(false);
         // A top-up ends with its period, so go back to the rule without it. `Stale` makes the rule be looked up again,
         // because a top-up for the new period may have arrived early.
         self.entry.rule = Arc::clone(self.entry.rule.plain());

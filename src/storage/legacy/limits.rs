@@ -1,6 +1,4 @@
-//! Reads stored data in forms that only earlier releases write.
-//!
-//! Versions up to 0.2.0 keep the limits that callers have set in a file of their own. They move into the records.
+//! The file in which versions up to 0.2.0 keep the limits that callers have set. They move into the records.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -9,13 +7,12 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use spillgate_core::internals::records::{LimitChange, Record};
 
-use super::aside::{UNUSABLE, path_aside};
-use super::check_owner;
-use super::unusable::{Cause, Needed, UnusableFile};
 use crate::config::limit_of_change;
+use crate::storage::aside::{UNUSABLE, path_aside};
+use crate::storage::unusable::{Cause, Needed, UnusableFile};
 
 /// The file's name in the data directory.
-const NAME: &str = "spillgate.limits";
+pub(in crate::storage) const LIMITS_FILE: &str = "spillgate.limits";
 
 #[derive(Deserialize)]
 struct Content {
@@ -47,6 +44,12 @@ impl LegacyChange {
     }
 }
 
+/// The cluster that the file names, if `directory` has one.
+pub(in crate::storage) fn owner_of_limits(directory: &Path) -> Option<Option<String>> {
+    let content: Content = serde_json::from_slice(&fs::read(directory.join(LIMITS_FILE)).ok()?).ok()?;
+    Some(content.cluster)
+}
+
 /// A file that has been read. It must stay until its records are on disk.
 #[derive(Debug)]
 pub struct LegacyFile {
@@ -59,11 +62,11 @@ impl LegacyFile {
     /// `unusable`. A file that can't be opened, or is of another cluster, stays as it is for a later start.
     pub fn read(
         directory: &Path,
-        cluster: Option<&str>,
+        check_owner: impl Fn(Option<&str>) -> Result<(), Cause>,
         unusable: &mut Vec<UnusableFile>,
         mut take: impl FnMut(Record) -> Result<(), String>,
     ) -> Option<Self> {
-        let path = directory.join(NAME);
+        let path = directory.join(LIMITS_FILE);
         let mut give_up = |cause| unusable.push(UnusableFile::new(&path, cause, Needed::Yes));
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
@@ -72,7 +75,7 @@ impl LegacyFile {
 
         let content = serde_json::from_slice::<Content>(&bytes).map_err(|error| Cause::Damaged(error.to_string()));
         if let Ok(content) = &content {
-            check_owner(content.cluster.as_deref(), cluster).map_err(&mut give_up).ok()?;
+            check_owner(content.cluster.as_deref()).map_err(&mut give_up).ok()?;
         }
 
         // takes the valid changes even if others are invalid

@@ -4,10 +4,10 @@
 //! higher server number than that process has used, and the store applies a receipt only once for each server number.
 //! So a handover counts once, even if both processes report it.
 
-use bincode::{Decode, Encode};
+use bincode::Decode;
 
 /// What a process owes the store for one key. Snapshots contain it.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Decode)]
 pub struct Handover {
     /// The key's text.
     pub key: String,

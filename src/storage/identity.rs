@@ -1,12 +1,11 @@
-//! The line of JSON at the start of a snapshot.
+//! The head of a snapshot, and of a log of usage.
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::internals::crdt::Lineage;
 use spillgate_core::node::TableOrigin;
 
-use super::key::{KeptKey, Keyring, fingerprint, parse_key};
-use crate::storage::check_owner;
-use crate::storage::unusable::Cause;
+use super::keyring::{KeptKey, Keyring, fingerprint, parse_key};
+use super::unusable::{Cause, Trust};
 
 /// Identifies the node that wrote a snapshot, and the table in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,14 +80,9 @@ impl Identity {
         }
     }
 
-    /// Whether a node of `cluster` may use the data. The node's id does not matter.
-    pub(in crate::storage) fn is_for(&self, cluster: Option<&str>) -> bool {
-        check_owner(self.cluster.as_deref(), cluster).is_ok()
-    }
-
-    /// Checks that the node `own` can use the data. The error says whose data it is otherwise.
-    pub(in crate::storage) fn check_usable_by(&self, own: &Self) -> Result<(), Cause> {
-        check_owner(self.cluster.as_deref(), own.cluster.as_deref())?;
+    /// Checks that the node `own` can use the data. The error says whose data it is otherwise. The node's id does not matter.
+    pub(super) fn check_usable_by(&self, own: &Self, trust: &Trust) -> Result<(), Cause> {
+        trust.check(self.cluster.as_deref(), own.cluster.as_deref())?;
         if self.fingerprint() == own.fingerprint() { Ok(()) } else { Err(Cause::OtherSecret) }
     }
 }

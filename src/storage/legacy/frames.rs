@@ -1,51 +1,20 @@
-//! The frames of a log file. A frame has a length of 4 bytes, a checksum of 8, and the content.
+//! The frames of a log of format 1. A frame has a length of 4 bytes, a checksum of 8, and the content.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 
 use ring::digest::{Context, SHA256, digest};
+
+use crate::storage::files::read_up_to;
 
 /// The longest frame, in bytes.
 pub(super) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The bytes of a frame before its content.
-pub(super) const HEAD_BYTES: usize = 12;
+const HEAD_BYTES: usize = 12;
 /// So many zeros at the end of a file are space that a crash has left unwritten. No content ends like that.
 const UNWRITTEN_ZEROS: usize = 16;
 
 fn checksum(content: &[u8]) -> Vec<u8> {
     digest(&SHA256, content).as_ref()[..8].to_vec()
-}
-
-pub(super) fn write_frame(file: &mut impl Write, content: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(content.len()).map_err(io::Error::other)?;
-    file.write_all(&[&length.to_le_bytes()[..], &checksum(content), content].concat())
-}
-
-/// Adds frames to a file that is open for appending, and waits until they are on disk. After an error, the file is cut to
-/// its earlier length, so that the next start doesn't take it for damaged.
-pub(super) fn append_frames(file: &File, contents: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
-    let length = file.metadata()?.len();
-    let appended = write_and_sync(file, contents);
-    if appended.is_err() {
-        // the first error is the one to report
-        let _ = file.set_len(length);
-    }
-    appended
-}
-
-fn write_and_sync(file: &File, contents: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
-    let mut writer = io::BufWriter::new(file);
-    for content in contents {
-        write_frame(&mut writer, content.as_ref())?;
-    }
-    writer.flush()?;
-    file.sync_data()
-}
-
-pub(super) fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    file.take(most as u64).read_to_end(&mut bytes)?;
-    Ok(bytes)
 }
 
 /// The content of the next frame, or `None` at the end of the file. After an error of the kind `InvalidData`, the next
@@ -91,10 +60,23 @@ fn begins_with_content(bytes: &[u8], sum: &[u8]) -> bool {
 mod tests {
     use super::*;
 
+    const FRAME: &[u8] = b"\x03\0\0\0\xba\x78\x16\xbf\x8f\x01\xcf\xeaabc";
+
     #[test]
     fn a_frame_has_the_released_format() {
-        let mut bytes = Vec::new();
-        write_frame(&mut bytes, b"abc").unwrap();
-        assert_eq!(bytes, b"\x03\0\0\0\xba\x78\x16\xbf\x8f\x01\xcf\xeaabc");
+        assert_eq!(read_frame(&mut { FRAME }).unwrap().unwrap(), b"abc");
+    }
+
+    #[test]
+    fn a_frame_that_is_cut_is_torn_and_one_with_a_flipped_bit_is_not() {
+        for (length, zeros) in (0..FRAME.len()).flat_map(|length| [(length, 0), (length, 40), (length, 4096)]) {
+            assert!(is_torn(&[&FRAME[..length], &vec![0; zeros]].concat()), "{length}, {zeros}");
+        }
+
+        for byte in 0..FRAME.len() {
+            let mut damaged = FRAME.to_vec();
+            damaged[byte] ^= 0x40;
+            assert!(!is_torn(&damaged), "{byte}");
+        }
     }
 }
