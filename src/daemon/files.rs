@@ -107,7 +107,8 @@ impl Files {
         if changes.is_none() {
             log.abandon();
         }
-        log.append(&changes.unwrap_or_default(), self.driver.node().records())
+        log.append(&changes.unwrap_or_default(), self.driver.node().records())?;
+        if self.is_stopping.load(Relaxed) { log.settle() } else { Ok(()) }
     }
 
     /// Writes the changes of metered usage, and the provisional grants that have yet to be billed.
@@ -137,7 +138,7 @@ impl Files {
             let mut usage = self.usage.lock();
             usage.write(&self.driver, &self.identity, &self.keyring)?;
             if !usage.is_rewriting() {
-                return Ok(());
+                return if self.is_stopping.load(Relaxed) { usage.settle() } else { Ok(()) };
             }
             self.directory.note_progress(Part::Usage);
         }

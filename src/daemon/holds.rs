@@ -77,6 +77,15 @@ pub(super) fn of_seeds(seeds: &SeedResponses, may_begin_alone: bool, has_certifi
     })
 }
 
+/// The hold of a node with a single node's data, if its seeds may have a cluster with data of its own.
+pub(super) fn of_seeds_with_single_data(seeds: &SeedResponses, may_begin_alone: bool) -> Option<Hold> {
+    let Hold { cause, remedy } = of_seeds(seeds, may_begin_alone, false)?;
+    Some(Hold {
+        cause: cause.replace("has no data", "has only the data of a node without a cluster"),
+        remedy: format!("{remedy} {}", Cause::SingleNode.remedy()),
+    })
+}
+
 /// The hold of a node without data, beside these `peers` that can't use their files. They would join its empty cluster.
 pub(super) fn of_peers(peers: &[String]) -> Option<Hold> {
     (!peers.is_empty()).then(|| Hold {

@@ -225,9 +225,10 @@ impl Join {
         }
     }
 
-    /// Restores the data of a single node, unless a peer has data. Waits for peers as long as before it would begin a cluster.
+    /// Restores the data of a single node, unless a peer has data. Waits for the seeds like a node without data.
     async fn decide_about_single_data(&mut self, gate: &Gate, start: Instant) {
         let Some(files) = self.control.records.disk.as_ref().map(|disk| Arc::clone(&disk.files)) else { return };
+        let mut hold_logged_at = None;
         loop {
             let peers = gate.peers();
             let has_waited = start.elapsed() >= self.discovery_timeout(self.cluster.others(), !peers.is_empty());
@@ -247,9 +248,11 @@ impl Join {
             let is_all_known =
                 still_up == peers && self.cluster.outdated_peers().is_empty() && !self.cluster.is_refused();
             let has_cluster = stocks.contains(&Some(Stock::NewCluster)) && !self.cluster.may_gain_peers();
-            if is_all_known && (has_waited || has_cluster) {
+            let hold = holds::of_seeds_with_single_data(&self.cluster.seed_responses(), self.may_begin_alone);
+            if is_all_known && (has_waited && hold.is_none() || has_cluster) {
                 break;
             }
+            self.report_hold(hold.as_ref().filter(|_| start.elapsed() >= self.timeout), &mut hold_logged_at);
             sleep(POLL_LATER / 5).await;
         }
 

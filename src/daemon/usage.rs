@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use spillgate_core::decision::LimitRef;
@@ -14,7 +13,7 @@ use spillgate_core::time::Nanos;
 
 use crate::driver::Driver;
 use crate::storage::unusable::{Trust, UnusableFile};
-use crate::storage::usage::{Restored, UsageLog};
+use crate::storage::usage::{Unsaved, UsageLog};
 use crate::storage::{Identity, Keyring};
 
 /// How often changes are written. A crash forgets this time, and the time that a write takes.
@@ -37,8 +36,8 @@ pub(super) struct UsageWriter {
     complete_at: u64,
     /// If the log lacks usage, the wall-clock time at which the latest was taken from the node.
     unsaved_until: Option<u64>,
-    /// The times of the usage that the last run could not write, and the number of its cluster.
-    lost_by_last_run: Option<(RangeInclusive<u64>, u64)>,
+    /// The usage that the last run could not write.
+    lost_by_last_run: Option<Unsaved>,
     /// The number of writes that had changes.
     version: u64,
 }
@@ -49,11 +48,12 @@ fn table_of(driver: &Driver) -> Option<(TableOrigin, Vec<String>)> {
     Some((driver.node().origin()?, metered.collect()))
 }
 
-/// Whether a cluster of that `lineage` has the usage of the cluster `of` between those `times`: because it is that cluster,
-/// or because it began from a disk that could be written.
-fn has_usage(lineage: &Lineage, of: u64, times: &RangeInclusive<u64>) -> bool {
-    let covers = |saved: u64| saved > *times.start() && saved.saturating_add(NOTICED_WITHIN.0) >= *times.end();
-    lineage.cluster == of || lineage.ancestors.iter().any(|ancestor| ancestor.cluster == of && covers(ancestor.saved))
+/// Whether a cluster of that `lineage` has the usage that a node could not write: because it has counted that usage, or
+/// because it began from a disk that could be written.
+fn has_usage(lineage: &Lineage, Unsaved { since, until, cluster }: Unsaved) -> bool {
+    let covers = |saved: u64| saved > since && saved.saturating_add(NOTICED_WITHIN.0) >= until;
+    let has_later_disk = lineage.ancestors.iter().any(|ancestor| ancestor.cluster == cluster && covers(ancestor.saved));
+    cluster != 0 && (lineage.cluster == cluster || has_later_disk)
 }
 
 /// Gives the keys of a part the hashes that `node` computes from their texts. Leases are dropped. `hashes` has the new hash
@@ -108,17 +108,17 @@ impl UsageWriter {
         };
         let take = |part: &[u8], has_other_hashes| take(part, has_other_hashes).map_err(|error| error.to_string());
 
-        let Restored { head, unsaved } = self.log.restore(own, trust, unusable, take)?;
-        // no peer has the usage of a single node
-        let cluster =
-            head.lineage().filter(|_| head.cluster.is_some()).map_or(u64::MAX, |(lineage, _)| lineage.cluster);
-        self.lost_by_last_run = unsaved.map(|times| (times, cluster));
-        Some(head)
+        let head = self.log.restore(own, trust, unusable, take);
+        if !matches!(trust, Trust::Foreign(_)) {
+            let lineage = head.as_ref().filter(|head| head.cluster.is_some()).and_then(Identity::lineage);
+            self.lost_by_last_run = self.log.unsaved(lineage.map_or(0, |(lineage, _)| lineage.cluster));
+        }
+        head
     }
 
     /// Notes that everything has been restored. A single node goes on with its log. A node that joins writes a new one.
     pub(super) fn note_restored(&mut self, driver: &Driver) {
-        self.log.resume(driver.node().table().len());
+        self.log.resume(driver.node().table().room_of_rows());
         self.table = table_of(driver);
         self.taken_at = Instant::now();
     }
@@ -127,17 +127,22 @@ impl UsageWriter {
     /// cluster has that usage.
     pub(super) fn note_lost_usage(&mut self, node: &Node) {
         if let Some(origin) = self.lost_by_last_run.as_ref().and_then(|_| node.origin())
-            && let Some((times, cluster)) = self.lost_by_last_run.take()
-            && !has_usage(&origin.lineage, cluster, &times)
+            && let Some(unsaved) = self.lost_by_last_run.take()
+            && !has_usage(&origin.lineage, unsaved)
         {
             tracing::error!("the last run could not save all metered usage, so exports of that time's periods fail");
-            node.provisional().note_damage(*times.start(), *times.end());
+            node.provisional().note_damage(unsaved.since, unsaved.until);
         }
     }
 
     /// See [`UsageLog::note_new_directory`].
     pub(super) fn note_new_directory(&mut self) {
         self.log.note_new_directory();
+    }
+
+    /// See [`UsageLog::settle`].
+    pub(super) fn settle(&mut self) -> io::Result<()> {
+        self.log.settle()
     }
 
     /// Whether the log has all metered usage up to the last write.
@@ -183,8 +188,9 @@ impl UsageWriter {
         }
 
         if let (Err(_), Some(until)) = (&written, self.unsaved_until) {
+            let cluster = if own.cluster.is_some() { origin.lineage.cluster } else { 0 };
             // the first error is the one to report
-            let _ = self.log.mark_unsaved(self.complete_at..=until);
+            let _ = self.log.mark_unsaved(Unsaved { since: self.complete_at, until, cluster });
         }
         written
     }

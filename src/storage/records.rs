@@ -109,6 +109,10 @@ impl RecordLog {
     /// # Errors
     /// The file can't be read.
     pub fn read(&mut self, node: &Node, trust: &Trust, now: Now) -> io::Result<()> {
+        // The node has met its peers by now, so nobody has decided that they are to get a single node's records.
+        let is_of_single_node = self.cluster.is_some() && matches!(self.begin(), Ok(Some((_, None))));
+        let trust = if is_of_single_node && *trust == Trust::Own { &Trust::Foreign(Cause::SingleNode) } else { trust };
+
         let unusable = self.restore(node, trust, now);
         self.log.abandon();
         for file in unusable {
@@ -158,7 +162,7 @@ impl RecordLog {
 
         // the file of a single node must get the cluster's name
         let end = end.filter(|_| owner == self.cluster);
-        let bytes_of_record = end.as_ref().map_or(0, End::bytes) / count.max(1) as u64;
+        let bytes_of_record = end.map_or(0, |end| end.bytes) / count.max(1) as u64;
         self.log.resume(end, bytes_of_record * node.records().counts().records as u64);
         Ok(())
     }
@@ -188,6 +192,14 @@ impl RecordLog {
     /// Makes the next [`Self::append`] write all records, because some changes are not known any more.
     pub fn abandon(&mut self) {
         self.log.abandon();
+    }
+
+    /// Lets the file say how long it is, because the node stops.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn settle(&mut self) -> io::Result<()> {
+        self.log.settle()
     }
 
     /// Adds `changes`, which are among `all`, and waits until all records are on disk.
@@ -259,6 +271,7 @@ mod tests {
 
     fn ban(node: &Node, log: &mut RecordLog, key: &str) {
         log.append(&[ban_record(node, key)], node.records()).unwrap();
+        log.settle().unwrap();
     }
 
     fn restarted(directory: &Path, cluster: &str) -> (Node, RecordLog) {

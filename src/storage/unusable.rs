@@ -5,6 +5,8 @@ use std::{fmt, io};
 
 use super::aside::{FOREIGN, UNREADABLE, UNUSABLE, path_aside};
 
+const MERGE: &str = "With --merge-data, a member brings the data into its own cluster instead.";
+
 /// Why a file can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
@@ -63,11 +65,12 @@ impl Cause {
             Self::Empty | Self::Missing | Self::Damaged(_) | Self::PartlyDamaged(_) => "Restore a backup.".to_owned(),
             Self::UnknownFormat => "Run the version that has written it, or restore a backup.".to_owned(),
             Self::OtherCluster(name) => {
-                format!("Start the node with that cluster's secret, and name = {name:?} in [cluster].")
+                format!("Start the node with that cluster's secret, and name = {name:?} in [cluster]. {MERGE}")
             }
             Self::OtherSecret => {
-                "Add the earlier secret as a second line of `secret_file`, or put the earlier `ca` file back."
-                    .to_owned()
+                format!(
+                    "Add the earlier secret as a second line of `secret_file`, or put the earlier `ca` file back. {MERGE}"
+                )
             }
             Self::SingleNode => "Start the node with --merge-data, if the cluster is to get this data.".to_owned(),
         }

@@ -3,16 +3,17 @@
 //! The file is a log. Its head is the [`Identity`] of the table. Each change has the state of some keys, and replaces what
 //! earlier ones say about them. While a new file is written beside the old one, changes go to both.
 
+use std::fs::{self, File};
 use std::io;
-use std::ops::RangeInclusive;
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use spillgate_core::internals::stored::UsagePart;
 
 use super::Identity;
-use super::aside::UNREADABLE;
+use super::aside::{FOREIGN, UNREADABLE};
 use super::files::Kind;
+pub use super::log::Unsaved;
 use super::log::{End, Log, Reader, Replacement};
 use super::unread::Unread;
 use super::unusable::{Cause, Needed, Trust, UnusableFile};
@@ -36,15 +37,6 @@ pub struct UsageLog {
     next: Option<Replacement>,
     compaction_failed_at: Option<Instant>,
     unread: Unread,
-}
-
-/// What a node has found in its log of usage.
-#[derive(Debug)]
-pub struct Restored {
-    /// The head of the file.
-    pub head: Identity,
-    /// The wall-clock times between which there was usage that could not be written.
-    pub unsaved: Option<RangeInclusive<u64>>,
 }
 
 /// Whether any part of a file `is_wanted`.
@@ -95,7 +87,7 @@ impl UsageLog {
         trust: &Trust,
         unusable: &mut Vec<UnusableFile>,
         mut take: impl FnMut(&[u8], bool) -> Result<usize, String>,
-    ) -> Option<Restored> {
+    ) -> Option<Identity> {
         let path = self.log.path();
         let mut give_up = |cause: Cause, needed| {
             self.unread.expect_file(cause.suffix());
@@ -114,20 +106,21 @@ impl UsageLog {
             }
         };
 
-        let unsaved = reader.status.as_ref().and_then(|status| status.unsaved.clone());
         let mut changes = 0;
         match reader.read(|part| take(&part, has_other_hashes).map(|keys| changes += keys)) {
             Err(cause) => give_up(cause, if changes > 0 { Needed::Yes } else { Needed::IfMetered }),
+            // the file is kept, because leases and keys without a text can't be merged
+            Ok(_) if has_other_hashes => self.unread.expect_file(FOREIGN),
             Ok(end) => {
                 tracing::info!(path = %path.display(), changes, "restored the metered usage");
                 self.unread.note_known(head.incarnation);
                 self.restored = end;
             }
         }
-        Some(Restored { head, unsaved })
+        Some(head)
     }
 
-    /// Goes on with the restored file. The number of `keys` that the node has tells how much of it is outdated.
+    /// Goes on with the restored file. The number of metered `keys` tells how much of it is outdated.
     pub fn resume(&mut self, keys: usize) {
         self.log.resume(self.restored.take(), KEY_BYTES * keys as u64);
     }
@@ -171,12 +164,42 @@ impl UsageLog {
         parts.iter().try_for_each(|part| self.add_to_rewrite(part))
     }
 
-    /// Notes in the file that it lacks the usage between two wall-clock times.
+    /// Lets the file say how long it is, because the node stops.
     ///
     /// # Errors
     /// The system's error.
-    pub fn mark_unsaved(&mut self, times: RangeInclusive<u64>) -> io::Result<()> {
-        self.log.mark_unsaved(times)
+    pub fn settle(&mut self) -> io::Result<()> {
+        self.log.settle()
+    }
+
+    /// An empty file that stands for the note of unsaved usage, while the disk has had no room for a log in today's format.
+    /// Its time is that of the latest usage.
+    fn stand_in(&self) -> PathBuf {
+        self.log.directory().join("spillgate.unsaved")
+    }
+
+    /// Notes on the disk that the log lacks usage.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn mark_unsaved(&mut self, unsaved: Unsaved) -> io::Result<()> {
+        if self.log.mark_unsaved(unsaved)? {
+            return Ok(());
+        }
+        File::create(self.stand_in())?.set_modified(UNIX_EPOCH + Duration::from_nanos(unsaved.until))
+    }
+
+    /// The usage that an earlier run could not write. `cluster` is that of the restored file.
+    #[must_use]
+    pub fn unsaved(&self, cluster: u64) -> Option<Unsaved> {
+        if let Ok(Some(Reader { status: Some(status), .. })) = Reader::open(self.log.directory(), Kind::Usage) {
+            return status.unsaved;
+        }
+
+        let modified = |path: PathBuf| path.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+        let until = modified(self.stand_in())?;
+        let since = modified(self.log.path()).map_or(until, |since| since.min(until));
+        Some(Unsaved { since: since.as_nanos() as u64, until: until.as_nanos() as u64, cluster })
     }
 
     /// Whether [`Self::begin_rewrite`] is due.
@@ -218,6 +241,10 @@ impl UsageLog {
     pub fn finish_rewrite(&mut self) -> io::Result<()> {
         let Some(next) = self.next.take() else { return Ok(()) };
         let finished = self.unread.set_aside(self.log.directory(), Kind::Usage).and_then(|()| self.log.finish(next));
+        if finished.is_ok() {
+            // there usually is none, and beside the new log it means nothing
+            let _ = fs::remove_file(self.stand_in());
+        }
         self.end_if_failed(finished)
     }
 
@@ -252,6 +279,7 @@ mod tests {
         log.add_to_rewrite(b"one").unwrap();
         log.finish_rewrite().unwrap();
         log.append(&[b"two".to_vec(), b"three".to_vec()]).unwrap();
+        log.settle().unwrap();
         log
     }
 
@@ -321,6 +349,18 @@ mod tests {
         log.add_to_rewrite(b"all").unwrap();
         log.finish_rewrite().unwrap();
         assert_eq!(restarted(directory.path(), "c").1, "four all");
+    }
+
+    #[test]
+    fn unsaved_usage_is_noted_although_there_is_no_log_yet() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = UsageLog::new(directory.path());
+        let unsaved = Unsaved { since: 7_000_000_000, until: 7_000_000_000, cluster: 3 };
+        log.mark_unsaved(unsaved).unwrap();
+        assert_eq!(log.unsaved(3), Some(unsaved));
+
+        rewrite(&mut log);
+        assert_eq!((log.unsaved(3), fs::read_dir(directory.path()).unwrap().count()), (None, 1));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The file in which versions up to 0.2.0 keep the limits that callers have set. They move into the records.
+//! The file `spillgate.limits`, which has the limits that callers have set. They move into the records.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -20,7 +20,7 @@ struct Content {
     changes: Vec<LegacyChange>,
 }
 
-/// A [`LimitChange`] as versions up to 0.2.0 have stored it in `spillgate.limits`.
+/// A [`LimitChange`] as `spillgate.limits` has it.
 #[derive(Deserialize)]
 pub struct LegacyChange {
     name: String,

@@ -1,7 +1,6 @@
 //! The frames of a log. A frame has its content's length in 4 bytes, a CRC-32 of that length and the content, and the content.
 
 use std::io::{self, Read, Write};
-use std::ops::RangeInclusive;
 
 use crate::storage::files::read_up_to;
 
@@ -51,20 +50,30 @@ pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Next> {
 }
 
 /// The first frame of a log. It has a fixed size, and is the only one that is overwritten.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::storage) struct Status {
     /// The length of the file at a recent sync. Whatever is wrong before it is damage, and no interrupted write.
     pub synced: u64,
     /// Whether the directory has had all three files of a backup.
     pub has_siblings: bool,
-    /// The wall-clock times between which there were changes that the file lacks.
-    pub unsaved: Option<RangeInclusive<u64>>,
+    pub unsaved: Option<Unsaved>,
+}
+
+/// Usage that a node could not write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unsaved {
+    /// The wall-clock time at which the file last had all usage.
+    pub since: u64,
+    /// The wall-clock time of the latest usage that it lacks.
+    pub until: u64,
+    /// The number of the cluster that has counted that usage. 0 for a single node.
+    pub cluster: u64,
 }
 
 impl Status {
     pub(super) fn to_frame(&self) -> Vec<u8> {
-        let (since, until) = self.unsaved.clone().map_or((0, 0), RangeInclusive::into_inner);
-        let numbers = [self.synced, self.has_siblings.into(), since, until].map(u64::to_le_bytes);
+        let Unsaved { since, until, cluster } = self.unsaved.unwrap_or_default();
+        let numbers = [self.synced, self.has_siblings.into(), since, until, cluster].map(u64::to_le_bytes);
 
         let mut frame = Vec::new();
         write_frame(&mut frame, numbers.as_flattened()).expect("a short frame fits into memory");
@@ -76,8 +85,9 @@ impl Status {
         let frame = read_up_to(file, Self::default().to_frame().len())?;
         let Next::Frame(content) = read_frame(&mut &*frame)? else { return Ok(None) };
         let numbers = Vec::from_iter(content.as_chunks().0.iter().copied().map(u64::from_le_bytes));
-        let [synced, has_siblings, since, until] = numbers[..] else { return Ok(None) };
+        let [synced, has_siblings, since, until, cluster] = numbers[..] else { return Ok(None) };
 
-        Ok(Some(Self { synced, has_siblings: has_siblings > 0, unsaved: (until > 0).then_some(since..=until) }))
+        let unsaved = (until > 0).then_some(Unsaved { since, until, cluster });
+        Ok(Some(Self { synced, has_siblings: has_siblings > 0, unsaved }))
     }
 }

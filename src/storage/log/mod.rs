@@ -9,21 +9,26 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufWriter, ErrorKind, Seek as _, SeekFrom, Write as _};
-use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
+pub use self::frames::Unsaved;
 use self::frames::{Status, write_frame};
 pub(super) use self::reader::{End, Reader};
 use super::files::Kind;
 
 /// While room is short, a log is compacted if a fifth of it is outdated, and at least so many bytes.
 const OUTDATED_BYTES_MIN: u64 = 16 << 10;
+/// The status names a length only after this time. `tar` and `scp` take a file's length before they read it, and their copy
+/// must not count as cut.
+const SETTLED_AFTER: Duration = Duration::from_millis(500);
 
 /// Writes one file.
 #[derive(Debug)]
@@ -34,6 +39,8 @@ pub(super) struct Log {
     end: Option<End>,
     /// About how large the file would be if it were written anew.
     needed_bytes: u64,
+    /// The lengths that are synced but not in the status yet, each with its time.
+    syncs: VecDeque<(Instant, u64)>,
 }
 
 /// A file that is written beside the log that it will replace. It is removed if it is dropped before that. Only this user
@@ -53,7 +60,7 @@ impl Replacement {
 impl Log {
     /// Nothing can be appended before [`Self::resume`] or [`Self::finish`].
     pub fn new(directory: &Path, kind: Kind) -> Self {
-        Self { directory: directory.to_owned(), kind, end: None, needed_bytes: 0 }
+        Self { directory: directory.to_owned(), kind, end: None, needed_bytes: 0, syncs: VecDeque::new() }
     }
 
     pub fn directory(&self) -> &Path {
@@ -68,6 +75,7 @@ impl Log {
     pub fn resume(&mut self, end: Option<End>, needed_bytes: u64) {
         self.end = end;
         self.needed_bytes = needed_bytes;
+        self.syncs.clear();
     }
 
     /// Stops appending, because the file lacks changes. It must be written anew.
@@ -77,7 +85,7 @@ impl Log {
 
     /// The size of the file, if it can be appended to.
     pub fn bytes(&self) -> Option<u64> {
-        self.end.as_ref().map(End::bytes)
+        self.end.map(|end| end.bytes)
     }
 
     /// Whether the file can be appended to. That ends if somebody removes or changes it.
@@ -101,52 +109,67 @@ impl Log {
         (is_mostly_outdated || free < 2 * bytes) && free > self.needed_bytes
     }
 
-    /// Adds changes, and waits until they are on disk. The log must be [open](Self::is_open).
+    /// Adds changes, and waits until they are on disk. The log must be [open](Self::is_open). A call without changes brings
+    /// the status up to date.
     ///
     /// # Errors
-    /// The system's error. The file has none of the changes then. If the disk is only full, the log stays open.
+    /// The system's error. If the disk is only full, the log stays open, and has none of the changes.
     pub fn append(&mut self, changes: &[Vec<u8>]) -> io::Result<()> {
-        let Some(End { status, length }) = self.end.take() else { return Err(io::Error::other("the log is not open")) };
-        let has_siblings = status.has_siblings || self.has_siblings();
-        if changes.is_empty() && has_siblings == status.has_siblings {
-            self.end = Some(End { status, length });
-            return Ok(());
-        }
+        let Some(mut end) = self.end.take() else { return Err(io::Error::other("the log is not open")) };
+        let mut status = end.status;
 
-        let file = OpenOptions::new().write(true).open(self.path())?;
-        if length > status.synced {
-            file.set_len(status.synced)?;
-        }
-        let synced = match write_and_sync(&file, status.synced, changes) {
-            Ok(synced) => synced,
-            Err(error) => {
-                let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-                if file.set_len(status.synced).is_ok() && is_full {
-                    self.end = Some(End { length: status.synced, status });
-                }
-                return Err(error);
+        if !changes.is_empty() {
+            let file = self.open()?;
+            if end.length > end.bytes {
+                file.set_len(end.bytes)?;
             }
-        };
+            end.bytes = write_and_sync(&file, end.bytes, changes).inspect_err(|error| {
+                let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+                self.end = (file.set_len(end.bytes).is_ok() && is_full).then_some(End { length: end.bytes, ..end });
+            })?;
+            end.length = end.bytes;
+            self.syncs.push_back((Instant::now(), end.bytes));
+            status.unsaved = None;
+        }
 
-        // the status reaches the disk with the next sync, so it is never ahead of the changes
-        let status = Status { synced, has_siblings, unsaved: status.unsaved.filter(|_| changes.is_empty()) };
-        self.write_status(&file, &status)?;
-        self.end = Some(End { status, length: synced });
-        Ok(())
+        while let Some((_, length)) = self.syncs.pop_front_if(|(at, _)| at.elapsed() >= SETTLED_AFTER) {
+            status.synced = length;
+        }
+        self.update_status(end, status)
     }
 
-    /// Notes in the file that it lacks the changes between two wall-clock times. That needs no room on the disk. The note
-    /// stays until changes are written again.
-    pub fn mark_unsaved(&mut self, times: RangeInclusive<u64>) -> io::Result<()> {
-        let found = Reader::open(&self.directory, self.kind).map_err(io::Error::other)?;
-        let Some(status) = found.and_then(|reader| reader.status) else { return Ok(()) };
+    /// Writes the whole length of an open log into its status, because the node stops.
+    pub fn settle(&mut self) -> io::Result<()> {
+        let Some(end) = self.end.take() else { return Ok(()) };
+        let synced = self.syncs.drain(..).next_back().map_or(end.status.synced, |(_, length)| length);
+        self.update_status(end, Status { synced, ..end.status })
+    }
 
-        let file = OpenOptions::new().write(true).open(self.path())?;
-        self.write_status(&file, &Status { unsaved: Some(times.clone()), ..status })?;
+    /// Opens the log at its `end` with that `status`. The status reaches the disk with the next sync.
+    fn update_status(&mut self, end: End, mut status: Status) -> io::Result<()> {
+        status.has_siblings = status.has_siblings || self.has_siblings();
+        let written = if status == end.status { Ok(()) } else { self.write_status(&self.open()?, &status) };
+        self.end = Some(End { status: if written.is_ok() { status } else { end.status }, ..end });
+        written
+    }
+
+    /// Notes in the file that it lacks usage. That needs no room on the disk. The note stays until changes are written
+    /// again. Returns false if there is no file in today's format.
+    pub fn mark_unsaved(&mut self, unsaved: Unsaved) -> io::Result<bool> {
+        let Ok(Some(Reader { status: Some(status), .. })) = Reader::open(&self.directory, self.kind) else {
+            return Ok(false);
+        };
+
+        let file = self.open()?;
+        self.write_status(&file, &Status { unsaved: Some(unsaved), ..status })?;
         if let Some(end) = &mut self.end {
-            end.status.unsaved = Some(times);
+            end.status.unsaved = Some(unsaved);
         }
-        file.sync_data()
+        file.sync_data().map(|()| true)
+    }
+
+    fn open(&self) -> io::Result<File> {
+        OpenOptions::new().write(true).open(self.path())
     }
 
     /// Begins the file that will replace this one.
@@ -176,7 +199,7 @@ impl Log {
         self.end = None;
         // the directory entry must reach the disk, too
         File::open(&self.directory)?.sync_all()?;
-        self.resume(Some(End { status, length }), length);
+        self.resume(Some(End { status, bytes: length, length }), length);
         Ok(())
     }
 

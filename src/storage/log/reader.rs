@@ -29,19 +29,13 @@ enum Changes {
 }
 
 /// The end of a log that has no damage, and today's format.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(in crate::storage) struct End {
-    /// The file's status, with the end of its last whole frame.
     pub(super) status: Status,
+    /// The end of the last whole frame.
+    pub bytes: u64,
     /// The file's length. It is greater if a crash has interrupted a write.
     pub(super) length: u64,
-}
-
-impl End {
-    /// The size of the log, in bytes.
-    pub const fn bytes(&self) -> u64 {
-        self.status.synced
-    }
 }
 
 impl Reader {
@@ -103,9 +97,7 @@ impl Reader {
 
         let length = file.get_ref().metadata()?.len();
         match (damage, self.status) {
-            (None, Some(status)) if offset >= synced => {
-                Ok(Some(End { status: Status { synced: offset, ..status }, length }))
-            }
+            (None, Some(status)) if offset >= synced => Ok(Some(End { status, bytes: offset, length })),
             (None, _) if length < synced => {
                 Err(Cause::PartlyDamaged(format!("it ends too early, after {length} of {synced} bytes")))
             }

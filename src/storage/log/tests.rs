@@ -8,6 +8,7 @@ fn written(directory: &Path) -> Log {
     let mut log = Log::new(directory, Kind::Usage);
     log.rewrite(&"head", [CHANGES[0].into()]).unwrap();
     log.append(&[CHANGES[1].into(), CHANGES[2].into()]).unwrap();
+    log.settle().unwrap();
     log
 }
 
@@ -34,7 +35,7 @@ fn the_format_of_a_log_is_fixed() {
         let length = (content.len() as u32).to_le_bytes();
         [&length, &crc32fast::hash(&[&length, content].concat()).to_le_bytes(), content].concat()
     };
-    let status = [&[78][..], &[0; 31]].concat();
+    let status = [&[86][..], &[0; 39]].concat();
     let expected = [b"spillgate usage 2\n".to_vec(), frame(&status), frame(b"7"), frame(b"abc")].concat();
     assert_eq!(fs::read(log.path()).unwrap(), expected);
 }
@@ -64,6 +65,17 @@ fn a_whole_change_after_the_length_in_the_head_is_read() {
     write_frame(&mut OpenOptions::new().append(true).open(path).unwrap(), b"four").unwrap();
 
     assert_eq!(read(directory.path()).unwrap().0, ["one", "two", "three", "four"]);
+}
+
+#[test]
+fn a_copy_that_has_taken_the_length_before_an_append_is_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = written(directory.path());
+    let length = log.bytes().unwrap();
+    log.append(&[b"four".to_vec()]).unwrap();
+
+    log.open().unwrap().set_len(length).unwrap();
+    assert_eq!(read(directory.path()).unwrap().0, CHANGES);
 }
 
 #[test]
@@ -103,13 +115,14 @@ fn a_file_that_somebody_has_removed_or_cut_takes_no_changes() {
 fn the_note_of_unsaved_changes_stays_until_changes_are_written() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = written(directory.path());
-    log.mark_unsaved(5..=7).unwrap();
+    let unsaved = Unsaved { since: 5, until: 7, cluster: 3 };
+    log.mark_unsaved(unsaved).unwrap();
     for kind in [Kind::Keys, Kind::Snapshot] {
         assert!(!status(directory.path()).has_siblings);
         Log::new(directory.path(), kind).rewrite(&0, []).unwrap();
         log.append(&[]).unwrap();
     }
-    assert_eq!((status(directory.path()).has_siblings, status(directory.path()).unsaved), (true, Some(5..=7)));
+    assert_eq!((status(directory.path()).has_siblings, status(directory.path()).unsaved), (true, Some(unsaved)));
 
     log.append(&[b"four".to_vec()]).unwrap();
     assert_eq!(status(directory.path()).unsaved, None);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
 use spillgate_harness::data_dir::{data_dir, keeping};
-use spillgate_harness::nodes::member;
+use spillgate_harness::nodes::{member, until_held};
+use spillgate_harness::ports::free_port;
 use tempfile::TempDir;
 
 use super::{LIMITS, files_set_aside, furnish, has};
@@ -107,4 +108,14 @@ async fn after_a_power_loss_the_nodes_with_the_clusters_own_data_begin() {
     assert_eq!((billed(&daemons[1], "tried").await, bans(&daemons[1]).await), (0, 1));
     until("it is set aside", async || fs::exists(data_dir(&directory, "a").join("spillgate.data.foreign")).unwrap())
         .await;
+}
+
+#[tokio::test]
+async fn a_node_with_a_single_nodes_data_waits_for_seeds_that_do_not_respond() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    try_out(&directory, experiments(&directory)[0].clone()).await;
+
+    let seeds = vec![format!("127.0.0.1:{}", free_port())];
+    let a = Daemon::start(&directory, Setup { seeds, cluster: String::new(), ..joining(&directory, "a", None) }).await;
+    until_held(&a, &["only the data of a node without a cluster", "--merge-data"]).await;
 }

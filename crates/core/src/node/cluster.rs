@@ -162,6 +162,8 @@ impl Cluster {
         }
         let (time, jump) = self.clock.set(machine, &self.peers.votes());
         if let Some(jump) = jump {
+            // the saved parts have times of the old clock
+            self.next_round = None;
             // This must happen before the new time is used. An entry that is accessed with the new time drops the usage
             // of its old period, and a return of the clock could not restore it.
             for mut shard in table.each_shard() {

@@ -75,18 +75,23 @@ impl Node {
         !self.lock().peers.membership().may_begin()
     }
 
-    /// Whether this node has rows or records, or belongs to a cluster that is not new. A cluster is new for a quarter of an
-    /// hour, if it has begun without stored counts. This call may read the whole table.
+    /// Whether this node has rows, records or files that it can't use, or belongs to a cluster that is not new. A cluster is
+    /// new for a quarter of an hour after its first start. This call may read the whole table.
     #[must_use]
     #[doc(hidden)]
     pub fn has_cluster_data(&self, now: Now) -> bool {
         const NEW_FOR: Nanos = Nanos::from_secs(900);
+        // A cluster's number is the time at which it began. That of a single node's table has only 32 bits.
+        let is_old = |cluster: u64| cluster > u32::MAX.into() && Nanos(now.wall).since(Nanos(cluster)) > NEW_FOR;
 
-        let is_established = match self.origin().map(|origin| origin.lineage) {
-            Some(lineage) => !lineage.ancestors.is_empty() || Nanos(now.wall).since(Nanos(lineage.cluster)) > NEW_FOR,
-            None => self.has_saved_members() || self.lock().peers.membership().lack() == Some(Lack::UsableFiles),
-        };
-        is_established || self.records().has_data() || self.table().room_of_rows() > 0
+        let cluster = self.lock();
+        let lineage = cluster.replication.lineage();
+        let is_established = is_old(lineage.cluster) || lineage.ancestors.iter().any(|earlier| is_old(earlier.cluster));
+        let has_unusable_files =
+            !cluster.replication.has_table() && cluster.peers.membership().lack() == Some(Lack::UsableFiles);
+        drop(cluster);
+
+        is_established || has_unusable_files || self.records().has_data() || self.table().room_of_rows() > 0
     }
 
     /// Whether this node has restored or written a snapshot that lists members.

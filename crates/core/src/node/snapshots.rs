@@ -128,8 +128,11 @@ impl SavedParts<'_> {
             }
 
             let has_state = !key.levels.is_empty() || !key.unsent.is_empty();
-            entry.set(Flag::UnsavedLevel, will_change);
-            let was_saved = entry.set(Flag::InSnapshot, has_state);
+            let was_saved = entry.has(Flag::InSnapshot);
+            // The first round may visit an entry twice. Only a later round can remove what the first visit has written.
+            let stays_saved = has_state || was_saved && is_whole;
+            entry.set(Flag::InSnapshot, stays_saved);
+            entry.set(Flag::UnsavedLevel, will_change || stays_saved && !has_state);
             if has_state || was_saved && !is_whole {
                 part.keys.push(key);
             }
@@ -164,7 +167,8 @@ impl SavedParts<'_> {
             leases.track_changes();
             return Stage::AllLeases(None);
         }
-        Stage::ChangedLeases(leases.take_changes())
+        // without its leases, the round must not count
+        if leases.knows_changes() { Stage::ChangedLeases(leases.take_changes()) } else { Stage::Done }
     }
 
     fn add_next_leases(

@@ -20,6 +20,12 @@ impl Shard {
         }
     }
 
+    /// Notes that the entry at `index` is about to adopt a central store's level, which is no change of its metered usage.
+    pub fn note_adopted_level(&mut self, index: EntryIndex) {
+        self.entries[index].set(Flag::UnsavedLevel, true);
+        self.has_changed |= !self.entries[index].rule().is_metered();
+    }
+
     /// Notes for the snapshot's next round that the entry at `index` is about to be removed.
     pub(super) fn note_removed_level(&mut self, index: EntryIndex) {
         if self.entries[index].has(Flag::InSnapshot) {
@@ -32,6 +38,13 @@ impl Shard {
         let taken = self.removed_levels.split_off(self.removed_levels.len().saturating_sub(most));
         if self.removed_levels.is_empty() {
             self.removed_levels.shrink_to_fit();
+        }
+
+        // a new entry of such a key may be saved already, and must follow the removal
+        for key in &taken {
+            if let Some(entry) = self.find_untouched(*key) {
+                entry.set(Flag::UnsavedLevel, true);
+            }
         }
         taken
     }

@@ -65,7 +65,7 @@ fn restored(cluster: &Cluster, files: &Snapshot) -> (Vec<f64>, String, BTreeMap<
 
 fn random_spec(cluster: &mut Cluster, algorithm: Option<Algorithm>) -> RuleSpec {
     let rate = ["100/d", "60/d", "100/20s"][cluster.random.below(3) as usize];
-    algorithm.map_or_else(|| monthly(10), |algorithm| limit(algorithm, rate, Accuracy::default()))
+    algorithm.map_or_else(|| monthly(40), |algorithm| limit(algorithm, rate, Accuracy::default()))
 }
 
 fn random_step(cluster: &mut Cluster, algorithm: Option<Algorithm>, leases: &mut Vec<LeaseId>) {
@@ -126,7 +126,7 @@ fn random_changes_restore_what_the_whole_table_restores() {
 
 #[test]
 fn a_change_has_only_the_keys_and_cells_that_have_changed() {
-    for spec in [monthly(100_000), limit(Algorithm::FixedWindow, "1000/d", Accuracy::default())] {
+    for spec in [monthly(10), limit(Algorithm::FixedWindow, "1000/d", Accuracy::default())] {
         let cluster = &mut Cluster::formed(10, limits(spec));
         let check_all = |cluster: &mut Cluster, i, keys| {
             (0..keys).for_each(|key| assert!(cluster.check(i, &format!("k{key}"), 1).allowed));
@@ -157,7 +157,7 @@ fn a_round_that_a_crash_has_interrupted_is_left_out() {
 
 #[test]
 fn a_settled_lease_is_not_refunded_after_a_long_stop() {
-    let cluster = &mut Cluster::formed(1, limits(monthly(100_000)));
+    let cluster = &mut Cluster::formed(1, limits(monthly(10)));
     let mut request = wanted("api", "k", 100, 0);
     (request.terms.ttl, request.terms.refunds_on_expiry) = (Some(Nanos::from_secs(60)), true);
     let lease = cluster.lease(0, request).unwrap();

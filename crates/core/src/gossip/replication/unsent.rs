@@ -330,7 +330,8 @@ impl Replication {
     /// Whether the [unsent counts](Self::unsent_counts) of `entry` will change without a request: by its next report, or
     /// because the peers confirm them.
     pub fn will_unsent_change(entry: &Entry, doubt: Doubt, has_unsent: bool) -> bool {
-        entry.has_unreported() || has_unsent && !doubt.covers(entry)
+        // a reset is a pending count of no tokens
+        entry.has_unreported() || entry.pending().next().is_some() || has_unsent && !doubt.covers(entry)
     }
 
     /// The part at index `number` among the restored parts that have not been added yet. The next snapshot must keep

@@ -243,6 +243,7 @@ impl Limiter {
         }
         let mut shard = self.table.lock(request.id);
         let Some(index) = entry_for(&mut shard, request, false, now) else { return };
+        shard.note_adopted_level(index);
         let entry = shard.at(index, now);
         let mark = shared.usage.reset_at / 1_000_000;
         if mark > entry.reset().mark() {

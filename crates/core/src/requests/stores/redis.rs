@@ -341,6 +341,7 @@ impl Limiter {
             _ => true,
         };
         let (index, _) = locate(shard, id, key, &query.rule, changes, now)?;
+        shard.note_adopted_level(index);
         let entry = shard.at(index, now);
         let is_unreported = is_reset || !self.clustered || query.episode.is_unreported_reset(reply.mark, now);
         if is_unreported && reply.mark > entry.reset().mark() {

@@ -107,7 +107,15 @@ impl MeteredKeys<'_> {
 
     /// Returns the metered keys that have changed since they were last saved, and the counts that have been removed.
     pub fn take_unsaved(&mut self) -> (Vec<KeyId>, Vec<KeyId>) {
-        (std::mem::take(&mut self.shard.metering.unsaved.keys), std::mem::take(&mut self.shard.metering.unsaved.gone))
+        let removed = std::mem::take(&mut self.shard.metering.unsaved.gone);
+        // a new entry of such a key may be saved already, and must follow the removal
+        for index in Vec::from_iter(removed.iter().filter_map(|key| self.shard.index_of(*key))) {
+            if self.shard.entries[index].is_billed() {
+                self.shard.entries[index].mark_cells_saved(false);
+                self.note_unsaved_usage(index);
+            }
+        }
+        (std::mem::take(&mut self.shard.metering.unsaved.keys), removed)
     }
 
     /// Notes that the shard has got a metered key from the disk.

@@ -321,6 +321,10 @@ impl Registry {
         {
             self.log.remove(lease.logged);
             self.pinned.remove(&id);
+            if lease.record.awaits_refund() {
+                // unlike the others, such a lease does not expire in a snapshot
+                self.note_changed(id);
+            }
             if let Some(unsaved) = &mut self.unsaved {
                 unsaved.remove(&id);
             }
