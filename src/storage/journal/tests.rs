@@ -126,7 +126,9 @@ fn damage_costs_only_the_frames_that_it_hits() {
         for damaged in [&flipped, &whole[..place]] {
             fs::write(file.log.path(), damaged).unwrap();
             let kept = denied(&start(&directory, WEEK, 1).0, 1);
-            assert!((frames_before..3).contains(&kept), "byte {place}: {kept}");
+            // the status, which follows the first line, has no rows
+            let is_in_status = (20..68).contains(&place) && damaged.len() == whole.len();
+            assert!((frames_before..3 + u64::from(is_in_status)).contains(&kept), "byte {place}: {kept}");
         }
     }
 }

@@ -109,7 +109,7 @@ impl Reader {
 }
 
 fn damaged_head() -> Cause {
-    Cause::Damaged("its head is incomplete, or has a wrong checksum".to_owned())
+    Cause::Damaged("it ends too early, or its head has a wrong checksum".to_owned())
 }
 
 /// Opens a regular file for reading. Opening a pipe could wait forever.

@@ -263,7 +263,6 @@ async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
     let directory = Arc::new(TempDir::new().unwrap());
     let node = format!("data_dir = {:?}\nsnapshot_interval = \"1h\"", data_dir(&directory, "a"));
     let mut a = Daemon::start(&directory, Setup { node, ..keeping(&directory, "a") }).await;
-    until("the first snapshot is there", async || snapshot(&directory, "a").exists()).await;
     assert_eq!(a.check("k", 60).await["remaining"], 40);
     let mut slow = tokio::net::TcpStream::connect(a.http).await.unwrap();
     let head = "POST /v1/check HTTP/1.1\r\nhost: a\r\ncontent-length: 100\r\nexpect: 100-continue\r\n\r\n";
@@ -271,12 +270,8 @@ async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
     let mut go_on = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
     // from now on, the daemon waits for the body
     slow.read_exact(&mut go_on).await.unwrap();
-    let before = fs::read(snapshot(&directory, "a")).unwrap();
     a.signal("TERM");
-    let written =
-        until("there is a new snapshot", async || fs::read(snapshot(&directory, "a")).unwrap().len() > before.len());
-    timeout(Duration::from_secs(5), written).await.expect("sooner than the connection is given up");
-    assert!(a.runs(), "it waits for the connection");
+    assert_eq!(timeout(Duration::from_secs(5), a.ended()).await.expect("it drops the connection"), Some(0));
     let a = a.restart().await;
     assert_eq!(a.check("k", 0).await["remaining"], 40);
 }

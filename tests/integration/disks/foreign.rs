@@ -116,6 +116,6 @@ async fn a_node_with_a_single_nodes_data_waits_for_seeds_that_do_not_respond() {
     try_out(&directory, experiments(&directory)[0].clone()).await;
 
     let seeds = vec![format!("127.0.0.1:{}", free_port())];
-    let a = Daemon::start(&directory, Setup { seeds, cluster: String::new(), ..joining(&directory, "a", None) }).await;
+    let a = Daemon::start(&directory, Setup { seeds, ..joining(&directory, "a", None) }).await;
     until_held(&a, &["only the data of a node without a cluster", "--merge-data"]).await;
 }

@@ -65,7 +65,7 @@ async fn an_edit_that_a_set_limit_hides_is_a_finding_also_after_a_restart() {
     }
     assert!(!has_finding(&daemon, "overrides").await);
 
-    reconfigure(&daemon, &SHOP.replace("100", "10")).await;
+    reconfigure(&daemon, &format!("{SHOP}accuracy = 'strict'\n")).await;
     assert!(has_finding(&daemon, "overrides").await);
     assert!(daemon.command("changes").await.good().contains("not in force"));
 

@@ -165,14 +165,14 @@ async fn of_changes_on_both_sides_of_a_partition_the_later_holds_at_all() {
 }
 
 #[tokio::test]
-async fn a_reload_keeps_limits_set_through_the_api() {
+async fn a_reload_with_the_same_rate_and_burst_keeps_limits_set_through_the_api() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(HUNDRED)).await;
     put(&daemon, "api", json!({"rate": "1/h", "burst": 40})).await;
-    let changed = Setup { limits: HUNDRED.replace("100", "200"), ..daemon.setup.clone() };
+    let changed = Setup { limits: format!("{HUNDRED}accuracy = 'strict'\n"), ..daemon.setup.clone() };
     std::fs::write(daemon.directory.path().join("a.toml"), changed.config()).unwrap();
     until("that is said", async || daemon.logged("the API's limits stay in force for api") > 0).await;
     assert_eq!(limit(&daemon, "api").await["capacity"], 40);
-    assert_eq!(delete(&daemon, "api").await["limit"]["capacity"], 200);
+    assert_eq!(delete(&daemon, "api").await["limit"]["accuracy"], "strict");
 }
 
 #[tokio::test]

@@ -41,7 +41,9 @@ async fn every_change_of_a_ban_is_on_disk_before_the_response() {
 async fn what_was_changed_while_the_disk_failed_is_written_when_it_works_again() {
     let daemon = start_keeping(API).await;
     let file = daemon.directory.path().join("data/spillgate.keys");
-    fs::create_dir_all(&file).unwrap();
+    // the node writes a file again that is gone
+    until("a directory is in its place", async || fs::remove_file(&file).and_then(|()| fs::create_dir(&file)).is_ok())
+        .await;
     let changes = [
         ("/v1/limits/new", json!({"rate": "7/h"})),
         ("/v1/limits/new/keys/k", json!({"rate": "9/h"})),

@@ -161,6 +161,7 @@ async fn usage_survives_a_crash_a_node_rename_and_joining_a_cluster() {
     until("it is ready", async || other.ready().await).await;
     assert_eq!(other.check("acme", 5).await["allowed"], true);
     (daemon.setup.secret, daemon.setup.seeds) = (secret, vec![other.cluster.unwrap().to_string()]);
+    daemon.setup.variables.push(("SPILLGATE_MERGE_DATA".to_owned(), "true".to_owned()));
     let daemons = [daemon.restart().await, other];
     meet(&daemons).await;
     for daemon in &daemons {
