@@ -71,7 +71,7 @@ pub struct Unsaved {
 }
 
 impl Status {
-    pub(super) fn to_frame(&self) -> Vec<u8> {
+    pub(super) fn to_frame(self) -> Vec<u8> {
         let Unsaved { since, until, cluster } = self.unsaved.unwrap_or_default();
         let numbers = [self.synced, self.has_siblings.into(), since, until, cluster].map(u64::to_le_bytes);
 

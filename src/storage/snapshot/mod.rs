@@ -17,6 +17,8 @@ use super::log::{Log, Reader};
 use super::unread::Unread;
 use super::unusable::{Cause, Needed, Trust, UnusableFile};
 
+type Parts = Vec<Vec<u8>>;
+
 /// The file in which a node keeps its snapshot.
 #[derive(Debug)]
 pub struct SnapshotFile {
@@ -34,7 +36,7 @@ pub struct Written {
 }
 
 /// Returns the head and the parts of a snapshot that has no damage. `None` if there is no file.
-fn read(directory: &Path, own: &Identity, trust: &Trust) -> Result<Option<(Identity, Vec<Vec<u8>>)>, Cause> {
+fn read(directory: &Path, own: &Identity, trust: &Trust) -> Result<Option<(Identity, Parts)>, Cause> {
     let Some(reader) = Reader::open(directory, Kind::Snapshot)? else { return Ok(None) };
     let head: Identity = reader.head()?;
 

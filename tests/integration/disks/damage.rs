@@ -100,12 +100,12 @@ async fn a_kill_during_a_compaction_loses_nothing_that_was_synced() {
         let _ = fs::remove_file(&temporary);
         let size = || fs::metadata(data_dir(&directory, "a").join("spillgate.usage")).unwrap().len();
         let mut largest = size();
-        for step in 0.. {
+        for step in (0..100).cycle() {
             if temporary.exists() || size() < largest {
                 break;
             }
             largest = size();
-            if step % 100 == 0 {
+            if step == 0 {
                 charge_all(&daemon).await;
                 ledger += 1;
             }
@@ -134,11 +134,11 @@ async fn a_backup_of_a_node_under_load_always_opens() {
     until("all files are there", async || FILES.iter().all(exists)).await;
 
     let load = async {
-        for round in 0.. {
+        for round in (0..7).cycle() {
             let checks =
                 (0..50).map(|n| json!({"limit": if n % 2 == 0 { "api" } else { "bucket" }, "key": long_key(n)}));
             daemon.post("/v1/checks", json!({"checks": Vec::from_iter(checks)})).await.unwrap();
-            daemon.send("PUT", &format!("/v1/bans/api/{}", long_key(round % 7)), json!({"for": "1h"})).await;
+            daemon.send("PUT", &format!("/v1/bans/api/{}", long_key(round)), json!({"for": "1h"})).await;
             sleep(Duration::from_millis(20)).await;
         }
     };

@@ -10,7 +10,6 @@ use spillgate_harness::redis_node::{LIMITS, check, mode};
 use spillgate_harness::redis_server::Redis;
 use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
-use tokio::time::sleep;
 
 use super::{FALLBACK, SLACK, all_ask, all_decide, asks_beside_others, limits, redis_of};
 use crate::redis::agreement::SLOW_LIMITS;
