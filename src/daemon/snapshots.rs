@@ -87,8 +87,9 @@ impl SnapshotWriter {
         note_progress: impl Fn(),
     ) -> io::Result<bool> {
         let node = driver.node();
+        let count_keys = || node.table().len().saturating_sub(node.table().room_of_rows());
         let may_append =
-            is_current && wanted.metered.is_none() && !wanted.is_last && !self.file.is_due_for_compaction();
+            is_current && wanted.metered.is_none() && !wanted.is_last && !self.file.is_due_for_compaction(count_keys);
         let changes = if may_append { node.saved_changes(driver.now()) } else { None };
         let is_whole = changes.is_none();
 

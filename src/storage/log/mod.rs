@@ -78,6 +78,11 @@ impl Log {
         self.syncs.clear();
     }
 
+    /// Notes that at least so many bytes of the file are not outdated.
+    pub fn note_needed(&mut self, bytes: u64) {
+        self.needed_bytes = self.needed_bytes.max(bytes);
+    }
+
     /// Stops appending, because the file lacks changes. It must be written anew.
     pub fn abandon(&mut self) {
         self.end = None;

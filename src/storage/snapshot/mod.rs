@@ -17,6 +17,9 @@ use super::log::{Log, Reader};
 use super::unread::Unread;
 use super::unusable::{Cause, Needed, Trust, UnusableFile};
 
+/// About how many bytes a key takes at least.
+const KEY_BYTES: u64 = 30;
+
 type Parts = Vec<Vec<u8>>;
 
 /// The file in which a node keeps its snapshot.
@@ -112,9 +115,12 @@ impl SnapshotFile {
         self.log.is_open()
     }
 
-    /// Whether the whole table should be written, because much of the file is outdated.
-    #[must_use]
-    pub fn is_due_for_compaction(&self) -> bool {
+    /// Whether the whole table should be written, because much of the file is outdated. It may also have grown by new keys,
+    /// so `count_keys` is asked then.
+    pub fn is_due_for_compaction(&mut self, count_keys: impl FnOnce() -> usize) -> bool {
+        if self.log.is_due_for_compaction() {
+            self.log.note_needed(KEY_BYTES * count_keys() as u64);
+        }
         self.log.is_due_for_compaction()
     }
 

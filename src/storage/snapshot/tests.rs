@@ -65,6 +65,17 @@ fn a_snapshot_is_restored_as_written_and_only_its_owner_may_read_it() {
     assert_eq!(file.bytes(), metadata.len());
 }
 
+#[test]
+fn a_snapshot_that_has_grown_by_new_keys_is_not_written_anew() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut file = SnapshotFile::new(directory.path());
+    file.write(&identity(), std::iter::empty(), || true).unwrap();
+    file.append(&[vec![1; 6 << 20]]).unwrap();
+
+    assert!(file.is_due_for_compaction(|| 10));
+    assert!(!file.is_due_for_compaction(|| 200_000));
+}
+
 /// Damages the snapshot at many places.
 #[test]
 fn a_damaged_snapshot_is_set_aside_and_no_part_of_it_is_taken() {

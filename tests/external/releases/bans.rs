@@ -6,7 +6,7 @@ use spillgate_harness::data_dir::keeping;
 use spillgate_harness::facts::change;
 
 use super::lower_rate::old_and_new;
-use super::upgrade::last_release;
+use super::upgrade::{last_release, remove_new_files};
 
 async fn ban_of(node: &Daemon) -> Value {
     node.get("/v1/bans").await["bans"][0].clone()
@@ -20,7 +20,7 @@ async fn provoke_ban(node: &Daemon) -> Value {
 /// Stops the node, and starts that `program` on its data directory. Returns when it is ready.
 async fn replace(mut node: Daemon, program: std::path::PathBuf) -> Daemon {
     node.stop().await;
-    let node = Daemon::start(&node.directory, Setup { program, seeds: Vec::new(), ..node.setup.clone() }).await;
+    let node = Daemon::start(&node.directory, Setup { program, ..node.setup.clone() }).await;
     until("the node is ready", async || node.ready().await).await;
     node
 }
@@ -49,8 +49,12 @@ async fn both_versions_obey_each_ban_and_continue_the_steps_through_a_rollback()
         until("the ban has ended", async || ban_of(&new).await.is_null() && ban_of(&old).await.is_null()).await;
     }
 
+    // the node copies the steps from its peer, and then has them on its own disk
+    let mut rolled_back = replace(new, last_release()).await;
+    remove_new_files(&rolled_back).await;
     old.stop().await;
-    let rolled_back = replace(new, last_release()).await;
+    rolled_back.setup.seeds.clear();
+    let rolled_back = replace(rolled_back, last_release()).await;
     change(&rolled_back, "PUT", "/v1/bans/api/other", json!({"for": "1s"})).await;
     assert_eq!(rolled_back.get("/v1/cluster").await["health"]["files_set_aside"], json!([]));
     until("that ban has ended", async || ban_of(&rolled_back).await.is_null()).await;

@@ -1,9 +1,12 @@
 //! Three nodes of the last release are upgraded and rolled back. No count is lost, and none is counted twice.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use serde_json::json;
 use spillgate_harness::daemon::{Daemon, program, until};
+use spillgate_harness::data_dir::data_dir;
 use spillgate_harness::facts::{all_report, grants_exactly};
 use spillgate_harness::fleet::Fleet;
 use tempfile::TempDir;
@@ -31,6 +34,17 @@ pub(super) fn last_release() -> PathBuf {
     let output = script.stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "tests/setup/last-release: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim_end().into()
+}
+
+/// Waits until a node that was rolled back has set the files of the new format aside, and removes them as the manual says.
+pub(super) async fn remove_new_files(daemon: &Daemon) {
+    let names = ["spillgate.keys.unusable", "spillgate.snapshot.newer", "spillgate.usage.unusable"];
+    let are_aside = async || daemon.get("/v1/cluster").await["health"]["files_set_aside"] == json!(names);
+    until("the new files are set aside", are_aside).await;
+
+    for name in names {
+        fs::remove_file(data_dir(&daemon.directory, &daemon.name).join(name)).unwrap();
+    }
 }
 
 /// A cluster, and what it must report.
@@ -84,6 +98,14 @@ impl Site {
         self.check(when).await;
     }
 
+    async fn start_again(&mut self, node: usize, program: &Path) {
+        let is_rollback = program == last_release() && self.fleet.daemons[node].setup.program != program;
+        self.fleet.start_again([node], program).await;
+        if is_rollback {
+            remove_new_files(&self.fleet.daemons[node]).await;
+        }
+    }
+
     /// Stops a node and starts `program` in its place, while all nodes get requests. A lease spans the two runs.
     async fn replace(&mut self, node: usize, program: &Path, step: &str) {
         let lease = self.ledger.reserve(&self.fleet.daemons[node]).await;
@@ -91,7 +113,7 @@ impl Site {
         let caller = callers.remove(node);
         caller.until_counted(2 * USES.len()).await;
         self.ledger.note(caller.outlast(self.fleet.daemons[node].stop()).await);
-        self.fleet.start_again([node], program).await;
+        self.start_again(node, program).await;
 
         let daemon = &self.fleet.daemons[node];
         callers.push(Caller::start(daemon, USES.into()));
@@ -110,7 +132,7 @@ impl Site {
         let caller = Caller::start(&self.fleet.daemons[node], vec![one]);
         caller.until_counted(4 * FORGOTTEN_MAX).await;
         let granted = caller.outlast(self.fleet.daemons[node].kill()).await.len();
-        self.fleet.start_again([node], program).await;
+        self.start_again(node, program).await;
         callers.push(Caller::start(&self.fleet.daemons[node], USES.into()));
         self.finish(callers).await;
 
@@ -208,6 +230,6 @@ async fn a_node_of_the_last_release_obeys_switches_and_keeps_them_through_a_roll
     let old = restart_as(new, last_release()).await;
     assert_eq!(old.check("k", 1).await["allowed"], true);
     assert_eq!(old.get("/v1/bans").await["bans"][0]["key"], "192.0.2.0/24");
-    assert!(old.get("/v1/cluster").await["health"]["files_set_aside"][0].is_null());
+    remove_new_files(&old).await;
     assert_eq!(restart_as(old, program().into()).await.check("k", 1).await["allowed"], true);
 }
