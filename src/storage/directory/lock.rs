@@ -30,10 +30,11 @@ impl Lock {
             DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         }
         let handle = File::open(path)?;
-        try_lock(&handle, path)?;
+        check_locked(handle.try_lock(), path)?;
 
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path.join(LOCK)).ok();
-        file.iter().try_for_each(|file| try_lock(file, path))?;
+        let locked = lock_file(&path.join(LOCK));
+        let (file, outcome) = locked.map_or((None, Ok(())), |(file, outcome)| (Some(file), outcome));
+        check_locked(outcome, path)?;
         Ok(Self { directory: handle.metadata()?, _handles: (handle, file) })
     }
 
@@ -47,8 +48,26 @@ impl Lock {
     }
 }
 
-fn try_lock(file: &File, directory: &Path) -> io::Result<()> {
+/// Creates the file, and tries to lock it. `None` if it can't be opened.
+///
+/// A file that is open for writing keeps its disk from being mounted read-only. So that is only done if the file system
+/// needs it for the lock, as NFS does.
+fn lock_file(path: &Path) -> Option<(File, Result<(), TryLockError>)> {
+    let open_for_writing = || OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+    let file = File::open(path).or_else(|_| open_for_writing().map(drop).and_then(|()| File::open(path))).ok()?;
+
     match file.try_lock() {
+        Err(TryLockError::Error(_)) => {
+            let file = open_for_writing().ok()?;
+            let outcome = file.try_lock();
+            Some((file, outcome))
+        }
+        outcome => Some((file, outcome)),
+    }
+}
+
+fn check_locked(outcome: Result<(), TryLockError>, directory: &Path) -> io::Result<()> {
+    match outcome {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => {
             Err(io::Error::new(ErrorKind::ResourceBusy, "it is in use by another process"))

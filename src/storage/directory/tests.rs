@@ -37,6 +37,19 @@ async fn a_directory_whose_lock_file_is_locked_is_in_use() {
     assert!(matches!(open(directory.path()).await, Err(InUse::Taken(_))));
 }
 
+/// A disk can't be mounted read-only while a file on it is open for writing.
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+async fn the_lock_file_is_not_open_for_writing() {
+    let directory = tempfile::tempdir().unwrap();
+    let _open = open(directory.path()).await.unwrap();
+
+    let lock = directory.path().canonicalize().unwrap().join("spillgate.lock");
+    let mut descriptors = fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
+    let descriptor = descriptors.find(|path| fs::read_link(path).is_ok_and(|target| target == lock)).unwrap();
+    assert_eq!(descriptor.symlink_metadata().unwrap().permissions().mode() & 0o200, 0);
+}
+
 /// A node may start while the previous process writes its last snapshot. That process must find its file unchanged.
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_directory_leaves_an_unfinished_snapshot_alone() {
