@@ -119,6 +119,13 @@ impl Disk {
         self.records.write_soon();
     }
 
+    /// Has the snapshot written if the cluster has gained or lost a member. Call this about every second.
+    pub(super) fn follow_members(&self) {
+        if self.files.has_other_members() {
+            self.table.write_soon();
+        }
+    }
+
     /// Has the files of a backup written if they are missing, or have an earlier format. Call this when the node has a table.
     pub(super) fn complete_files(self: Arc<Self>) {
         drop(tokio::task::spawn_blocking(move || {

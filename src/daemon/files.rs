@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
@@ -35,6 +35,8 @@ pub(super) struct Files {
     pub(super) provisional: Mutex<ProvisionalFile>,
     /// Apart from `snapshot`, whose lock is held while the disk hangs.
     pub(super) snapshots_written: Mutex<Written>,
+    /// How many members the cluster had at the last round of the snapshot.
+    saved_members: AtomicU16,
     /// Whether the node stops. Each round then writes all that has changed.
     pub(super) is_stopping: AtomicBool,
 }
@@ -62,6 +64,7 @@ impl Files {
             snapshot: SnapshotWriter::new(SnapshotFile::new(path), config.node.snapshot_interval.into()).into(),
             provisional: ProvisionalFile::new(path, cluster, node).into(),
             snapshots_written: Mutex::default(),
+            saved_members: AtomicU16::new(0),
             is_stopping: AtomicBool::new(false),
             directory,
         }
@@ -144,6 +147,14 @@ impl Files {
         }
     }
 
+    /// Whether the snapshot should name the members anew. After a crash of all nodes, rows become final only when as many
+    /// nodes are back as it names.
+    pub(super) fn has_other_members(&self) -> bool {
+        let summary = self.driver.node().summary();
+        let is_settled = self.identity.cluster.is_some() && summary.is_ready() && summary.silent == 0;
+        is_settled && summary.members != self.saved_members.load(Relaxed)
+    }
+
     /// Writes a snapshot if one is due and the table has changed. The table of a node that is joining is incomplete, so the
     /// last snapshot stays then.
     pub(super) fn write_table(&self, is_new_directory: bool) -> io::Result<()> {
@@ -156,6 +167,10 @@ impl Files {
         let head = self.identity.with_origin(&origin, self.driver.now().wall, &self.keyring);
         let wanted = Content { origin, metered, is_last: self.is_stopping.load(Relaxed) };
         let mut snapshot = self.snapshot.lock();
+        if self.has_other_members() {
+            snapshot.hurry();
+            self.saved_members.store(self.driver.node().summary().members, Relaxed);
+        }
         if snapshot.write(&self.driver, wanted, &head, || self.directory.note_progress(Part::Snapshot))? {
             let mut written = self.snapshots_written.lock();
             *written = Written { written: written.written + 1, bytes: snapshot.file.bytes() };

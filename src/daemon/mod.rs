@@ -391,6 +391,7 @@ async fn upkeep(
         control.look_at_members();
         if let Some(disk) = &control.records.disk {
             disk.directory.log_hanging();
+            disk.follow_members();
         }
     }
 }

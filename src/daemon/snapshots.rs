@@ -41,6 +41,11 @@ impl SnapshotWriter {
     pub(super) fn note_new_directory(&mut self) {
         self.file.note_new_directory();
         self.content = None;
+        self.hurry();
+    }
+
+    /// Makes the next round due.
+    pub(super) fn hurry(&mut self) {
         self.due = Some(Instant::now());
     }
 

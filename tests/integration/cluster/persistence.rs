@@ -257,6 +257,22 @@ async fn a_snapshot_that_cannot_be_used_is_set_aside_and_the_node_starts() {
     assert_eq!(a.check("k", 0).await["remaining"], 40, "{}", a.log());
 }
 
+/// After a crash of all nodes, rows would otherwise wait for a node that has left.
+#[tokio::test]
+async fn a_change_of_the_members_is_saved_without_waiting_for_the_interval() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let node = format!("data_dir = {:?}\nsnapshot_interval = \"1h\"", data_dir(&directory, "a"));
+    let secret = Some(write_secret(directory.path(), "secret"));
+    let a = Daemon::start(&directory, Setup { node, secret: secret.clone(), ..keeping(&directory, "a") }).await;
+    until("the first snapshot is there", async || snapshot(&directory, "a").exists()).await;
+
+    let seeds = vec![a.cluster.unwrap().to_string()];
+    let _peer = Daemon::start(&directory, Setup { secret, seeds, ..keeping(&directory, "newcomer") }).await;
+    let names_peer =
+        async || String::from_utf8_lossy(&fs::read(snapshot(&directory, "a")).unwrap()).contains("newcomer");
+    until("it names the peer", names_peer).await;
+}
+
 /// A slow client must not delay the end for long: `docker stop` waits only ten seconds.
 #[tokio::test]
 async fn a_stalled_connection_does_not_delay_the_snapshot_at_shutdown() {
