@@ -10,9 +10,9 @@ use super::{LiveLimits, State};
 use crate::config::limit_difference;
 use crate::responses::ChangeRow;
 
-/// What a configuration says about the rate and the burst of a limit.
+/// What a configuration says about the rate and the burst of a limit. The text is the key of a record, so it is never empty.
 pub(super) fn rate_of(limit: Option<&Limit>) -> String {
-    limit.map_or_else(String::new, |limit| format!("{} {}", limit.rule().rate(), limit.rule().capacity()))
+    limit.map_or_else(|| "none".to_owned(), |limit| format!("{} {}", limit.rule().rate(), limit.rule().capacity()))
 }
 
 impl LiveLimits {

@@ -37,6 +37,18 @@ async fn a_rate_that_has_changed_during_a_restart_ends_the_callers_limit() {
 }
 
 #[tokio::test]
+async fn a_limit_that_is_added_to_the_file_ends_the_callers_limit_of_that_name() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let limits = limit(100, "").replace("api", "other");
+    let mut daemon = Daemon::start(&directory, Setup { limits, ..keeping(&directory, "a") }).await;
+    set(&daemon, 7).await;
+
+    daemon.stop().await;
+    daemon.setup.limits = limit(30, "");
+    assert_eq!(capacity(&daemon.restart().await).await, 30);
+}
+
+#[tokio::test]
 async fn a_reload_with_another_rate_ends_the_callers_limit_at_all_nodes() {
     let mut daemons = start_cluster(2, &limit(100, "")).await;
     set(&daemons[0], 7).await;
