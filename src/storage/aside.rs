@@ -11,6 +11,8 @@ pub(super) const UNREADABLE: &str = "unreadable";
 pub(super) const FOREIGN: &str = "foreign";
 /// The suffix of a snapshot whose keys had all expired. That is usual, unless the clock was wrong. Only the last is kept.
 pub(super) const STALE: &str = "stale";
+/// The suffix of a log of another secret whose usage has been merged.
+pub(super) const MERGED: &str = "merged";
 /// The suffix of a snapshot of a later version.
 pub(super) const NEWER: &str = "newer";
 /// The suffix of a damaged snapshot.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::aside::{STALE, UNUSABLE, copy_aside, numbered_path, path_aside};
+use super::aside::{MERGED, STALE, UNUSABLE, copy_aside, numbered_path, path_aside};
 use super::files::Kind;
 use super::identity::Identity;
 use super::log::Reader;
@@ -36,7 +36,7 @@ impl Unread {
         let incarnation = || Some(Reader::open(directory, kind).ok()??.head::<Identity>().ok()?.incarnation);
         if !incarnation().is_some_and(|found| self.known.contains(&found)) {
             match keep(&kind.path(directory), suffix) {
-                Ok(_) if suffix == STALE => {}
+                Ok(_) if matches!(suffix, STALE | MERGED) => {}
                 Ok(aside) => {
                     tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
                 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use spillgate_core::internals::stored::UsagePart;
 
 use super::Identity;
-use super::aside::{FOREIGN, UNREADABLE};
+use super::aside::{MERGED, UNREADABLE};
 use super::files::Kind;
 pub use super::log::Unsaved;
 use super::log::{End, Log, Reader, Replacement};
@@ -110,7 +110,10 @@ impl UsageLog {
         match reader.read(|part| take(&part, has_other_hashes).map(|keys| changes += keys)) {
             Err(cause) => give_up(cause, if changes > 0 { Needed::Yes } else { Needed::IfMetered }),
             // the file is kept, because leases and keys without a text can't be merged
-            Ok(_) if has_other_hashes => self.unread.expect_file(FOREIGN),
+            Ok(_) if has_other_hashes => {
+                tracing::info!(path = %path.display(), changes, "merged the metered usage, without its leases");
+                self.unread.expect_file(MERGED);
+            }
             Ok(end) => {
                 tracing::info!(path = %path.display(), changes, "restored the metered usage");
                 self.unread.note_known(head.incarnation);

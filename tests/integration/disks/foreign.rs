@@ -65,9 +65,13 @@ async fn a_foreign_directory_is_set_aside_and_a_flag_merges_it() {
         let folder = data_dir(&directory, "a").join("spillgate.data.foreign");
         let variables = [("SPILLGATE_DATA_DIR", folder.to_str().unwrap()), ("SPILLGATE_MERGE_DATA", "true")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        let _a = start(&directory, Setup { variables, ..joining(&directory, "a", Some(&b)) }).await;
+        let mut a = start(&directory, Setup { variables, ..joining(&directory, "a", Some(&b)) }).await;
         until("the cluster has the data", async || (billed(&b, "tried").await, bans(&b).await) == (100, 1)).await;
         assert_eq!(billed(&b, "customer").await, 5);
+
+        // an operator who reads that the usage is unused would charge it again
+        a.stop().await;
+        assert_eq!(a.logged("spillgate.usage.foreign"), 0, "{}", a.log());
     }
 }
 
