@@ -70,7 +70,7 @@ impl Files {
         }
     }
 
-    /// Returns which files the node may read, or `None` if it must leave the directory alone. The files of a foreign
+    /// Returns whose files the node may read, or `None` if it must leave the directory alone. The files of a foreign
     /// directory are set aside as soon as the node has a table. Waits for the disk.
     pub(super) fn access(&self) -> io::Result<Option<Trust>> {
         let mut trust = self.trust.lock();
@@ -96,8 +96,11 @@ impl Files {
         if is_new_directory {
             self.records.lock().note_new_directory();
         }
+        let Some(trust) = self.access()? else { return Ok(()) };
         // like the files of counts, this one stays as it is until the node has joined
-        let Some(trust) = self.access()?.filter(|_| !self.driver.node().only_joins()) else { return Ok(()) };
+        if self.driver.node().only_joins() {
+            return Ok(());
+        }
 
         let mut log = self.records.lock();
         if log.is_unread() {
@@ -161,7 +164,10 @@ impl Files {
         if is_new_directory {
             self.snapshot.lock().note_new_directory();
         }
-        let (Some(_), Some(origin)) = (self.access()?, self.driver.node().origin()) else { return Ok(()) };
+        if self.access()?.is_none() {
+            return Ok(());
+        }
+        let Some(origin) = self.driver.node().origin() else { return Ok(()) };
 
         let metered = self.usage.lock().version_if_incomplete(&origin);
         let head = self.identity.with_origin(&origin, self.driver.now().wall, &self.keyring);

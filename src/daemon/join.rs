@@ -252,7 +252,9 @@ impl Join {
             if is_all_known && (has_waited && hold.is_none() || has_cluster) {
                 break;
             }
-            self.report_hold(hold.as_ref().filter(|_| start.elapsed() >= self.timeout), &mut hold_logged_at);
+
+            let is_reported = start.elapsed() >= self.timeout;
+            self.report_hold(hold.as_ref().filter(|_| is_reported), &mut hold_logged_at);
             sleep(POLL_LATER / 5).await;
         }
 
