@@ -18,8 +18,8 @@ use tokio::sync::mpsc;
 use super::forming::HUNDRED;
 
 const REFUSED: &str = "a peer of an old version of spillgate was refused";
-const REASON: &str = "node old is refused, because it runs a version before 0.8.0, with which this node shares no \
-    limits: upgrade all nodes to 0.9.0 first";
+const REASON: &str = "node old is refused, because it runs a version before 0.10.0, with which this node shares no \
+    limits: upgrade all nodes to 0.10.0 first";
 
 /// A peer's message about records that sets a limit.
 pub fn set_limit(name: &str, text: &str) -> Vec<u8> {
@@ -52,7 +52,7 @@ fn first_message() -> Vec<u8> {
     let run = first_run(1);
     let listing = Listing { nodes: vec![Listed { node: "old".into(), run: Run::member(run), age: 0 }], round: 0 };
     let mut items = Vec::new();
-    wire::append_item(&Item::Hello(Revision(33)), &mut items);
+    wire::append_item(&Item::Hello(Revision(34)), &mut items);
     wire::append_item(&Item::Status(Some(listing), Box::new(Status { run, ..Status::default() })), &mut items);
     wire::encode(&Header { number: 1, ..Header::default() }, &items)
 }

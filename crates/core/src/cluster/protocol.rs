@@ -21,7 +21,7 @@ impl Revision {
     /// one.
     pub const CURRENT: Self = Self(35);
     /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
-    const OLDEST: Self = Self(34);
+    const OLDEST: Self = Self(35);
 
     /// Checks whether this node shares limits with a peer of this revision.
     ///
@@ -34,7 +34,7 @@ impl Revision {
 
 /// A peer's revision is too old for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it runs a version before 0.8.0, with which this node shares no limits: upgrade all nodes to 0.9.0 first")]
+#[error("it runs a version before 0.10.0, with which this node shares no limits: upgrade all nodes to 0.10.0 first")]
 pub struct Outdated;
 
 #[cfg(test)]
@@ -42,8 +42,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_revisions_before_34_are_outdated() {
-        assert_eq!([20, 33].map(|number| Revision(number).check()), [Err(Outdated); 2]);
-        assert_eq!([34, 35, u32::MAX].map(|number| Revision(number).check()), [Ok(()); 3]);
+    fn only_revisions_before_35_are_outdated() {
+        assert_eq!([20, 34].map(|number| Revision(number).check()), [Err(Outdated); 2]);
+        assert_eq!([35, 36, u32::MAX].map(|number| Revision(number).check()), [Ok(()); 3]);
     }
 }

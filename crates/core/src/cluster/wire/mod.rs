@@ -379,6 +379,6 @@ mod tests {
     fn a_hello_has_a_revision_that_peers_accept() {
         let mut bytes = Vec::new();
         append_item(&Item::Hello(Revision::CURRENT), &mut bytes);
-        assert!(matches!(bytes[..], [2, 0, revision] if revision >= 34), "{bytes:?}");
+        assert!(matches!(bytes[..], [2, 0, revision] if revision >= 35), "{bytes:?}");
     }
 }
