@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{Lack, List, Membership, Peer, Phase, Run, RunState, Status, TableId, Trailing, run_after};
+use super::{Lack, List, Membership, Peer, Phase, Run, RunState, Status, TableId, run_after};
 use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
@@ -164,20 +164,20 @@ impl Membership {
 
     /// Sets why this node may only join a cluster. That ends when it has a table.
     pub fn set_only_joining(&mut self, lack: Option<Lack>) {
-        if self.own.table.is_none() && self.own.only_joins.0 != lack {
-            self.own.only_joins = Trailing(lack);
+        if self.own.table.is_none() && self.own.only_joins != lack {
+            self.own.only_joins = lack;
             self.version += 1;
         }
     }
 
     /// Why this node may only join a cluster.
     pub const fn lack(&self) -> Option<Lack> {
-        self.own.only_joins.0
+        self.own.only_joins
     }
 
     /// The other members that may only join because they can't use their files.
     pub fn with_unusable_files(&self) -> Vec<String> {
-        let held = self.peers.iter().filter(|(_, peer)| peer.status.only_joins.0 == Some(Lack::UsableFiles));
+        let held = self.peers.iter().filter(|(_, peer)| peer.status.only_joins == Some(Lack::UsableFiles));
         held.map(|(node, _)| node.to_string()).collect()
     }
 
@@ -233,7 +233,7 @@ impl Membership {
     pub fn set_table(&mut self, table: TableId) {
         debug_assert_eq!(self.phase, Phase::Joining);
         self.own.table = Some(table);
-        self.own.only_joins = Trailing(None);
+        self.own.only_joins = None;
         self.phase = Phase::Changed;
     }
 }

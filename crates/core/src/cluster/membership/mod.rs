@@ -30,7 +30,7 @@ pub(crate) use self::members::CachedPosition;
 use self::members::Members;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
-pub use self::status::{Continuing, Lack, Stage, Status, TableId, TakeoverStatus, Trailing};
+pub use self::status::{Continuing, Lack, Stage, Status, TableId, TakeoverStatus};
 use self::takeover::Takeover;
 use crate::cluster::events::{EndCause, Event};
 use crate::crdt::RunId;
@@ -216,7 +216,7 @@ impl Membership {
             Phase::Closed => Stage::Closed,
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
-        let takeover = Trailing(Some(self.takeover.status));
+        let takeover = Some(self.takeover.status);
         Status { stage, saved: self.announced_saved(), division: self.division(), takeover, ..self.own.clone() }
     }
 

@@ -88,9 +88,6 @@ impl Membership {
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
             peer.hearing = Some(Arc::clone(hearing));
         }
-        if hearing.misses(&self.me, self.own.run) {
-            self.note_missed_by(node);
-        }
     }
 
     /// Returns the members that this node does not hear, to be sent to its peers.

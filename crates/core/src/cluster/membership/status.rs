@@ -1,7 +1,5 @@
 //! What a node tells its peers about its membership.
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::crdt::{Ancestor, Progress};
@@ -74,10 +72,10 @@ pub struct Status {
     pub capacities: Vec<(LimitId, u64)>,
     /// The division that the node's slices belong to. `None` while they are closed, or if it has none.
     pub division: Option<u64>,
-    /// The node's part in a takeover. A node that sends none takes part in none.
-    pub takeover: Trailing<TakeoverStatus>,
+    /// The node's part in a takeover. Every node sends one, so it is `None` only until a peer's first status arrives.
+    pub takeover: Option<TakeoverStatus>,
     /// Why the node may not begin a cluster. Its peers then have to begin one without it.
-    pub only_joins: Trailing<Lack>,
+    pub only_joins: Option<Lack>,
 }
 
 /// What a starting node lacks to begin a cluster.
@@ -92,7 +90,7 @@ pub enum Lack {
 impl Status {
     /// Whether the node may begin a cluster.
     pub(crate) const fn may_begin(&self) -> bool {
-        self.only_joins.0.is_none()
+        self.only_joins.is_none()
     }
 }
 
@@ -130,25 +128,3 @@ pub struct TakeoverStatus {
     /// The state of the node's slices.
     pub slices: Continuing,
 }
-
-/// A field at the end of an item. It is `None` if the sender's revision lacks the field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode)]
-pub struct Trailing<T>(pub Option<T>);
-
-impl<T> Default for Trailing<T> {
-    fn default() -> Self {
-        Self(None)
-    }
-}
-
-impl<Context, T: Decode<Context>> Decode<Context> for Trailing<T> {
-    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        match Decode::decode(decoder) {
-            Err(DecodeError::UnexpectedEnd { .. }) => Ok(Self(None)),
-            field => field.map(Self),
-        }
-    }
-}
-
-bincode::impl_borrow_decode!(Trailing<TakeoverStatus>);
-bincode::impl_borrow_decode!(Trailing<Lack>);

@@ -48,13 +48,7 @@ impl Takeover {
 
 impl Peer {
     fn takeover(&self) -> TakeoverStatus {
-        self.status.takeover.0.unwrap_or_default()
-    }
-
-    /// Whether the peer's revision has no takeovers. It keeps the slices of the last recount, and under `continue` it
-    /// also grants by the level.
-    fn knows_no_takeover(&self) -> bool {
-        self.has_sent_list() && self.status.takeover.0.is_none()
+        self.status.takeover.unwrap_or_default()
     }
 
     /// Whether the peer takes some member for dead.
@@ -93,7 +87,6 @@ impl Membership {
         match (self.continuing(), peer.takeover().slices) {
             (Continuing::Recounted, Continuing::Recounted) => self.shares_division_with(peer),
             (Continuing::Divided(own), Continuing::Divided(theirs)) => own == theirs,
-            (Continuing::Divided(_), _) => peer.knows_no_takeover() && self.shares_division_with(peer),
             _ => false,
         }
     }
@@ -125,15 +118,6 @@ impl Membership {
     /// level then keeps this node from granting what that member has granted.
     pub const fn has_overlapped(&self) -> bool {
         self.takeover.has_overlapped
-    }
-
-    /// Notes that the peer `node` has not heard this node for a while. If that peer knows no takeover, it may have granted
-    /// this node's tokens meanwhile.
-    pub(super) fn note_missed_by(&mut self, node: &str) {
-        if self.peers.get(node).is_some_and(Peer::knows_no_takeover) {
-            self.takeover.has_overlapped = true;
-            self.request_recount();
-        }
     }
 
     /// Takes the next step of a takeover that is due. The members in `behind` have yet to be sent some counts.
@@ -214,7 +198,7 @@ impl Membership {
     }
 
     fn can_take_part(&self, peer: &Peer) -> bool {
-        self.shares_table_with(peer) && peer.status.takeover.0.is_some()
+        self.shares_table_with(peer) && peer.status.takeover.is_some()
     }
 
     /// Whether a member that can't propose anything, such as a joining one, may still hear one of the `dead`.
@@ -239,8 +223,7 @@ impl Membership {
 
     fn close_continuing(&mut self, division: u64, dead: &[RunId], now: Now) -> Step {
         let run_of = |(node, peer): (&Arc<str>, &Peer)| RunId { node: Arc::clone(node), number: peer.status.run };
-        let onlookers = self.peers.iter().filter(|(node, peer)| peer.knows_no_takeover() && !lists(dead, node));
-        self.takeover.living = self.living(dead).chain(onlookers).map(run_of).collect();
+        self.takeover.living = self.living(dead).map(run_of).collect();
         self.takeover.portion = self.portion_among(self.living(dead));
         self.takeover.closed_at = now.at;
         self.takeover.status.slices = Continuing::Closed(division);
@@ -253,7 +236,7 @@ impl Membership {
     /// `CLOSING_TIMEOUT` at most. If it still runs, it is a side of its own until it closes.
     fn divide_if_all_closed(&mut self, now: Now) -> Option<Step> {
         let Continuing::Closed(division) = self.continuing() else { return None };
-        let is_ready = |peer: &Peer| peer.takeover().slices.takeover() == Some(division) || peer.knows_no_takeover();
+        let is_ready = |peer: &Peer| peer.takeover().slices.takeover() == Some(division);
         let are_all_ready = self.takeover.living.iter().all(|run| self.peers.get(&run.node).is_some_and(is_ready));
         let is_overdue = now.at.since(self.takeover.closed_at) >= CLOSING_TIMEOUT;
         if !is_overdue && !are_all_ready {

@@ -361,19 +361,6 @@ mod tests {
         assert_eq!(read, Ok(vec![long, Item::Hello(Revision(7))]));
     }
 
-    #[test]
-    fn a_status_without_its_last_field_takes_part_in_no_takeover() {
-        let status = Item::Status(None, Box::default());
-        let mut items = Vec::new();
-        append_item(&status, &mut items);
-        items.pop();
-        items[0] -= 1;
-
-        let bytes = encode(&Header::default(), &items);
-        let read: Result<Vec<_>, _> = decode(&bytes).expect("a header").1.collect();
-        assert_eq!(read, Ok(vec![status]));
-    }
-
     /// A peer finds the revision at this place in a hello, and rejects the node if it is too low.
     #[test]
     fn a_hello_has_a_revision_that_peers_accept() {

@@ -147,8 +147,8 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
             count.increase = count.increase.map(|counted| Counted { refunded: 0, ..counted });
         }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
-        (SeesNoDeath, Item::Status(_, status)) => status.takeover.0 = Some(Default::default()),
-        (TakesOverAlone, Item::Status(_, status)) => status.takeover.0 = None,
+        (SeesNoDeath, Item::Status(_, status)) => status.takeover = Some(Default::default()),
+        (TakesOverAlone, Item::Status(_, status)) => status.takeover = None,
         _ => {}
     }
     vec![item]
