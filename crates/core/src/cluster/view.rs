@@ -183,6 +183,17 @@ pub struct TopKey {
     pub demand: f64,
 }
 
+/// All metered usage under one limit that full tables have evicted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Forgotten {
+    /// The limit's name.
+    pub limit: String,
+    /// The dropped tokens.
+    pub tokens: u64,
+    /// The wall-clock time until which the last of these tokens would have been kept.
+    pub until: u64,
+}
+
 /// The time that the counts of a node's keys cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {

@@ -68,8 +68,8 @@ pub use self::suspension::Suspension;
 pub use self::thresholds::CountRows;
 pub use crate::cluster::membership::Lack;
 pub use crate::cluster::summary::{ClusterSummary, Knowledge};
+pub use crate::cluster::view::Forgotten;
 use crate::cluster::view::ReplicaId;
-pub use crate::cluster::wire::Forgotten;
 #[doc(hidden)]
 pub use crate::gossip::replication::metering::HiddenUsage;
 use crate::model::decision::LimitRef;

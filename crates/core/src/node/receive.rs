@@ -128,7 +128,6 @@ impl Cluster {
             Item::CountedUntil(until) => replication.handle_counted_until(peers, peer, until),
             Item::MovedUntil(until) => replication.handle_moved_until(peers, peer, until),
             Item::LeasesSent => peers[peer].feed_mut().leases.has_received_all = true,
-            Item::Forgotten(total) => table.handle_loss((&total).into()),
             Item::Loss(loss) => table.handle_loss(loss),
             Item::Reported { run, after, until } => replication.handle_reported(peers, peer, Gap { run, after, until }),
             Item::AskCopy(attempt) => replication.send_copy(peers, peer, table, attempt, now),
@@ -138,6 +137,7 @@ impl Cluster {
                     self.leases.forget_outdated(replication.brings_reports(), now);
                 }
             }
+            Item::Unused => {}
         }
         None
     }

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Cancellation, Copied, CopiedPeriod, Forgotten, Loss, Name, Revision};
+use super::{Cancellation, Copied, CopiedPeriod, Loss, Name, Revision};
 use crate::cluster::membership::{Hearing, Listing, Status};
 use crate::crdt::lease_state::{LeaseState, Want};
 use crate::crdt::{CellUpdate, Lineage, Progress, RunId, RunIndex};
@@ -55,8 +55,8 @@ pub enum Item {
     Source(WireSource),
     /// The sender has sent all its counts of the periods that have ended by this wall-clock time.
     CountedUntil(u64),
-    /// Like `Loss`, without the periods. The item is a part of a copy of the table.
-    Forgotten(Forgotten),
+    /// No node sends this item. It keeps its place, because bincode numbers the variants in their order.
+    Unused,
     /// The stay of the rule in the next [`Item::Rule`]. The item is left out for the first stay.
     Stay(StayNumber),
     /// The sender has received `CountedUntil` with this time from all members, and so knows all their moves.

@@ -87,24 +87,6 @@ pub struct Loss {
     pub kept_until: u64,
 }
 
-impl From<&Forgotten> for Loss {
-    /// A total names no period, so it may be missing from any.
-    fn from(Forgotten { limit, tokens, until }: &Forgotten) -> Self {
-        Self { limit: limit.clone(), tokens: *tokens, ends: 0..=*until, previous_until: *until, kept_until: *until }
-    }
-}
-
-/// The total of the [losses](Loss) under one limit.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Forgotten {
-    /// The limit's name.
-    pub limit: String,
-    /// The dropped tokens.
-    pub tokens: u64,
-    /// The wall-clock time until which the last of these tokens would have been kept.
-    pub until: u64,
-}
-
 /// Splits cells into lists that fit into an item. There is always at least one list.
 pub(crate) fn in_items(mut cells: Vec<Cell>) -> impl Iterator<Item = Vec<Cell>> {
     (0..cells.len().div_ceil(CELLS_MAX).max(1)).map(move |_| cells.split_off(cells.len().saturating_sub(CELLS_MAX)))

@@ -19,7 +19,7 @@ use bincode::{Decode, Encode};
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
 pub(crate) use self::keys::in_items;
 pub use self::keys::{
-    CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Forgotten, Loss, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
+    CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Loss, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
 };
 use crate::cluster::membership::{Listing, Status};
 pub use crate::cluster::protocol::{Outdated, Revision, VERSION};
@@ -233,12 +233,10 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         }
         Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
         Item::Source(source) => validate_source(source),
-        Item::Forgotten(Forgotten { limit, .. }) | Item::Loss(Loss { limit, .. }) => {
-            within("a limit's name", limit.len() <= NAME_BYTES_MAX)
-        }
+        Item::Loss(Loss { limit, .. }) => within("a limit's name", limit.len() <= NAME_BYTES_MAX),
         Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
         Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent => Ok(()),
-        Item::OnPartition(_) | Item::DryRun | Item::Bypass(_) | Item::Lapsing(_) => Ok(()),
+        Item::OnPartition(_) | Item::DryRun | Item::Bypass(_) | Item::Lapsing(_) | Item::Unused => Ok(()),
     }
 }
 
@@ -359,6 +357,13 @@ mod tests {
         let bytes = encode(&Header::default(), &items);
         let read: Result<Vec<_>, _> = decode(&bytes).expect("a header").1.collect();
         assert_eq!(read, Ok(vec![long, Item::Hello(Revision(7))]));
+    }
+
+    #[test]
+    fn the_items_after_the_unused_one_keep_their_numbers() {
+        let mut bytes = Vec::new();
+        append_item(&Item::LeasesSent, &mut bytes);
+        assert_eq!(bytes, [1, 16]);
     }
 
     /// A peer finds the revision at this place in a hello, and rejects the node if it is too low.

@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::MeteredKeys;
-use crate::cluster::wire::{Forgotten, Loss};
+use crate::cluster::view::Forgotten;
+use crate::cluster::wire::Loss;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now, WallNanos};
 use crate::table::{EntryIndex, Table};

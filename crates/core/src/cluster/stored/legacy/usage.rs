@@ -6,7 +6,7 @@ use bincode::Decode;
 
 use super::{Lease, decode_exactly, decode_first, id, upgrade_leases};
 use crate::cluster::stored::{Rules, UsagePart, schema};
-use crate::cluster::wire::{Cancellation, DecodeError, Forgotten, LastReset, Loss, MovedPeriod, Name};
+use crate::cluster::wire::{Cancellation, DecodeError, LastReset, Loss, MovedPeriod, Name};
 use crate::crdt::{Cell, Progress, RunId, RunIndex};
 use crate::model::limit::{Catalog, Limits, Period, StayNumber, WireRule, WireSource};
 
@@ -21,7 +21,16 @@ struct Part {
     keys: Vec<Key>,
     leases: Vec<Lease>,
     /// The totals of [`Counters::losses`]. A part may have only these.
-    forgotten: Vec<Forgotten>,
+    forgotten: Vec<LossTotal>,
+}
+
+/// The total of the losses under one limit.
+#[derive(Decode)]
+struct LossTotal {
+    limit: String,
+    tokens: u64,
+    /// The wall-clock time until which the last of these tokens would have been kept.
+    until: u64,
 }
 
 #[derive(Decode)]
@@ -92,7 +101,7 @@ pub fn usage_part(bytes: &[u8]) -> Result<UsagePart, DecodeError> {
     let keys = old.keys.into_iter().zip(0..).map(upgrade).collect();
 
     if losses.is_empty() {
-        losses = old.forgotten.iter().map(Into::into).collect();
+        losses = old.forgotten.into_iter().map(upgrade_total).collect();
     }
     let digest = digest.map(|(progress, have_all_cells)| schema::Digest {
         progress: progress.iter().map(Into::into).collect(),
@@ -117,6 +126,11 @@ fn take_counters(removed: &mut Vec<[u8; 16]>) -> Result<Counters, DecodeError> {
     // a field that the part lacks is read from these zeros, and is empty
     encoded.push([0; 16]);
     Ok(decode_first(encoded[1..].as_flattened())?.0)
+}
+
+/// A total names no period, so it may be missing from any.
+fn upgrade_total(LossTotal { limit, tokens, until }: LossTotal) -> Loss {
+    Loss { limit, tokens, ends: 0..=until, previous_until: until, kept_until: until }
 }
 
 fn upgrade_key(key: Key, counter: Counter, rules: &[schema::Rule]) -> schema::Usage {
