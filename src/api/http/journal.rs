@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Origin, parse_instant};
 use spillgate_core::rate::parse_duration;
-use spillgate_gateways::{has_credential, start_of_path, without_credential};
+use spillgate_gateways::without_credential;
 use utoipa::IntoParams;
 
 use super::{HandlerResult, Shared, parameters};
@@ -96,7 +96,6 @@ pub async fn denials(State(api): Shared, uri: Uri) -> HandlerResult {
     for (_, key) in found.most_denied.iter_mut().filter(|(_, key)| is_masked(&key.limit, &key.key)) {
         key.secret |= network_bans::named_by(&key.key).is_none() && mask(&mut key.key);
     }
-    hide_credentials(&mut found);
 
     Ok(render::json(&Denials {
         denials: found.rows,
@@ -105,20 +104,6 @@ pub async fn denials(State(api): Shared, uri: Uri) -> HandlerResult {
         omitted: found.omitted,
         coverage,
     }))
-}
-
-/// Hides what the rows of a peer with an older version may show.
-fn hide_credentials(found: &mut Found) {
-    for row in &mut found.rows {
-        row.key = without_credential(&row.key).into_owned();
-        if let Some(path) = &mut row.path {
-            path.truncate(start_of_path(path.as_bytes()).len());
-        }
-    }
-    for (_, denied) in &mut found.most_denied {
-        denied.secret |= has_credential(&denied.key);
-        denied.key = without_credential(&denied.key).into_owned();
-    }
 }
 
 fn search_of(api: &Api, DenialsQuery { key, limit, since, until, n, .. }: DenialsQuery) -> Result<Search, Problem> {
