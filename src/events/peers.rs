@@ -89,10 +89,9 @@ impl Ledger {
 
 impl EventReply {
     /// Whether the cluster has had a table before any node that sends these `replies` has watched `topic` in it.
-    /// `has_older_peer` says that some peer can't watch at all.
-    pub fn show_new_topic(replies: &[Self], topic: &Topic, has_older_peer: bool) -> bool {
+    pub fn show_new_topic(replies: &[Self], topic: &Topic) -> bool {
         let has_watched = replies.iter().any(|reply| reply.topics.contains(topic) && !reply.is_catching_up);
-        !has_watched && (has_older_peer || replies.iter().any(|reply| !reply.topics.contains(topic)))
+        !has_watched && replies.iter().any(|reply| !reply.topics.contains(topic))
     }
 
     /// The greatest status that any of the `replies` has for the event at `index`.

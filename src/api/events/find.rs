@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use spillgate_core::internals::key::KeyId;
 use spillgate_core::internals::records::Record;
-use spillgate_core::internals::wire::Revision;
 use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::view::PeerState;
 
@@ -166,14 +165,13 @@ impl Finder {
         let Api { driver, events, .. } = &*self.api;
         let mut peers = driver.peers();
         peers.retain(|peer| peer.state != PeerState::Silent);
-        let has_older_peer = peers.iter().any(|peer| peer.revision.is_some_and(|own| own < Revision::CURRENT));
         let is_catching_up = events.ledger().is_catching_up();
         let now = driver.now();
 
         for (index, occurrence) in found.iter().enumerate() {
             let topic = occurrence.topic();
             let status = EventReply::status_in(replies, index);
-            let is_first_to_watch = EventReply::show_new_topic(replies, &topic, has_older_peer);
+            let is_first_to_watch = EventReply::show_new_topic(replies, &topic);
             let is_old = is_catching_up && (status == Status::Old || is_first_to_watch);
 
             let kind = if status == Status::Imported { MarkKind::Imported } else { MarkKind::Seen };
