@@ -24,7 +24,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     checks.extend(memcached(cluster, &facts.limits));
 
     let health = &cluster.health;
-    checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
+    checks.extend([configuration(health), open_files(health), memory(health), snapshots(health)]);
     checks.extend(bills(health));
     checks.push(names(health, &Vec::from_iter(facts.limits.limits.iter().map(|limit| limit.name.as_str()))));
     checks.push(super::gateways::check(health));
@@ -315,11 +315,6 @@ fn bills(health: &Health) -> Option<Check> {
         ));
     }
     (!findings.is_empty()).then(|| Check::new("bills", "", findings))
-}
-
-/// Always passes, because slices are made anew from the counts after a crash. Scripts may rely on the check's name.
-fn tokens() -> Check {
-    Check::new("tokens", "a crash costs none, so there is nothing to check", None)
 }
 
 fn snapshots(health: &Health) -> Check {

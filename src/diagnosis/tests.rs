@@ -15,7 +15,7 @@ struct Responses {
 fn well() -> Responses {
     let peer = |node: &str, address: &str| {
         json!({"node": node, "self": false, "state": "alive", "address": address, "reachable": true, "unreached": null, "round_trip_ms": 1.5,
-            "news_age_ms": 3.0, "clock_offset_ms": -2.0, "differing_limits": [], "counts_apart": false})
+            "news_age_ms": 3.0, "clock_offset_ms": -2.0, "differing_limits": []})
     };
     Responses {
         cluster: json!({

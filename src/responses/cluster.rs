@@ -125,8 +125,6 @@ pub struct Member {
     /// Whether the peer runs an older version, which skips some kinds of data that this node sends. If the version is too
     /// old, this node refuses the peer, and `unreached` says so.
     pub older: bool,
-    /// Always false, because all members share their counts. Clients may rely on the member.
-    pub counts_apart: bool,
 }
 
 impl Cluster {

@@ -58,8 +58,6 @@ pub struct Health {
     /// The node's webhooks. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub webhooks: Vec<WebhookHealth>,
-    /// Always empty, because a crash costs no tokens. Clients may rely on the member.
-    pub depleted_limits: Vec<String>,
     /// Whether the last snapshot could not be written.
     pub snapshots_fail: bool,
     /// Why the node can't keep its data in `data_dir` at the moment.

@@ -73,7 +73,7 @@ mod tests {
         let expected = json!({
             "node": "b", "incarnation": 4, "address": null, "self": false, "state": "silent",
             "reachable": false, "unreached": "no answer in 3s", "round_trip_ms": 1.5, "news_age_ms": null, "clock_offset_ms": -2.0, "frames_sent": 1, "frames_received": 2, "frames_lost": 3,
-            "differing_limits": ["api"], "older": false, "counts_apart": false,
+            "differing_limits": ["api"], "older": false,
         });
         assert_eq!(json["members"][1], expected);
     }
