@@ -41,8 +41,7 @@ pub struct UsagePage {
     pub forgotten_tokens: u64,
     /// Whether the usage of ended periods can still change: a row of this page is not final, or a node has yet to send its
     /// counts. Whole rows may then be missing. Ask for the page again in a moment.
-    #[schema(value_type = bool)]
-    pub pending: Option<bool>,
+    pub pending: bool,
 }
 
 /// The periods of one key, the newest first.

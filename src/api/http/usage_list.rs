@@ -266,7 +266,7 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
         next: last.map(|position| api.seal(encode(&(sort, position)))),
         unnamed_keys: unnamed.iter().filter(is_in_page).count() as u64,
         forgotten_tokens: losses.fold(0, |sum, loss| sum.saturating_add(loss.tokens)),
-        pending: Some(pending),
+        pending,
         usage: rows.into_iter().take(*n).map(|(_, (key, row))| UsageRow::with_times(key, &row, &mut times)).collect(),
     };
     (page, has_keys)

@@ -31,15 +31,6 @@ struct Page {
 }
 
 impl Page {
-    async fn read(client: &Client, path: &str) -> Result<Self, ClientError> {
-        let mut page: Self = client.read(path).await?;
-        // only the rows then tell the gaps
-        if page.rest.pending.is_none() {
-            page.rest.usage = page.rows()?;
-        }
-        Ok(page)
-    }
-
     fn rows(&self) -> Result<Vec<UsageRow>, ClientError> {
         serde_json::from_str(self.usage.as_deref().map_or("[]", RawValue::get)).map_err(ClientError::Unreadable)
     }
@@ -54,8 +45,8 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
     let mut gaps = Gaps::default();
     loop {
         let path = format!("{path}&{}", wanted.query());
-        let page =
-            if args.allow_incomplete { Page::read(client, &path).await? } else { whole_page(client, &path).await? };
+        let page: Page =
+            if args.allow_incomplete { client.read(&path).await? } else { whole_page(client, &path).await? };
         gaps = gaps.with(&page.rest);
         wanted.after.clone_from(&page.rest.next);
 
@@ -83,7 +74,7 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
 async fn whole_page(client: &Client, path: &str) -> anyhow::Result<Page> {
     let deadline = Instant::now() + FINAL_WITHIN;
     loop {
-        let page = Page::read(client, path).await?;
+        let page: Page = client.read(path).await?;
         let gaps = Gaps::default().with(&page.rest).all();
         if gaps.is_empty() {
             return Ok(page);
@@ -135,7 +126,7 @@ mod tests {
             {"key": "c", "starts_at": "s", "ends_at": "t"}
         ], "next": "n", "unnamed_keys": 4, "pending": false}"#;
         let page: Page = serde_json::from_slice(text.as_bytes()).unwrap();
-        assert_eq!((page.rest.next.as_deref(), page.rest.unnamed_keys, page.rest.pending), (Some("n"), 4, Some(false)));
+        assert_eq!((page.rest.next.as_deref(), page.rest.unnamed_keys, page.rest.pending), (Some("n"), 4, false));
 
         let mut csv = String::new();
         write_rows(&page.rows().unwrap(), &mut csv);

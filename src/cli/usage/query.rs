@@ -3,14 +3,14 @@
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use spillgate_core::limit::{Zone, format_instant, parse_instant};
+use spillgate_core::limit::{Zone, format_instant};
 
 use super::args::Selection;
 use crate::cli::client::Client;
 use crate::cli::output::note;
 use crate::cli::paging::escape;
 use crate::cli::sheet::zone_of;
-use crate::responses::{UsagePage, UsageRow};
+use crate::responses::UsagePage;
 
 /// The path of the usage under a limit.
 pub(super) fn path(limit: &str) -> String {
@@ -50,12 +50,6 @@ impl Selection {
     }
 }
 
-/// Whether a row has ended and is not final. This is for a node that does not say so, because our clock may differ from
-/// the node's.
-fn may_change(row: &UsageRow) -> bool {
-    !row.r#final && parse_instant(&row.ends_at).is_ok_and(|end| end <= now_millis())
-}
-
 /// The milliseconds since the Unix epoch.
 pub(super) fn now_millis() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
@@ -75,7 +69,7 @@ impl Gaps {
         Self {
             unnamed_keys: self.unnamed_keys + page.unnamed_keys,
             forgotten_tokens: self.forgotten_tokens.max(page.forgotten_tokens),
-            pending: self.pending || page.pending.unwrap_or_else(|| page.usage.iter().any(may_change)),
+            pending: self.pending || page.pending,
         }
     }
 
@@ -102,21 +96,5 @@ impl Gaps {
         let pending = "the usage of an ended period is not final: a node has not sent its counts, or a lease is still held; \
             `spillgate status` shows the nodes; export again later";
         self.missing().into_iter().chain(self.pending.then(|| pending.to_owned())).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_that_does_not_say_whether_it_is_pending_is_judged_by_its_rows() {
-        for (year, is_final, pending, expected) in
-            [(2020, false, None, 1), (2020, true, None, 0), (2200, false, None, 0), (2020, false, Some(false), 0)]
-        {
-            let row = UsageRow { ends_at: format!("{year}-01-01T00:00:00Z"), r#final: is_final, ..UsageRow::default() };
-            let page = UsagePage { usage: vec![row], pending, ..UsagePage::default() };
-            assert_eq!(Gaps::default().with(&page).all().len(), expected, "{page:?}");
-        }
     }
 }
