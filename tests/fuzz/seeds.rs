@@ -3,7 +3,7 @@
 use spillgate::storage::Identity;
 use spillgate::storage::usage::UsageLog;
 use spillgate_core::decision::LimitRef;
-use spillgate_core::internals::algorithm::Span;
+use spillgate_core::internals::algorithm::WindowSpan;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::internals::crdt::{Cell, CellUpdate, Counted, Lineage, Progress, RunId, RunIndex};
 use spillgate_core::internals::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
@@ -46,7 +46,7 @@ const MINUTE: u64 = 1_700_000_000 / 60;
 
 /// All kinds of content about a key.
 fn abouts(algorithm: u8) -> Vec<KeyItem> {
-    let running = Span::ending_in(30_000, Now::at(Nanos::from_secs(1_700_000_000)));
+    let running = WindowSpan::ending_in(30_000, Now::at(Nanos::from_secs(1_700_000_000)));
     let (part, tokens) = ([0, 0, MINUTE, MINUTE, running.0][usize::from(algorithm)], Amount::tokens);
     let counted = Counted { granted: 1020, refunded: 7 };
     let cell = Cell { run: RunIndex(1), serial: 1, part, counted, report: 1, ..Cell::default() };
@@ -232,7 +232,7 @@ fn usage_parts() -> Vec<Vec<u8>> {
     let rule = schema::Rule::new(monthly, Some(wire::WireSource { history: 2, ..Default::default() }));
     let stay =
         |part| schema::Stay { rule: 0, part, used: 40_000_000, excess: 0, cells: vec![stored_cell(0), stored_cell(2)] };
-    let span = schema::Span { start: SAVED - 9, end: SAVED };
+    let span = schema::Interval { start: SAVED - 9, end: SAVED };
 
     let plain = schema::Usage { hash: id("monthly"), text: "k".to_owned(), running: stay(MONTH), ..Default::default() };
     let with_all = schema::Usage {

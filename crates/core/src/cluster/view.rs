@@ -196,7 +196,7 @@ pub struct Forgotten {
 
 /// The time that the counts of a node's keys cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct CountedSpan {
     /// The time up to now.
     pub length: Nanos,
     /// Whether there were too many keys to keep all counts, so that any of them may be too low.

@@ -22,7 +22,7 @@ pub use self::demand::Demand;
 pub use self::search::Search;
 use self::share::{Share, WHOLE, part_of};
 pub(crate) use self::steps::{NO_RECOUNT, Reopened, Scope, Step, StepKind, Steps, is_worth_widening};
-use crate::model::algorithm::{Gauge, Span};
+use crate::model::algorithm::{Gauge, WindowSpan};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now};
@@ -115,7 +115,7 @@ impl Slice {
     }
 
     /// See [`Gauge::set_span`].
-    pub fn set_span(&mut self, span: Span) {
+    pub fn set_span(&mut self, span: WindowSpan) {
         self.gauge.set_span(span);
     }
 

@@ -17,7 +17,7 @@ use crate::escrow::share::{WHOLE, part_of};
 use crate::escrow::throttle::{Found, SPREAD_WITHIN, Throttle};
 use crate::gossip::peers::{PeerIndex, Peers, Sharers};
 use crate::gossip::replication::{Replication, has_announcement, metering, reset_stage};
-use crate::model::algorithm::Span;
+use crate::model::algorithm::WindowSpan;
 use crate::model::amount::Amount;
 use crate::model::key::KeyId;
 use crate::model::limit::{Rule, RuledKey};
@@ -360,7 +360,7 @@ fn add_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now:
     let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
     let stamp = if entry.rule().has_same_parts(of) { piece.stamp } else { 0 };
     if is_current {
-        entry.merge_window(Span(stamp), now);
+        entry.merge_window(WindowSpan(stamp), now);
     }
     entry.add_to_slice(now, share, part_of(entry.rule().whole(), share) - used, stamp);
     debug_assert_eq!(

@@ -6,7 +6,7 @@
 use bincode::{Decode, Encode};
 
 use super::StoreLapse;
-use crate::model::algorithm::{CLOCK_TOLERANCE, Gauge, Span};
+use crate::model::algorithm::{CLOCK_TOLERANCE, Gauge, WindowSpan};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now};
@@ -61,9 +61,9 @@ impl SharedUsage {
         let used: Amount = parts.clone().sum();
         let mut gauge = Gauge::full(rule, whole, then);
         if self.window_left > 0 {
-            gauge.set_span(Span::ending_in(self.window_left, then));
+            gauge.set_span(WindowSpan::ending_in(self.window_left, then));
         } else if used > Amount::SLACK {
-            gauge.set_span(Span::default().begun(rule, then));
+            gauge.set_span(WindowSpan::default().begun(rule, then));
         }
         if matches!(gauge, Gauge::Sliding(_)) {
             for (number, used) in (0..=gauge.uses().0).rev().zip(parts) {

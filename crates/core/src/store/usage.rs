@@ -1,6 +1,6 @@
 //! The usage of a key in the terms of a central store, and its conversion from and to a gauge.
 
-use crate::model::algorithm::{Gauge, Span};
+use crate::model::algorithm::{Gauge, WindowSpan};
 use crate::model::amount::Amount;
 use crate::model::limit::{Algorithm, Rule};
 use crate::model::time::{Nanos, Now};
@@ -69,7 +69,7 @@ impl StoreUsage {
             Self::Bucket(tokens) => Amount::from_f64(tokens),
             Self::Window { number, current } => {
                 if rule.algorithm() == Algorithm::ExpiringCounter && number > 0 {
-                    gauge.set_span(Span::ending_in(number, now));
+                    gauge.set_span(WindowSpan::ending_in(number, now));
                 }
                 Amount::tokens(current)
             }

@@ -10,7 +10,7 @@ use super::entries::ENTRY_BYTES;
 use super::handles::{handle_of, id_in_shard_of};
 use super::minute::{Counts, KeyName, Minute};
 use super::{Entry, EntryIndex, Shard, Table};
-use crate::cluster::view::{Span, TopBy, TopKey};
+use crate::cluster::view::{CountedSpan, TopBy, TopKey};
 use crate::model::decision::{Check, Decision, Reason};
 use crate::model::key::KeyId;
 use crate::model::limit::{Origin, Rule};
@@ -215,11 +215,11 @@ impl Table {
     }
 
     /// Calls `read`, and returns which time the counts cover that it has read from this table.
-    pub fn with_span<T>(&self, now: Instant, read: impl FnOnce() -> T) -> (T, Span) {
+    pub fn with_span<T>(&self, now: Instant, read: impl FnOnce() -> T) -> (T, CountedSpan) {
         let starts = self.minute_starts.read();
         let result = read();
         let has_lost = self.each_shard().any(|mut shard| shard.recent.minutes().iter().any(|one| one.has_lost()));
-        (result, Span { length: now.since(starts.previous), has_lower_bounds: has_lost })
+        (result, CountedSpan { length: now.since(starts.previous), has_lower_bounds: has_lost })
     }
 
     /// The `n` busiest keys at this node. A key's demand is measured at `now`, or at the key's last request if `now` is

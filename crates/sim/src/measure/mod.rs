@@ -22,7 +22,7 @@ pub use queue::Queueing;
 pub use results::{DeniedKey, KeyClass, LimitMeasures, Measures, Volume};
 pub use shortfall::Shortfall;
 pub use stated::{Stated, Uncovered};
-pub use timeline::{Span, TimeSlice, slice_length};
+pub use timeline::{FaultSpan, TimeSlice, slice_length};
 pub use wrong_denials::WrongDenials;
 
 use crate::bucket::Buckets;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::durations::Spread;
 use super::queue::Queueing;
 use super::shortfall::Shortfall;
-use super::timeline::{Span, TimeSlice};
+use super::timeline::{FaultSpan, TimeSlice};
 use super::wrong_denials::WrongDenials;
 use crate::names::MEASURES;
 use crate::observe::Reason;
@@ -51,7 +51,7 @@ pub struct Measures {
     #[serde(default)]
     pub queueing: Queueing,
     /// The faults, and when they happened.
-    pub spans: Vec<Span>,
+    pub spans: Vec<FaultSpan>,
     /// The length of a slice in [`LimitMeasures::slices`], in milliseconds.
     pub slice_ms: f64,
 }

@@ -30,7 +30,7 @@ pub struct TimeSlice {
 
 /// A fault, and when it happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Span {
+pub struct FaultSpan {
     /// The name of the fault.
     pub label: String,
     /// When it began, in milliseconds since the start of the workload.
@@ -50,7 +50,7 @@ pub fn slice_length(scenario: &Scenario) -> Nanos {
 #[derive(Debug, Default)]
 pub(super) struct Spans {
     open: BTreeMap<String, Vec<Nanos>>,
-    done: Vec<Span>,
+    done: Vec<FaultSpan>,
 }
 
 impl Spans {
@@ -79,12 +79,12 @@ impl Spans {
     fn end(&mut self, label: &str, at: Nanos) {
         if let Some(from) = self.open.get_mut(label).and_then(Vec::pop) {
             let ms = |at: Nanos| at.0 as f64 / 1e6;
-            self.done.push(Span { label: label.to_owned(), from_ms: ms(from), until_ms: ms(at) });
+            self.done.push(FaultSpan { label: label.to_owned(), from_ms: ms(from), until_ms: ms(at) });
         }
     }
 
     /// All faults in order of time. Those that have not ended last until `end`.
-    pub fn finish(mut self, end: Nanos) -> Vec<Span> {
+    pub fn finish(mut self, end: Nanos) -> Vec<FaultSpan> {
         let labels: Vec<String> = self.open.keys().cloned().collect();
         for label in labels {
             while self.open.get(&label).is_some_and(|open| !open.is_empty()) {

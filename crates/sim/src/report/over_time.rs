@@ -2,7 +2,7 @@
 
 use super::plot::{Line, Shade, escape, figure, over_time};
 use super::words::short;
-use crate::measure::{LimitMeasures, Span, TimeSlice};
+use crate::measure::{FaultSpan, LimitMeasures, TimeSlice};
 use crate::run::RunResult;
 
 /// The plot's key describes only this many faults. The plot shades all of them.
@@ -135,12 +135,12 @@ fn beyond(out: &mut String, course: &Course<'_>) {
 }
 
 /// The faults and their times, for a plot's key.
-fn faults(spans: &[Span]) -> String {
+fn faults(spans: &[FaultSpan]) -> String {
     if spans.is_empty() {
         return String::new();
     }
     let seconds = |ms: f64| short(ms / 1000.0);
-    let told = |s: &Span| format!("{}, {} to {} s", escape(&s.label), seconds(s.from_ms), seconds(s.until_ms));
+    let told = |s: &FaultSpan| format!("{}, {} to {} s", escape(&s.label), seconds(s.from_ms), seconds(s.until_ms));
     let mut all: Vec<String> = spans.iter().take(FAULTS_TOLD).map(told).collect();
     if spans.len() > FAULTS_TOLD {
         all.push(format!("and {} more", spans.len() - FAULTS_TOLD));

@@ -42,14 +42,14 @@ impl schema::Key {
     }
 }
 
-impl From<Period> for schema::Span {
+impl From<Period> for schema::Interval {
     fn from(Period { starts, ends }: Period) -> Self {
         Self { start: starts, end: ends }
     }
 }
 
-impl From<schema::Span> for Period {
-    fn from(schema::Span { start, end }: schema::Span) -> Self {
+impl From<schema::Interval> for Period {
+    fn from(schema::Interval { start, end }: schema::Interval) -> Self {
         Self { starts: start, ends: end }
     }
 }
@@ -171,7 +171,12 @@ impl schema::Stay {
 
 impl From<&Cancellation> for schema::Cancellation {
     fn from(&Cancellation { period, ref stays, mark, kept_until }: &Cancellation) -> Self {
-        Self { period: period.into(), stays: schema::Span { start: stays.start.0, end: stays.end.0 }, mark, kept_until }
+        Self {
+            period: period.into(),
+            stays: schema::Interval { start: stays.start.0, end: stays.end.0 },
+            mark,
+            kept_until,
+        }
     }
 }
 
@@ -183,7 +188,7 @@ impl From<&schema::Cancellation> for Cancellation {
 
 impl From<Loss> for schema::Loss {
     fn from(Loss { limit, tokens, ends, previous_until, kept_until }: Loss) -> Self {
-        let ends = schema::Span { start: *ends.start(), end: *ends.end() };
+        let ends = schema::Interval { start: *ends.start(), end: *ends.end() };
         Self { limit, tokens, ends, previous_until, kept_until }
     }
 }

@@ -259,7 +259,7 @@ pub struct Move {
     pub at: u64,
     /// The period of the row that the tokens leave.
     #[prost(message, required, tag = "2")]
-    pub from: Span,
+    pub from: Interval,
     /// The index of the rule of the period that gets the tokens.
     #[prost(uint32, tag = "3")]
     pub rule: u32,
@@ -273,9 +273,9 @@ pub struct Move {
 #[allow(missing_docs)]
 pub struct Cancellation {
     #[prost(message, required, tag = "1")]
-    pub period: Span,
+    pub period: Interval,
     #[prost(message, required, tag = "2")]
-    pub stays: Span,
+    pub stays: Interval,
     #[prost(uint64, tag = "3")]
     pub mark: u64,
     #[prost(uint64, tag = "4")]
@@ -291,7 +291,7 @@ pub struct Loss {
     #[prost(uint64, tag = "2")]
     pub tokens: u64,
     #[prost(message, required, tag = "3")]
-    pub ends: Span,
+    pub ends: Interval,
     #[prost(uint64, tag = "4")]
     pub previous_until: u64,
     #[prost(uint64, tag = "5")]
@@ -550,7 +550,7 @@ pub struct Id {
 
 /// A range of times or numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Span {
+pub struct Interval {
     /// Its start.
     #[prost(uint64, tag = "1")]
     pub start: u64,

@@ -25,7 +25,7 @@ const END_MAX: u64 = (1 << 45) - 1;
 /// far a merge may move the end back, and whether the window is running. Messages and snapshots carry this number where
 /// other algorithms have the number of a window's part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span(pub u64);
+pub struct WindowSpan(pub u64);
 
 const fn millis(now: Now) -> u64 {
     now.wall / MILLISECOND
@@ -35,7 +35,7 @@ const fn period(rule: &Rule) -> u64 {
     rule.window().as_millis_ceil()
 }
 
-impl Span {
+impl WindowSpan {
     fn running(end: u64, earliest: u64) -> Self {
         let end = end.max(earliest);
         Self((end.min(END_MAX) << LEEWAY_BITS | (end - earliest).min(LEEWAY_MAX)) << 1 | 1)
@@ -150,13 +150,13 @@ impl Span {
 /// The tokens used in the running window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expiring {
-    pub(super) span: Span,
+    pub(super) span: WindowSpan,
     /// Zero unless a window is running.
     pub(super) used: Amount,
 }
 
 impl Expiring {
-    pub(super) fn new(span: Span, used: Amount) -> Self {
+    pub(super) fn new(span: WindowSpan, used: Amount) -> Self {
         Self { span, used: if span.is_running() { used } else { Amount::ZERO } }
     }
 

@@ -16,7 +16,7 @@ pub mod usage;
 mod window;
 
 pub use bucket::Bucket;
-pub use counter::{Expiring, Span};
+pub use counter::{Expiring, WindowSpan};
 pub use window::{CLOCK_TOLERANCE, Parts, Window, is_far_ahead};
 
 use crate::model::amount::Amount;
@@ -38,7 +38,7 @@ pub enum Gauge {
     Fixed(Window<[Amount; 1]>),
     /// Sliding window: the current tenth of the window and the ten tenths before it.
     Sliding(Window<Parts>),
-    /// Expiring counter: one part that begins with the first grant. A [`Span`] serves as the part's number.
+    /// Expiring counter: one part that begins with the first grant. A [`WindowSpan`] serves as the part's number.
     Expiring(Expiring),
 }
 
@@ -183,7 +183,7 @@ impl Gauge {
         let used = old_capacity - self.level(from, old_capacity, now);
         *self = Self::full(to, new_capacity, now);
         if used > Amount::SLACK {
-            self.set_span(Span::default().begun(to, now));
+            self.set_span(WindowSpan::default().begun(to, now));
         }
         self.set(to, new_capacity, now, new_capacity - used);
         debug_assert!(
@@ -233,12 +233,12 @@ impl Gauge {
     /// The window of an expiring counter, as it was at the last change. `None` for other algorithms.
     #[must_use]
     #[inline(always)]
-    pub const fn span(&self) -> Option<Span> {
+    pub const fn span(&self) -> Option<WindowSpan> {
         if let Self::Expiring(m) = self { Some(m.span) } else { None }
     }
 
     /// Replaces the window of an expiring counter. Used tokens stay used if the new one is running.
-    pub fn set_span(&mut self, span: Span) {
+    pub fn set_span(&mut self, span: WindowSpan) {
         if let Self::Expiring(m) = self {
             *m = Expiring::new(span, m.used);
         }

@@ -5,7 +5,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Bucket, Expiring, Gauge, Span};
+use super::{Bucket, Expiring, Gauge, WindowSpan};
 use crate::model::amount::Amount;
 use crate::model::limit::{Algorithm, Rule};
 use crate::model::time::{Nanos, Now};
@@ -37,7 +37,10 @@ impl Reading {
             return Gauge::Bucket(Bucket::new(self.level.min(rule.whole()), now.at));
         }
         if rule.algorithm() == Algorithm::ExpiringCounter {
-            return Gauge::Expiring(Expiring::new(Span(self.part), self.uses.first().copied().unwrap_or_default()));
+            return Gauge::Expiring(Expiring::new(
+                WindowSpan(self.part),
+                self.uses.first().copied().unwrap_or_default(),
+            ));
         }
         let mut gauge = Gauge::full(rule, rule.whole(), Now { wall: rule.part_start(self.part), ..now });
         let (_, uses) = gauge.uses_mut();
@@ -56,7 +59,7 @@ pub enum Used {
     Bucket(u64),
     /// For a window, its used tokens. The same for a bucket whose time does not fit, because it is over 584 years.
     Window {
-        /// The window's number. For an expiring counter, this is its [`Span`].
+        /// The window's number. For an expiring counter, this is its [`WindowSpan`].
         number: u64,
         /// The tokens used in that window.
         current: u64,
@@ -99,7 +102,7 @@ pub fn gauge_for(rule: &Rule, now: Now, used: Used) -> Option<Gauge> {
         (Gauge::Fixed(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
         (Gauge::Sliding(m), Used::Window { number, current, previous }) => m.restore(rule, number, current, previous),
         (Gauge::Expiring(m), Used::Window { number, current, .. }) => {
-            *m = Expiring::new(Span(number).at(rule, now), Amount::tokens(current));
+            *m = Expiring::new(WindowSpan(number).at(rule, now), Amount::tokens(current));
         }
         _ => return None,
     }

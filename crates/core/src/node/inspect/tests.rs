@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::cluster::view::{ReplicaId, Span, TopBy};
+use crate::cluster::view::{CountedSpan, ReplicaId, TopBy};
 use crate::model::decision::{Check, LimitRef};
 use crate::model::limit::{Algorithm, Limit, Limits, Origin, RuleSpec};
 use crate::model::pace::Pace;
@@ -99,7 +99,7 @@ fn a_flood_of_keys_takes_bounded_memory_and_hides_no_busy_key() {
         }
 
         table.end_minute_if_due(at(120).at);
-        let span = Span { length: Nanos::from_secs(60), has_lower_bounds: false };
+        let span = CountedSpan { length: Nanos::from_secs(60), has_lower_bounds: false };
         assert_eq!(table.with_span(at(120).at, || node.top(TopBy::Granted, 1)), (Vec::new(), span));
     }
 }

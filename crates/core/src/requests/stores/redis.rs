@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::cluster::summary::ClusterSummary;
 use crate::escrow::Steps;
 use crate::escrow::share::WHOLE;
-use crate::model::algorithm::Span;
+use crate::model::algorithm::WindowSpan;
 use crate::model::amount::Amount;
 use crate::model::decision::{Check, CheckError, Decision, Reason, validate, validate_change};
 use crate::model::key::KeyId;
@@ -130,7 +130,7 @@ impl Limiter {
         if taken > 0
             && let StoreUsage::Window { number, .. } = reply.used
             && let Some(entry) = self.table.lock(query.key).find(query.key, now)
-            && !entry.level().span().is_some_and(Span::is_running)
+            && !entry.level().span().is_some_and(WindowSpan::is_running)
         {
             AtStore(entry).adopt_window(number, now);
         }

@@ -5,7 +5,7 @@
 
 use super::{Entry, Flag};
 use crate::crdt::{Cell, Counted, RunIndex, Runs};
-use crate::model::algorithm::Span;
+use crate::model::algorithm::WindowSpan;
 use crate::model::limit::Rule;
 use crate::model::time::{Nanos, Now, WallNanos};
 
@@ -23,7 +23,7 @@ impl Entry {
         }
 
         let end = match self.level.span() {
-            Some(_) if Span(part).is_running() => Nanos::from_millis(Span(part).end()).0,
+            Some(_) if WindowSpan(part).is_running() => Nanos::from_millis(WindowSpan(part).end()).0,
             Some(_) => now.wall,
             None if part < self.part() => self.rule.part_start(part + 1),
             None => return None,
@@ -32,7 +32,7 @@ impl Entry {
     }
 
     /// Follows a change of an expiring counter's window. The counts of a running window move with it, or become late.
-    pub(super) fn keep_counts_of_window(&mut self, before: Span, after: Span) {
+    pub(super) fn keep_counts_of_window(&mut self, before: WindowSpan, after: WindowSpan) {
         if !before.is_running() {
             return;
         }

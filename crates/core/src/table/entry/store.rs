@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::{Entry, Flag, Levels};
-use crate::model::algorithm::{Gauge, Span};
+use crate::model::algorithm::{Gauge, WindowSpan};
 use crate::model::amount::Amount;
 use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
@@ -261,7 +261,7 @@ impl AtStore<'_> {
         if Nanos::from_millis(left).since(own.left(now)).times(2) >= self.0.rule.window() {
             self.0.set_window(own.to_ended());
         }
-        self.0.set_window(Span::ending_in(left, now));
+        self.0.set_window(WindowSpan::ending_in(left, now));
     }
 
     /// What this node owes the store for the key, in the form that a snapshot keeps. `owner` names this process.

@@ -5,7 +5,7 @@
 
 use super::Entry;
 use crate::crdt::Counted;
-use crate::model::algorithm::Span;
+use crate::model::algorithm::WindowSpan;
 use crate::model::limit::Rule;
 use crate::model::time::Now;
 use crate::store::Account;
@@ -24,7 +24,7 @@ impl Entry {
     /// If a running window moves, its cells and unreported tokens are assigned to the new span. If it ends, they are
     /// dropped, unless the key has several windows.
     #[inline(never)]
-    pub(super) fn set_window(&mut self, span: Span) {
+    pub(super) fn set_window(&mut self, span: WindowSpan) {
         let before = self.level.span().unwrap_or_default();
         self.level.set_span(span);
         self.share_window();
@@ -39,7 +39,7 @@ impl Entry {
         }
     }
 
-    fn move_or_drop_counts(&mut self, was_running: bool, span: Span) {
+    fn move_or_drop_counts(&mut self, was_running: bool, span: WindowSpan) {
         if !span.is_running() {
             self.unreported = 0;
         }
@@ -71,7 +71,7 @@ impl Entry {
 
     /// Merges this entry's window with a peer's window. Returns whether the peer's window is the one that is running
     /// now, so that the peer's tokens belong in it.
-    pub fn merge_window(&mut self, theirs: Span, now: Now) -> bool {
+    pub fn merge_window(&mut self, theirs: WindowSpan, now: Now) -> bool {
         self.roll(now);
         let Some(mut own) = self.level.span() else { return false };
         if theirs.is_too_far(&self.rule, now) {
@@ -90,7 +90,7 @@ impl Entry {
             self.set_window(merged);
         }
 
-        let is_extended = |span: Span| span.is_running() && span.end() < merged.end();
+        let is_extended = |span: WindowSpan| span.is_running() && span.end() < merged.end();
         let is_extended_by_ended = is_extended(own) && !theirs.is_running();
         if is_extended(theirs) || is_extended_by_ended {
             // The merged window ends later than some node expects. Queue an update of zero tokens, because otherwise no
@@ -110,7 +110,7 @@ impl Entry {
         if self.level.span().is_none() {
             return Some(if is_same { part } else { self.part() });
         }
-        let theirs = Span(part);
+        let theirs = WindowSpan(part);
         let is_too_far = || theirs.is_running() && theirs.is_too_far(&self.rule, now);
         if is_same && !is_too_far() {
             let is_running_here = theirs.is_running() && self.merge_window(theirs, now);
@@ -122,6 +122,6 @@ impl Entry {
             self.begin_window(now);
         }
         let present = self.part();
-        Span(present).is_running().then_some(present)
+        WindowSpan(present).is_running().then_some(present)
     }
 }
