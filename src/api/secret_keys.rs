@@ -13,7 +13,7 @@ use spillgate_toml::nearest;
 use super::Api;
 use super::problem::Problem;
 use super::server::rights::{Need, Rights};
-use crate::recording::Part;
+use crate::recording::RecordedPart;
 
 /// An unknown name of a limit or a rule may be an API key if it is this long.
 const SECRET_BYTES_MIN: usize = 16;
@@ -98,7 +98,7 @@ impl Api {
     }
 
     /// Masks the secret keys in a part of a recording of `limit`.
-    pub(super) fn mask_recorded_keys(&self, limit: &str, part: &mut Part) {
+    pub(super) fn mask_recorded_keys(&self, limit: &str, part: &mut RecordedPart) {
         let has_secret_keys = self.is_marked_secret(limit);
         for recorded in part.keys.iter_mut().filter(|recorded| !recorded.is_masked) {
             if has_secret_keys && !self.is_plain_address(limit, &recorded.key) || has_credential(&recorded.key) {

@@ -11,7 +11,7 @@ use super::usage::SAVE_EVERY;
 use crate::config::Config;
 use crate::events::Events;
 use crate::journal::{Journal, Wanted};
-use crate::storage::directory::{DataDir, HANGS_AFTER, Part, Pauses, Writer};
+use crate::storage::directory::{DataDir, DataPart, HANGS_AFTER, Pauses, Writer};
 use crate::storage::events::EventsFile;
 use crate::storage::journal::JournalFile;
 use crate::telemetry::metrics::DiskSample;
@@ -75,13 +75,13 @@ impl Disk {
         let directory = Arc::clone(&files.directory);
         let regular = Pauses { usual: RETRY_EVERY, after_failure: RETRY_EVERY };
         let rare = Pauses { usual: LIST_EVERY, ..regular };
-        let listing = Writer::start(&directory, Part::Directory, rare, list_files(Arc::clone(&directory)))?;
+        let listing = Writer::start(&directory, DataPart::Directory, rare, list_files(Arc::clone(&directory)))?;
         listing.write_soon();
 
         let is_read = !files.records.lock().is_unread();
         let shared = Arc::clone(&files);
         let job = move |is_new| shared.write_records(&limits, is_new);
-        let records = Writer::start(&directory, Part::Records, regular, job)?;
+        let records = Writer::start(&directory, DataPart::Records, regular, job)?;
         if is_read {
             // completes a migration
             records.write(HANGS_AFTER);
@@ -89,18 +89,18 @@ impl Disk {
 
         let shared = Arc::clone(&files);
         let pauses = Pauses { usual: SAVE_EVERY, ..regular };
-        let usage = Writer::start(&directory, Part::Usage, pauses, move |is_new| shared.write_usage(is_new))?;
+        let usage = Writer::start(&directory, DataPart::Usage, pauses, move |is_new| shared.write_usage(is_new))?;
 
         // a whole number of pauses makes up `snapshot_interval`
         let pause = snapshot_interval.div_f64(snapshot_interval.div_duration_f64(RETRY_SNAPSHOT_EVERY).ceil());
         let shared = Arc::clone(&files);
         let pauses = Pauses { usual: pause, after_failure: pause };
-        let table = Writer::start(&directory, Part::Snapshot, pauses, move |is_new| shared.write_table(is_new))?;
+        let table = Writer::start(&directory, DataPart::Snapshot, pauses, move |is_new| shared.write_table(is_new))?;
 
-        let journal = Writer::start(&directory, Part::Journal, regular, save_journal(journal, Arc::clone(&files)))?;
+        let journal = Writer::start(&directory, DataPart::Journal, regular, save_journal(journal, Arc::clone(&files)))?;
         // as often as the usage: after a crash, usage without saved topics would count as older than they are
         let pauses = Pauses { usual: SAVE_EVERY, ..regular };
-        let events = Writer::start(&directory, Part::Events, pauses, save_events(events, Arc::clone(&files)))?;
+        let events = Writer::start(&directory, DataPart::Events, pauses, save_events(events, Arc::clone(&files)))?;
         if is_read {
             // the first rounds read the files
             journal.write(HANGS_AFTER);
@@ -159,7 +159,7 @@ impl Disk {
 
     /// Whether the snapshot or the metered usage can't be written.
     pub(super) fn are_counts_unsaved(&self) -> bool {
-        self.directory.is_failing(Part::Snapshot) || self.directory.is_failing(Part::Usage)
+        self.directory.is_failing(DataPart::Snapshot) || self.directory.is_failing(DataPart::Usage)
     }
 
     /// The values for the metrics. May wait for a moment.
@@ -167,7 +167,7 @@ impl Disk {
         DiskSample {
             files_set_aside: self.files_set_aside().len(),
             snapshots: *self.files.snapshots_written.lock(),
-            snapshots_failed: self.directory.failures(Part::Snapshot) + self.directory.failures(Part::Usage),
+            snapshots_failed: self.directory.failures(DataPart::Snapshot) + self.directory.failures(DataPart::Usage),
             is_failing: self.directory.trouble().is_some(),
         }
     }

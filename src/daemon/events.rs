@@ -11,7 +11,7 @@ use super::disk::Disk;
 use super::runtime_thread::RuntimeThread;
 use crate::api::Api;
 use crate::api::events::{self, UsageSaver};
-use crate::storage::directory::Part;
+use crate::storage::directory::DataPart;
 
 /// How long a node that stops waits for its requests to webhooks. A request that is cut off is sent again later.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ impl EventTasks {
         let thread = RuntimeThread::start("events")?;
         let saver = disk.map_or(UsageSaver::Nobody, |disk| {
             let directory = Arc::clone(&disk.directory);
-            UsageSaver::Disk(Box::new(move || directory.is_failing(Part::Usage)))
+            UsageSaver::Disk(Box::new(move || directory.is_failing(DataPart::Usage)))
         });
         thread.spawn(events::find(Arc::clone(api), saver));
 

@@ -11,7 +11,7 @@ use super::snapshots::{Content, SnapshotWriter};
 use super::usage::UsageWriter;
 use crate::config::Config;
 use crate::driver::Driver;
-use crate::storage::directory::{DataDir, Part};
+use crate::storage::directory::{DataDir, DataPart};
 use crate::storage::owner::set_all_aside;
 use crate::storage::provisional::ProvisionalFile;
 use crate::storage::records::RecordLog;
@@ -146,7 +146,7 @@ impl Files {
             if !usage.is_rewriting() {
                 return if self.is_stopping.load(Relaxed) { usage.settle() } else { Ok(()) };
             }
-            self.directory.note_progress(Part::Usage);
+            self.directory.note_progress(DataPart::Usage);
         }
     }
 
@@ -177,7 +177,7 @@ impl Files {
             snapshot.hurry();
             self.saved_members.store(self.driver.node().summary().members, Relaxed);
         }
-        if snapshot.write(&self.driver, wanted, &head, || self.directory.note_progress(Part::Snapshot))? {
+        if snapshot.write(&self.driver, wanted, &head, || self.directory.note_progress(DataPart::Snapshot))? {
             let mut written = self.snapshots_written.lock();
             *written = Written { written: written.written + 1, bytes: snapshot.file.bytes() };
         }

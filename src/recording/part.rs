@@ -13,7 +13,7 @@ use super::sample::{Request, Sample};
 
 /// The requests of one node between two polls.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Part {
+pub struct RecordedPart {
     /// The time that it covers, in nanoseconds since the Unix epoch. All other times are microseconds after `from`.
     pub from: u64,
     pub until: u64,
@@ -37,13 +37,13 @@ pub struct PartKey {
     pub key: String,
     /// Whether `key` is only a part of the key.
     pub is_masked: bool,
-    /// An index into [`Part::rules`].
+    /// An index into [`RecordedPart::rules`].
     pub rule: usize,
     pub priority: Option<String>,
     pub start: Option<(i64, Vec<PartUse>)>,
 }
 
-impl Part {
+impl RecordedPart {
     pub(super) fn new(sample: Sample<Arc<Rule>>, span: Range<Nanos>, is_cut_short: bool) -> Self {
         let halvings = sample.halvings();
         let offset = |time: Nanos| (time.0 / 1000).cast_signed() - (span.start.0 / 1000).cast_signed();

@@ -13,7 +13,7 @@ use spillgate_core::time::{Instant, Nanos, Now};
 
 use super::action::{Action, Outcome};
 use super::earlier;
-use super::part::Part;
+use super::part::RecordedPart;
 use super::sample::{Bounds, HALVINGS_MAX, KeyName, Request, Sample, SampledKey, is_sampled};
 
 /// The most recordings that a node runs at once.
@@ -95,7 +95,7 @@ impl Recorder {
     }
 
     /// Takes the requests since the last poll. Returns `None` if the node has no room for the recording.
-    pub fn poll(&self, poll: &Poll, now: Now) -> Option<Part> {
+    pub fn poll(&self, poll: &Poll, now: Now) -> Option<RecordedPart> {
         let halvings = poll.halvings.min(HALVINGS_MAX);
         let mut recordings = self.recordings.write();
         let index = match recordings.iter().position(|recording| recording.is_asked_by(poll)) {
@@ -118,7 +118,7 @@ impl Recorder {
         drop(recordings);
 
         sample.shrink_to(halvings);
-        Some(Part::new(sample, Nanos(since.wall)..full_at.unwrap_or(Nanos(now.wall)), full_at.is_some()))
+        Some(RecordedPart::new(sample, Nanos(since.wall)..full_at.unwrap_or(Nanos(now.wall)), full_at.is_some()))
     }
 
     /// Ends the recordings whose commands have gone away.

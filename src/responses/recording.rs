@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::journal::Coverage;
-use crate::recording::{Part, RecordedRule};
+use crate::recording::{RecordedPart, RecordedRule};
 
 /// The requests of a limit since the last poll. The objects in it are for `spillgate tune`, and may change in any version.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -24,7 +24,7 @@ pub struct Recording {
     pub plans_without_rate: Vec<String>,
     /// The requests of each of the `nodes`.
     #[schema(value_type = Vec<Object>)]
-    pub parts: Vec<Part>,
+    pub parts: Vec<RecordedPart>,
     #[serde(flatten)]
     pub coverage: Coverage,
 }

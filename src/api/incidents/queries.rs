@@ -47,7 +47,7 @@ pub enum Query {
     InlineLimits,
     /// See [`diagnosis::findings_for_peers`].
     Findings,
-    /// A [`recording::Part`].
+    /// A [`recording::RecordedPart`].
     Recording(recording::Poll),
     /// An [`EventReply`](crate::events::EventReply).
     Events(EventQuery),

@@ -9,7 +9,7 @@ use indexmap::{IndexMap, IndexSet};
 use spillgate_core::time::Nanos;
 
 use crate::cli::replay::name_with_handle;
-use crate::recording::{Bounds, KeyName, Part, PartKey, RecordedRule, Request, Sample, SampledKey};
+use crate::recording::{Bounds, KeyName, PartKey, RecordedPart, RecordedRule, Request, Sample, SampledKey};
 use crate::responses::Recording;
 
 /// What the command holds.
@@ -71,7 +71,7 @@ impl Collection {
     }
 
     /// Returns `None` if an index in the part is out of range.
-    fn add_part(&mut self, part: Part, node: u16) -> Option<()> {
+    fn add_part(&mut self, part: RecordedPart, node: u16) -> Option<()> {
         self.sample.shrink_to(part.halvings);
         let rules: Vec<_> = part.rules.into_iter().map(|rule| self.rules.insert_full(rule).0).collect();
 
@@ -83,7 +83,7 @@ impl Collection {
 
         for (offset, key, cost, stranded, action, outcome) in part.requests {
             if let Some(key) = *keys.get(key as usize)? {
-                let time = Part::time(part.from, offset);
+                let time = RecordedPart::time(part.from, offset);
                 self.sample.requests.push(Request { time, cost, key, stranded, node, action, outcome });
             }
         }
@@ -104,10 +104,11 @@ impl Collection {
 
         let known = &mut self.sample.keys[index].start;
         if let Some((first, uses)) = start
-            && known.as_ref().is_none_or(|(known, _)| Part::time(from, first) < *known)
+            && known.as_ref().is_none_or(|(known, _)| RecordedPart::time(from, first) < *known)
         {
-            let uses = uses.into_iter().map(|(offset, action, tokens)| (Part::time(from, offset), action, tokens));
-            *known = Some((Part::time(from, first), uses.collect()));
+            let uses =
+                uses.into_iter().map(|(offset, action, tokens)| (RecordedPart::time(from, offset), action, tokens));
+            *known = Some((RecordedPart::time(from, first), uses.collect()));
         }
         Some(index as u32)
     }
@@ -129,7 +130,7 @@ mod tests {
 
         let [from, until] = [second, second + 1].map(|second| Nanos::from_secs(second).0);
         let rules = vec![RecordedRule::default()];
-        let part = Part { from, until, is_cut_short: false, halvings, rules, keys, requests };
+        let part = RecordedPart { from, until, is_cut_short: false, halvings, rules, keys, requests };
         let coverage = Coverage { nodes: vec![CoveredNode::default()], ..Coverage::default() };
         Recording { parts: vec![part], coverage, ..Recording::default() }
     }

@@ -29,7 +29,7 @@ const PROBE: &str = "spillgate.tmp";
 
 /// A part of the data directory that has a [`Writer`] of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum DataPart {
     /// The directory itself.
     Directory,
     /// The log of limits, settings and bans.
@@ -44,7 +44,7 @@ pub enum Part {
     Events,
 }
 
-impl Part {
+impl DataPart {
     const ALL: [Self; 6] = [Self::Directory, Self::Records, Self::Usage, Self::Snapshot, Self::Events, Self::Journal];
 
     /// What the log says when the part begins to fail, and when that is over.
@@ -62,7 +62,7 @@ impl Part {
     }
 }
 
-/// The state of one [`Part`].
+/// The state of one [`DataPart`].
 #[derive(Debug, Default)]
 struct State {
     /// Whether a directory has been locked that the part has neither been read from nor written to.
@@ -80,7 +80,7 @@ pub struct DataDir {
     path: PathBuf,
     /// This is the only mutex that is held while a thread waits for the disk.
     lock: Mutex<Option<Lock>>,
-    parts: [Mutex<State>; Part::ALL.len()],
+    parts: [Mutex<State>; DataPart::ALL.len()],
     files_set_aside: Mutex<Vec<String>>,
     /// Whether the log has said that the disk hangs.
     was_hanging: AtomicBool,
@@ -105,7 +105,7 @@ impl DataDir {
         &self.path
     }
 
-    const fn state(&self, part: Part) -> &Mutex<State> {
+    const fn state(&self, part: DataPart) -> &Mutex<State> {
         &self.parts[part as usize]
     }
 
@@ -128,7 +128,7 @@ impl DataDir {
 
     /// Runs one round of `part`, and returns whether it has succeeded. The log mentions the first of several failures, and
     /// the first success after them.
-    fn run_round(&self, part: Part, job: impl FnOnce(bool) -> io::Result<()>) -> bool {
+    fn run_round(&self, part: DataPart, job: impl FnOnce(bool) -> io::Result<()>) -> bool {
         self.note_progress(part);
         let outcome = self.keep_locked().and_then(|()| {
             let is_new = std::mem::take(&mut self.state(part).lock().is_new);
@@ -146,7 +146,7 @@ impl DataDir {
         let directory = self.path.display();
         match &outcome {
             // these two have no counts, and a disk that fails makes the others log an error anyway
-            Err(error) if !has_failed_before && matches!(part, Part::Journal | Part::Events) => {
+            Err(error) if !has_failed_before && matches!(part, DataPart::Journal | DataPart::Events) => {
                 tracing::warn!(%directory, %error, "{fails}; the node goes on, and tries again");
             }
             Err(error) if !has_failed_before => {
@@ -159,18 +159,18 @@ impl DataDir {
     }
 
     /// Notes that a long round of `part` has not got stuck so far.
-    pub fn note_progress(&self, part: Part) {
+    pub fn note_progress(&self, part: DataPart) {
         self.state(part).lock().waits_since = Some(Instant::now());
     }
 
     /// For how long `part` has been waiting for the disk.
-    fn waited(&self, part: Part) -> Duration {
+    fn waited(&self, part: DataPart) -> Duration {
         self.state(part).lock().waits_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// For how long the disk has not responded, if that is at least [`HANGS_AFTER`].
     fn hanging_for(&self) -> Option<Duration> {
-        Part::ALL.into_iter().map(|part| self.waited(part)).max().filter(|waited| *waited >= HANGS_AFTER)
+        DataPart::ALL.into_iter().map(|part| self.waited(part)).max().filter(|waited| *waited >= HANGS_AFTER)
     }
 
     /// Logs when the disk begins to hang, and when that is over. Call this about every second.
@@ -188,13 +188,13 @@ impl DataDir {
 
     /// Whether the last round of `part` has failed, or the present one hangs.
     #[must_use]
-    pub fn is_failing(&self, part: Part) -> bool {
+    pub fn is_failing(&self, part: DataPart) -> bool {
         self.waited(part) >= HANGS_AFTER || self.state(part).lock().error.is_some()
     }
 
     /// How many rounds of `part` have failed.
     #[must_use]
-    pub fn failures(&self, part: Part) -> u64 {
+    pub fn failures(&self, part: DataPart) -> u64 {
         self.state(part).lock().failures
     }
 
@@ -204,8 +204,9 @@ impl DataDir {
         if let Some(time) = self.hanging_for() {
             return Some(format!("the disk has not answered for {} s", time.as_secs()));
         }
-        let error = |part: Part| Some(format!("{}: {}", part.messages().0, self.state(part).lock().error.as_ref()?));
-        Part::ALL.into_iter().find_map(error)
+        let error =
+            |part: DataPart| Some(format!("{}: {}", part.messages().0, self.state(part).lock().error.as_ref()?));
+        DataPart::ALL.into_iter().find_map(error)
     }
 
     /// Checks whether this user may write to the directory. A full disk is no error, because a node can start without

@@ -67,7 +67,7 @@ async fn nothing_is_written_to_a_directory_that_another_process_has_taken_meanwh
     let path = parent.path().join("data");
     let (first, mut rounds) = (open(&path).await.unwrap(), Vec::new());
     let mut run = || {
-        first.run_round(Part::Usage, |is_new| {
+        first.run_round(DataPart::Usage, |is_new| {
             rounds.push(is_new);
             Ok(())
         })
@@ -78,7 +78,7 @@ async fn nothing_is_written_to_a_directory_that_another_process_has_taken_meanwh
     assert!(!run() && first.trouble().unwrap().contains("in use by another process"));
     drop(second);
     assert!(run() && run());
-    assert_eq!((rounds, first.trouble(), first.failures(Part::Usage)), (vec![false, true, false], None, 1));
+    assert_eq!((rounds, first.trouble(), first.failures(DataPart::Usage)), (vec![false, true, false], None, 1));
 }
 
 #[tokio::test]
@@ -86,12 +86,12 @@ async fn a_hanging_write_times_out_and_a_later_write_returns_its_own_result() {
     let parent = tempfile::tempdir().unwrap();
     let directory = open(parent.path()).await.unwrap();
     let (results, next) = mpsc::channel();
-    let writer = Writer::start(&directory, Part::Records, NEVER, move |_| next.recv().unwrap()).unwrap();
+    let writer = Writer::start(&directory, DataPart::Records, NEVER, move |_| next.recv().unwrap()).unwrap();
     assert!(!writer.write(Duration::from_millis(10)));
     // the first result ends the round that hangs, which has begun too early for the next caller
     results.send(Ok(())).unwrap();
     results.send(Err(io::Error::other("full"))).unwrap();
-    assert!(!writer.write(LONG_TIMEOUT) && directory.is_failing(Part::Records));
+    assert!(!writer.write(LONG_TIMEOUT) && directory.is_failing(DataPart::Records));
     results.send(Ok(())).unwrap();
-    assert!(writer.write(LONG_TIMEOUT) && !directory.is_failing(Part::Records));
+    assert!(writer.write(LONG_TIMEOUT) && !directory.is_failing(DataPart::Records));
 }

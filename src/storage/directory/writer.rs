@@ -6,7 +6,7 @@ use std::{io, thread};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{DataDir, Part};
+use super::{DataDir, DataPart};
 
 /// How often a caller that waits looks whether the disk hangs.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ pub struct Writer(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     directory: Arc<DataDir>,
-    part: Part,
+    part: DataPart,
     rounds: Mutex<Rounds>,
     asked: Condvar,
     ended: Condvar,
@@ -52,7 +52,7 @@ impl Writer {
     /// The system provides no thread.
     pub fn start(
         directory: &Arc<DataDir>,
-        part: Part,
+        part: DataPart,
         pauses: Pauses,
         job: impl FnMut(bool) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {

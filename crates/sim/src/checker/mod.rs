@@ -27,7 +27,7 @@ mod yardstick;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
-pub use self::tally::{Part, RuleCoverage, Tally, Unit};
+pub use self::tally::{Checked, RuleCoverage, Tally, Unit};
 pub use self::yardstick::Yardstick;
 use crate::observe::Observation;
 use crate::scenario::Scenario;

@@ -17,7 +17,7 @@ pub enum Unit {
 
 /// How much of something there was, and how much of it was checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct Checked {
     /// How many were checked.
     #[serde(rename = "judged")]
     pub checked: u64,
@@ -25,7 +25,7 @@ pub struct Part {
     pub all: u64,
 }
 
-impl Part {
+impl Checked {
     /// The checked part in percent. It is 0 if there was nothing to check.
     #[must_use]
     pub fn percent(self) -> f64 {
@@ -41,9 +41,9 @@ pub struct RuleCoverage {
     /// The rule, in a few words.
     pub rule: String,
     /// The cases that the rule is about, such as grants or samples.
-    pub cases: Part,
+    pub cases: Checked,
     /// The run's intervals of `sample_every`. An interval counts as checked if one of its cases was.
-    pub intervals: Part,
+    pub intervals: Checked,
     /// The largest tolerance in a checked case.
     pub tolerance: f64,
     /// The unit of the tolerance.
@@ -56,8 +56,8 @@ pub struct RuleCoverage {
 pub struct Tally {
     rule: &'static str,
     unit: Unit,
-    cases: Part,
-    intervals: Part,
+    cases: Checked,
+    intervals: Checked,
     interval: Nanos,
     /// When the last checked interval ends.
     counted_until: Nanos,
@@ -67,8 +67,8 @@ pub struct Tally {
 impl Tally {
     pub(super) fn new(scenario: &Scenario, rule: &'static str, unit: Unit) -> Self {
         let interval = scenario.sample_every;
-        let intervals = Part { checked: 0, all: scenario.end().since(scenario.start()).0 / interval.0 + 1 };
-        Self { rule, unit, cases: Part::default(), intervals, interval, counted_until: Nanos::ZERO, tolerance: 0.0 }
+        let intervals = Checked { checked: 0, all: scenario.end().since(scenario.start()).0 / interval.0 + 1 };
+        Self { rule, unit, cases: Checked::default(), intervals, interval, counted_until: Nanos::ZERO, tolerance: 0.0 }
     }
 
     /// Counts a case, and returns `is_checked`. The cases must come in the order of their times.
@@ -112,6 +112,9 @@ mod tests {
             assert_eq!(tally.should_check(Nanos::from_millis(ms), is_checked, tolerance), is_checked);
         }
         let RuleCoverage { cases, intervals, tolerance, .. } = tally.result("checker");
-        assert_eq!((cases, intervals, tolerance), (Part { checked: 3, all: 4 }, Part { checked: 2, all: 26 }, 2.0));
+        assert_eq!(
+            (cases, intervals, tolerance),
+            (Checked { checked: 3, all: 4 }, Checked { checked: 2, all: 26 }, 2.0)
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use super::words::short;
 use super::{Align, aligned};
-use crate::checker::{Part, RuleCoverage, Unit};
+use crate::checker::{Checked, RuleCoverage, Unit};
 use crate::run::RunResult;
 
 /// How much of many runs a checker has checked by one of its rules.
@@ -13,11 +13,11 @@ pub struct Coverage<'r> {
     /// The rule.
     pub rule: &'r str,
     /// The runs that had checkers. A run counts as checked if one of its cases was.
-    pub runs: Part,
+    pub runs: Checked,
     /// The intervals of those runs, see [`RuleCoverage::intervals`].
-    pub time: Part,
+    pub time: Checked,
     /// The cases of those runs.
-    pub cases: Part,
+    pub cases: Checked,
     /// The median and the maximum of [`RuleCoverage::tolerance`] over the checked runs. `None` if there are none.
     pub tolerance: Option<(f64, f64)>,
     /// The unit of the tolerance.
@@ -38,7 +38,7 @@ pub fn coverage(results: &[RunResult]) -> Vec<Coverage<'_>> {
 }
 
 fn add_up<'r>(runs: &[&'r RuleCoverage]) -> Coverage<'r> {
-    let sum = |of: fn(&RuleCoverage) -> Part| Part {
+    let sum = |of: fn(&RuleCoverage) -> Checked| Checked {
         checked: runs.iter().map(|run| of(run).checked).sum(),
         all: runs.iter().map(|run| of(run).all).sum(),
     };
@@ -47,7 +47,7 @@ fn add_up<'r>(runs: &[&'r RuleCoverage]) -> Coverage<'r> {
     Coverage {
         checker: &runs[0].checker,
         rule: &runs[0].rule,
-        runs: Part { checked: tolerances.len() as u64, all: runs.len() as u64 },
+        runs: Checked { checked: tolerances.len() as u64, all: runs.len() as u64 },
         time: sum(|run| run.intervals),
         cases: sum(|run| run.cases),
         tolerance: tolerances.last().map(|largest| (tolerances[tolerances.len() / 2], *largest)),

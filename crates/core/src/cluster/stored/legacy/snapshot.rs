@@ -1,4 +1,4 @@
-//! A part of a snapshot in format 1. It is a [`Part`], which leases may follow, or an empty list of them and [`Unsent`].
+//! A part of a snapshot in format 1. It is a [`OldSnapshotPart`], which leases may follow, or an empty list of them and [`Unsent`].
 
 use bincode::Decode;
 
@@ -7,15 +7,15 @@ use crate::cluster::stored::{Handover, SnapshotPart, schema};
 use crate::cluster::wire::{DecodeError, LastReset, Used, WireRule};
 use crate::crdt::{CellUpdate, Lineage};
 
-/// The first character of a value that [`Part::texts`] has as text. Each further character stands for one byte.
+/// The first character of a value that [`OldSnapshotPart::texts`] has as text. Each further character stands for one byte.
 const VALUE_MARK: char = '\0';
-/// The number of a handover in [`Part::texts`].
+/// The number of a handover in [`OldSnapshotPart::texts`].
 const HANDOVER: u64 = u64::MAX;
 /// The number of a lapse in [`Key::counts`].
 const LAPSE: u16 = u16::MAX;
 
 #[derive(Decode)]
-struct Part {
+struct OldSnapshotPart {
     wall: u64,
     /// First come names: those of the runs of [`Unsent`], or those of the members in a part without rules. Then come
     /// values: handovers, and the source of a rule with that rule's index.
@@ -50,7 +50,7 @@ struct UnsentCounts {
     counts: Vec<CellUpdate>,
 }
 
-impl Part {
+impl OldSnapshotPart {
     fn names(&self) -> impl Iterator<Item = &(String, u64)> {
         self.texts.iter().take_while(|(text, _)| !text.starts_with(VALUE_MARK))
     }
@@ -93,7 +93,7 @@ fn upgrade_unsent(UnsentCounts { hash, rule, reset, counts }: UnsentCounts) -> s
 /// # Errors
 /// [`DecodeError`].
 pub fn snapshot_part(bytes: &[u8]) -> Result<SnapshotPart, DecodeError> {
-    let (old, rest): (Part, _) = decode_first(bytes)?;
+    let (old, rest): (OldSnapshotPart, _) = decode_first(bytes)?;
     let rule = |(wire, index): (&WireRule, u64)| schema::Rule::new(wire.clone(), old.values(index).next());
     let handover = |(rule, handover): (u16, Handover)| schema::Handover::new(rule.into(), handover);
     let mut part = SnapshotPart {

@@ -10,11 +10,11 @@ use crate::cluster::wire::{Cancellation, DecodeError, LastReset, Loss, MovedPeri
 use crate::crdt::{Cell, Progress, RunId, RunIndex};
 use crate::model::limit::{Catalog, Limits, Period, StayNumber, WireRule, WireSource};
 
-/// [`Part::removed`] may go on with this id, and then with the bytes of [`Counters`].
+/// [`OldUsagePart::removed`] may go on with this id, and then with the bytes of [`Counters`].
 const COUNTERS_FOLLOW: [u8; 16] = [u8::MAX; 16];
 
 #[derive(Decode)]
-struct Part {
+struct OldUsagePart {
     wall: u64,
     rules: Vec<(WireRule, Option<WireSource>)>,
     removed: Vec<[u8; 16]>,
@@ -82,7 +82,7 @@ struct Counter {
 /// # Errors
 /// [`DecodeError`].
 pub fn usage_part(bytes: &[u8]) -> Result<UsagePart, DecodeError> {
-    let mut old: Part = decode_exactly(bytes)?;
+    let mut old: OldUsagePart = decode_exactly(bytes)?;
     let Counters { runs, keys: counters, digest, stays, mut cancellations, mut losses, final_until } =
         take_counters(&mut old.removed)?;
 
