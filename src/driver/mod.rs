@@ -27,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
 use spillgate_core::internals::events::Event;
-use spillgate_core::internals::store::{Status, When};
+use spillgate_core::internals::store::{StoreStatus, When};
 use spillgate_core::internals::wire::DecodeError;
 use spillgate_core::limit::{Limits, OnPartition};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Suspension};
@@ -201,7 +201,7 @@ impl Driver {
 
     /// How the node stands with the store.
     #[must_use]
-    pub fn store_status(&self) -> Status {
+    pub fn store_status(&self) -> StoreStatus {
         self.0.node.store().map(|store| store.status()).unwrap_or_default()
     }
 

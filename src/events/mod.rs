@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 pub use self::event::{Cause, Event, Id, Occurrence, Topic};
 pub use self::ledger::{Ledger, MarkKind};
-pub use self::peers::{EventQuery, EventReply, Status};
+pub use self::peers::{EventQuery, EventReply, EventStatus};
 pub use self::receiver::Receiver;
 pub use self::saving::Head;
 pub use self::sources::{bans_in_force, complete_run, of_ban, of_count};

@@ -23,7 +23,7 @@ pub enum EventQuery {
 
 /// What a peer knows of one event. Of several responses, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Status {
+pub enum EventStatus {
     Unknown,
     /// The peer has a mark, and nothing left to send.
     Old,
@@ -38,7 +38,7 @@ pub enum Status {
 #[derive(Default, Serialize, Deserialize)]
 pub struct EventReply {
     /// In the order of the query's events.
-    pub statuses: Vec<Status>,
+    pub statuses: Vec<EventStatus>,
     /// For [`EventQuery::Found`], what the peer watches.
     pub topics: BTreeSet<Topic>,
     /// For the same query, see [`Ledger::is_catching_up`].
@@ -67,22 +67,22 @@ impl Ledger {
         }
     }
 
-    fn status(&self, event: Id) -> Status {
+    fn status(&self, event: Id) -> EventStatus {
         match self.marks.get(&event) {
-            None => Status::Unknown,
-            Some(mark) if mark.kind == MarkKind::Imported => Status::Imported,
-            Some(_) if self.queues.iter().any(|queue| queue.has(event)) => Status::Queued,
-            Some(_) => Status::Old,
+            None => EventStatus::Unknown,
+            Some(mark) if mark.kind == MarkKind::Imported => EventStatus::Imported,
+            Some(_) if self.queues.iter().any(|queue| queue.has(event)) => EventStatus::Queued,
+            Some(_) => EventStatus::Old,
         }
     }
 
-    fn status_at(&self, webhook: Id, event: Id) -> Status {
+    fn status_at(&self, webhook: Id, event: Id) -> EventStatus {
         if self.is_marked(event.at(webhook)) {
-            Status::Delivered
+            EventStatus::Delivered
         } else if self.queues.iter().any(|queue| queue.webhook == webhook && queue.is_sending(event)) {
-            Status::Claimed
+            EventStatus::Claimed
         } else {
-            Status::Unknown
+            EventStatus::Unknown
         }
     }
 }
@@ -95,7 +95,7 @@ impl EventReply {
     }
 
     /// The greatest status that any of the `replies` has for the event at `index`.
-    pub fn status_in(replies: &[Self], index: usize) -> Status {
-        replies.iter().filter_map(|reply| reply.statuses.get(index)).copied().max().unwrap_or(Status::Unknown)
+    pub fn status_in(replies: &[Self], index: usize) -> EventStatus {
+        replies.iter().filter_map(|reply| reply.statuses.get(index)).copied().max().unwrap_or(EventStatus::Unknown)
     }
 }

@@ -90,12 +90,12 @@ fn a_peer_learns_of_a_claim_and_of_a_delivery_even_before_it_has_the_event() {
     let (hook, id) = (first.id_of(0), Id::of("", &[0]));
     let status = |ledger: &mut Ledger| ledger.respond(EventQuery::Claimed(hook, vec![id]), at(1)).statuses[0];
     add(&mut first, 0, 0);
-    assert_eq!(status(&mut first), Status::Unknown);
+    assert_eq!(status(&mut first), EventStatus::Unknown);
 
     let event = Arc::clone(&first.claim(0, 1, at(1).at)[0]);
-    assert_eq!(status(&mut first), Status::Claimed);
+    assert_eq!(status(&mut first), EventStatus::Claimed);
     first.note_result(0, &event, Ok(()), at(1));
-    assert_eq!(status(&mut first), Status::Delivered);
+    assert_eq!(status(&mut first), EventStatus::Delivered);
 
     second.respond(EventQuery::Delivered(hook, vec![(id, 0)]), at(1));
     add(&mut second, 0, 0);

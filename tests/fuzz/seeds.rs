@@ -6,7 +6,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::algorithm::WindowSpan;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::internals::crdt::{Cell, CellUpdate, Counted, Lineage, Progress, RunId, RunIndex};
-use spillgate_core::internals::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
+use spillgate_core::internals::membership::{Listed, Listing, MemberStatus, Run, RunState, Stage, TableId, first_run};
 use spillgate_core::internals::stored::{SnapshotPart, UsagePart, schema};
 use spillgate_core::internals::wire::{
     self, Copied, CopyHead, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used, WireRule,
@@ -107,7 +107,16 @@ fn status(cluster: u64, stage: Stage, state: RunState) -> Item {
     let nodes = vec![listed("a", state), listed("b", RunState::Member), listed("c", RunState::Ended)];
     let (run, table) = (first_run(7), Some(TableId { cluster, members: 2 }));
     let (ended, ancestors) = (digest(), vec![(5, 6).into()]);
-    let status = Status { run, table, stage, recount: 1, closing_timeout: 1000, ended, ancestors, ..Status::default() };
+    let status = MemberStatus {
+        run,
+        table,
+        stage,
+        recount: 1,
+        closing_timeout: 1000,
+        ended,
+        ancestors,
+        ..MemberStatus::default()
+    };
     Item::Status(Some(Listing { nodes, round: 0 }), Box::new(status))
 }
 

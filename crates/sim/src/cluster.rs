@@ -11,7 +11,7 @@ pub const WALL_AT_START: u64 = 1_699_920_000 * 1_000_000_000;
 
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
+pub enum ProcessStatus {
     /// No process runs.
     Down,
     /// The process runs.
@@ -24,7 +24,7 @@ pub enum Status {
 #[derive(Clone, Debug)]
 pub struct NodeState {
     /// The state of its process.
-    pub status: Status,
+    pub status: ProcessStatus,
     /// The number of its process, from 1; 0 before the first start.
     pub incarnation: u64,
     /// Whether its last process left the cluster before it ended.
@@ -41,7 +41,7 @@ impl NodeState {
     /// Whether a process runs.
     #[must_use]
     pub fn runs(&self) -> bool {
-        self.status != Status::Down
+        self.status != ProcessStatus::Down
     }
 }
 
@@ -144,7 +144,7 @@ impl Cluster {
     pub fn new(scenario: &Scenario, random: Random) -> Self {
         let start = scenario.start();
         let node = |spec: &NodeSpec| NodeState {
-            status: Status::Down,
+            status: ProcessStatus::Down,
             incarnation: 0,
             left: false,
             paused: false,
@@ -174,7 +174,7 @@ impl Cluster {
     pub fn start(&mut self, node: Endpoint, now: Nanos) {
         let n = self.nodes.len();
         let state = &mut self.nodes[node];
-        state.status = Status::Up;
+        state.status = ProcessStatus::Up;
         state.incarnation += 1;
         state.left = false;
         state.serving = true;
@@ -185,7 +185,7 @@ impl Cluster {
     /// Ends a node's process. `left` tells whether it left the cluster before.
     pub fn stop(&mut self, node: Endpoint, left: bool) {
         let state = &mut self.nodes[node];
-        state.status = Status::Down;
+        state.status = ProcessStatus::Down;
         state.left = left;
         state.paused = false;
         state.serving = false;

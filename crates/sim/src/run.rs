@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
 use crate::checker::{self, Checker, RuleCoverage, Violation};
-use crate::cluster::Status;
+use crate::cluster::ProcessStatus;
 use crate::measure::Measures;
 use crate::names::DecidedBy;
 use crate::observe::{Fault, Observation, Observer, Reason, Request, Verdict};
@@ -345,7 +345,7 @@ impl<S: Strategy> Run<'_, S> {
                 self.scheduled(&what);
             }
             // wait until the old process has left
-            Event::Start(node) if world.stage.cluster.nodes[node].status == Status::Leaving => {
+            Event::Start(node) if world.stage.cluster.nodes[node].status == ProcessStatus::Leaving => {
                 world.queue.push(world.now().plus(START_AGAIN), Event::Start(node));
             }
             Event::Start(node) => world.start_process(node),
@@ -410,8 +410,8 @@ impl<S: Strategy> Run<'_, S> {
     fn leave(&mut self, node: Endpoint) {
         let world = &mut self.world;
         let state = &mut world.stage.cluster.nodes[node];
-        if state.status == Status::Up {
-            state.status = Status::Leaving;
+        if state.status == ProcessStatus::Up {
+            state.status = ProcessStatus::Leaving;
             state.serving = false;
             let incarnation = state.incarnation;
             world.faults.push(Fault::Leaving(node));

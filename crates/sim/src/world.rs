@@ -3,7 +3,7 @@
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
-use crate::cluster::{MembershipEvent, Status};
+use crate::cluster::{MembershipEvent, ProcessStatus};
 use crate::event::Queue;
 use crate::network::Journey;
 use crate::observe::{Channel, Decided, Fate, Fault, Observation, Reason, Request, Verdict};
@@ -311,12 +311,12 @@ impl<'s, M: Clone> World<'s, M> {
     /// Sends requests to the node from now on, unless it is leaving.
     pub fn admit_traffic(&mut self, node: Endpoint) {
         let state = &mut self.stage.cluster.nodes[node];
-        state.serving = state.status == Status::Up;
+        state.serving = state.status == ProcessStatus::Up;
     }
 
     /// Ends the process of a node that is [leaving](Fault::Leaving) and has nothing more to send.
     pub fn end_leaving(&mut self, node: Endpoint) {
-        if self.stage.cluster.nodes[node].status == Status::Leaving {
+        if self.stage.cluster.nodes[node].status == ProcessStatus::Leaving {
             self.end_process(node, true);
         }
     }

@@ -12,7 +12,7 @@ use spillgate_core::view::PeerState;
 use super::ASKED_AT_ONCE;
 use crate::api::Api;
 use crate::events::{
-    EventQuery, EventReply, Id, MarkKind, Occurrence, Status, Topic, bans_in_force, complete_run, of_ban, of_count,
+    EventQuery, EventReply, EventStatus, Id, MarkKind, Occurrence, Topic, bans_in_force, complete_run, of_ban, of_count,
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -172,9 +172,9 @@ impl Finder {
             let topic = occurrence.topic();
             let status = EventReply::status_in(replies, index);
             let is_first_to_watch = EventReply::show_new_topic(replies, &topic);
-            let is_old = is_catching_up && (status == Status::Old || is_first_to_watch);
+            let is_old = is_catching_up && (status == EventStatus::Old || is_first_to_watch);
 
-            let kind = if status == Status::Imported { MarkKind::Imported } else { MarkKind::Seen };
+            let kind = if status == EventStatus::Imported { MarkKind::Imported } else { MarkKind::Seen };
             if is_old || kind == MarkKind::Imported {
                 events.ledger().mark(occurrence, kind);
                 continue;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::api::Api;
-use crate::events::{Event, EventQuery, EventReply, Receiver, Status, complete_run};
+use crate::events::{Event, EventQuery, EventReply, EventStatus, Receiver, complete_run};
 use crate::shutdown::wait_for_shutdown;
 
 /// The most requests of a node to a webhook at a time.
@@ -99,8 +99,8 @@ impl Api {
         let mut own = Vec::new();
         for (index, event) in events.into_iter().enumerate() {
             match EventReply::status_in(&replies, index) {
-                Status::Delivered => ledger.note_delivered(id, event.id, event.found_until, now),
-                status if status == Status::Claimed || is_joining => {
+                EventStatus::Delivered => ledger.note_delivered(id, event.id, event.found_until, now),
+                status if status == EventStatus::Claimed || is_joining => {
                     // at random, because the peer may step back too
                     let pause = Nanos::from_millis(rand::random_range(500..2000));
                     ledger.postpone(webhook, &event, now.at.plus(pause));

@@ -19,7 +19,7 @@ const STATUS_KEYS: usize = 10;
 
 /// What `status --json` prints.
 #[derive(Deserialize)]
-struct Status {
+struct StatusReport {
     cluster: Cluster,
     limits: Vec<Limit>,
     granted: Vec<TopKey>,
@@ -78,8 +78,8 @@ fn list(response: Option<&Value>, field: &str) -> Value {
     response.and_then(|response| response.get(field)).cloned().unwrap_or(json!([]))
 }
 
-fn status_text(status: &Status) -> String {
-    let Status { cluster, limits, granted, denied, .. } = status;
+fn status_text(status: &StatusReport) -> String {
+    let StatusReport { cluster, limits, granted, denied, .. } = status;
     let name = cluster.cluster.as_ref().map_or("no cluster".to_owned(), |name| format!("cluster {}", printable(name)));
     let [node, state, version] = [&cluster.node, cluster.state.as_str(), &cluster.version].map(printable);
     let uptime = format_millis(cluster.uptime_ms as f64);

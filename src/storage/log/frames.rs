@@ -51,7 +51,7 @@ pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Next> {
 
 /// The first frame of a log. It has a fixed size, and is the only one that is overwritten.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::storage) struct Status {
+pub(in crate::storage) struct LogStatus {
     /// The length of the file at a recent sync. Whatever is wrong before it is damage, and no interrupted write.
     pub synced: u64,
     /// Whether the directory has had all three files of a backup.
@@ -70,7 +70,7 @@ pub struct Unsaved {
     pub cluster: u64,
 }
 
-impl Status {
+impl LogStatus {
     pub(super) fn to_frame(self) -> Vec<u8> {
         let Unsaved { since, until, cluster } = self.unsaved.unwrap_or_default();
         let numbers = [self.synced, self.has_siblings.into(), since, until, cluster].map(u64::to_le_bytes);

@@ -1,6 +1,6 @@
 //! The log, which every file in a data directory is.
 //!
-//! A log has a first line with its kind and format, and then frames: its [`Status`], its head as JSON, and its changes.
+//! A log has a first line with its kind and format, and then frames: its [`LogStatus`], its head as JSON, and its changes.
 //! Changes are appended and synced. When most of the file is outdated, a new one is written beside it, and takes its place
 //! in one step. So a crash at any moment leaves all that was synced, and so does a copy of a running node's file.
 
@@ -20,7 +20,7 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 
 pub use self::frames::Unsaved;
-use self::frames::{Status, write_frame};
+use self::frames::{LogStatus, write_frame};
 pub(super) use self::reader::{End, Reader};
 use super::files::Kind;
 
@@ -147,11 +147,11 @@ impl Log {
     pub fn settle(&mut self) -> io::Result<()> {
         let Some(end) = self.end.take() else { return Ok(()) };
         let synced = self.syncs.drain(..).next_back().map_or(end.status.synced, |(_, length)| length);
-        self.update_status(end, Status { synced, ..end.status })
+        self.update_status(end, LogStatus { synced, ..end.status })
     }
 
     /// Opens the log at its `end` with that `status`. The status reaches the disk with the next sync.
-    fn update_status(&mut self, end: End, mut status: Status) -> io::Result<()> {
+    fn update_status(&mut self, end: End, mut status: LogStatus) -> io::Result<()> {
         status.has_siblings = status.has_siblings || self.has_siblings();
         let written = if status == end.status { Ok(()) } else { self.write_status(&self.open()?, &status) };
         self.end = Some(End { status: if written.is_ok() { status } else { end.status }, ..end });
@@ -166,7 +166,7 @@ impl Log {
         };
 
         let file = self.open()?;
-        self.write_status(&file, &Status { unsaved: Some(unsaved), ..status })?;
+        self.write_status(&file, &LogStatus { unsaved: Some(unsaved), ..status })?;
         if let Some(end) = &mut self.end {
             end.status.unsaved = Some(unsaved);
         }
@@ -188,7 +188,7 @@ impl Log {
 
         let mut next = Replacement { writer: BufWriter::new(temporary.as_file().try_clone()?), temporary };
         next.writer.write_all(self.kind.first_line().as_bytes())?;
-        next.writer.write_all(&Status::default().to_frame())?;
+        next.writer.write_all(&LogStatus::default().to_frame())?;
         next.add(&serde_json::to_vec(head)?)?;
         Ok(next)
     }
@@ -196,7 +196,7 @@ impl Log {
     /// Puts the new file in the place of the old one, after it has reached the disk.
     pub fn finish(&mut self, Replacement { temporary, mut writer }: Replacement) -> io::Result<()> {
         let length = writer.stream_position()?;
-        let status = Status { synced: length, has_siblings: self.has_siblings(), unsaved: None };
+        let status = LogStatus { synced: length, has_siblings: self.has_siblings(), unsaved: None };
         self.write_status(temporary.as_file(), &status)?;
         temporary.as_file().sync_all()?;
 
@@ -221,7 +221,7 @@ impl Log {
         Kind::OF_BACKUP.contains(&self.kind) && Kind::OF_BACKUP.iter().all(exists)
     }
 
-    fn write_status(&self, file: &File, status: &Status) -> io::Result<()> {
+    fn write_status(&self, file: &File, status: &LogStatus) -> io::Result<()> {
         file.write_all_at(&status.to_frame(), self.kind.first_line().len() as u64)
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-use super::frames::{HEAD_BYTES, Next, Status, read_frame};
+use super::frames::{HEAD_BYTES, LogStatus, Next, read_frame};
 use crate::storage::files::Kind;
 use crate::storage::legacy::LegacyLog;
 use crate::storage::unusable::Cause;
@@ -19,7 +19,7 @@ pub(in crate::storage) struct Reader {
     /// The head, as JSON.
     head: Vec<u8>,
     /// `None` if it is damaged, or if the file has format 1.
-    pub status: Option<Status>,
+    pub status: Option<LogStatus>,
     changes: Changes,
 }
 
@@ -31,7 +31,7 @@ enum Changes {
 /// The end of a log that has no damage, and today's format.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::storage) struct End {
-    pub(super) status: Status,
+    pub(super) status: LogStatus,
     /// The end of the last whole frame.
     pub bytes: u64,
     /// The file's length. It is greater if a crash has interrupted a write.
@@ -54,7 +54,7 @@ impl Reader {
                 Ok(Some(Self { head, status: None, changes: Changes::Legacy(changes) }))
             }
             Some(2) => {
-                let status = Status::read(&mut file)?;
+                let status = LogStatus::read(&mut file)?;
                 let Next::Frame(head) = read_frame(&mut file)? else { return Err(damaged_head()) };
                 Ok(Some(Self { head, status, changes: Changes::Current(file) }))
             }

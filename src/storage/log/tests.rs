@@ -21,7 +21,7 @@ fn read(directory: &Path) -> Result<(Vec<String>, Option<End>), Cause> {
     Ok((changes, end))
 }
 
-fn status(directory: &Path) -> Status {
+fn status(directory: &Path) -> LogStatus {
     Reader::open(directory, Kind::Usage).unwrap().unwrap().status.unwrap()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
-use spillgate_core::internals::membership::{Listed, Listing, Run, Status, first_run};
+use spillgate_core::internals::membership::{Listed, Listing, MemberStatus, Run, first_run};
 use spillgate_core::internals::records::{LimitChange, Record, encode};
 use spillgate_core::internals::wire::{self, Header, Item, Outdated, Revision};
 use spillgate_core::view::ReplicaId;
@@ -53,7 +53,10 @@ fn first_message() -> Vec<u8> {
     let listing = Listing { nodes: vec![Listed { node: "old".into(), run: Run::member(run), age: 0 }], round: 0 };
     let mut items = Vec::new();
     wire::append_item(&Item::Hello(Revision(34)), &mut items);
-    wire::append_item(&Item::Status(Some(listing), Box::new(Status { run, ..Status::default() })), &mut items);
+    wire::append_item(
+        &Item::Status(Some(listing), Box::new(MemberStatus { run, ..MemberStatus::default() })),
+        &mut items,
+    );
     wire::encode(&Header { number: 1, ..Header::default() }, &items)
 }
 

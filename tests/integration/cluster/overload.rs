@@ -13,7 +13,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::internals::crdt::{Cell, CellUpdate, Counted, RunId, RunIndex};
-use spillgate_core::internals::membership::{Listed, Listing, Run, Status, TableId, first_run};
+use spillgate_core::internals::membership::{Listed, Listing, MemberStatus, Run, TableId, first_run};
 use spillgate_core::internals::wire::{self, Header, Item, KeyItem, Outdated, Piece, Reports, Revision, WireRule};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Node, NodeConfig};
@@ -219,7 +219,7 @@ impl Liar {
     fn introduction(&self) -> [Item; 3] {
         let (node, run) = (self.id.node.clone(), first_run(self.id.incarnation));
         let listing = Listing { nodes: vec![Listed { node: node.clone(), run: Run::member(run), age: 0 }], round: 0 };
-        let status = Status { run, table: Some(self.table), ..Status::default() };
+        let status = MemberStatus { run, table: Some(self.table), ..MemberStatus::default() };
         [
             Item::Hello(Revision::CURRENT),
             Item::Status(Some(listing), Box::new(status)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::cluster::membership::{Listing, Status, Verdict};
+use crate::cluster::membership::{Listing, MemberStatus, Verdict};
 use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 use crate::escrow::policy::Ask;
@@ -147,7 +147,7 @@ impl Cluster {
         limiter: &Limiter,
         peer: PeerIndex,
         listing: Option<Listing>,
-        status: &Status,
+        status: &MemberStatus,
         now: Now,
     ) {
         let verdict = self.peers.handle_status(peer, listing, status, now.at);

@@ -13,8 +13,8 @@ use crate::model::limit::Rule;
 use crate::model::time::{Instant, Now};
 use crate::requests::StoreResponse;
 use crate::store::{
-    Changes, Connection, Decider, Episode, Handover, Heartbeat, Load, Presences, Scan, Settlement, Status, StoreOp,
-    StoreQuery, StoreReply, StoreResult, Surroundings, When, is_denied, limit_of,
+    Changes, Connection, Decider, Episode, Handover, Heartbeat, Load, Presences, Scan, Settlement, StoreOp, StoreQuery,
+    StoreReply, StoreResult, StoreStatus, Surroundings, When, is_denied, limit_of,
 };
 use crate::table::Cursor;
 
@@ -82,7 +82,7 @@ impl Node {
 impl Store<'_> {
     /// Whether the store is up, and how it shares the decisions with the nodes.
     #[must_use]
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> StoreStatus {
         self.connection.lock().status()
     }
 
@@ -297,7 +297,7 @@ impl Store<'_> {
 
     /// Returns whether the replies to a check, or to a batch of all or none, are to be [applied](Self::apply_check).
     ///
-    /// They are not if the store has granted a request that this node's slice has to allow too, see [`Status::shares`].
+    /// They are not if the store has granted a request that this node's slice has to allow too, see [`StoreStatus::shares`].
     /// If the node then denies the request, its next query for the key gives the tokens back to the store.
     #[must_use]
     pub fn handle_replies(&self, queries: &[StoreQuery], replies: &[StoreReply], now: Now) -> bool {

@@ -37,7 +37,7 @@ mod windows;
 use std::sync::Arc;
 
 pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
-pub use self::connection::{Changes, Decider, Heartbeat, Presences, Status, Switches, When};
+pub use self::connection::{Changes, Decider, Heartbeat, Presences, StoreStatus, Switches, When};
 pub(crate) use self::connection::{Connection, Scan, Surroundings};
 pub use self::load::{Load, queries_in_time};
 pub use self::usage::{PARTS, StoreLapse, StoreUsage};

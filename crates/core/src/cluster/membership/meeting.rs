@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{Lack, List, Membership, Peer, Phase, Run, RunState, Status, TableId, run_after};
+use super::{Lack, List, MemberStatus, Membership, Peer, Phase, Run, RunState, TableId, run_after};
 use crate::cluster::events::{EndCause, Event};
 use crate::model::time::{Instant, Nanos, WallNanos};
 
@@ -25,7 +25,7 @@ pub enum Verdict {
 
 impl Membership {
     /// Takes in the status and the list of a peer.
-    pub fn receive(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+    pub fn receive(&mut self, node: &str, status: &MemberStatus, theirs: &Arc<List>, now: Instant) -> Verdict {
         if self.phase == Phase::Left {
             return Verdict::Taken;
         }
@@ -73,7 +73,7 @@ impl Membership {
     }
 
     /// Decides who has to rejoin when this node and a peer have ended each other's runs.
-    fn compare_sides(&self, status: &Status, theirs: &List) -> Verdict {
+    fn compare_sides(&self, status: &MemberStatus, theirs: &List) -> Verdict {
         if theirs.members().any(|(node, run)| self.list.has(node, run)) {
             // the lists still share a member, so wait for a later list to decide which side is larger
             return Verdict::Taken;
@@ -86,11 +86,11 @@ impl Membership {
 
     /// Whether this node and the peer with that status are in different divisions. They have then recounted separately,
     /// because in one recount every member closes before any member divides.
-    pub fn has_diverged(&self, status: &Status) -> bool {
+    pub fn has_diverged(&self, status: &MemberStatus) -> bool {
         self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs)
     }
 
-    fn adopt_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+    fn adopt_status(&mut self, node: &str, status: &MemberStatus, theirs: &Arc<List>, now: Instant) -> Verdict {
         self.note_division_of(status);
 
         // Most statuses come with the same list as before, which need not be merged again.

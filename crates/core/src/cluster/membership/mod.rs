@@ -10,7 +10,7 @@
 //! has a table once it has copied the cluster's keys or has begun a cluster. The slices that one recount has made are
 //! a *division*. See also the terms in `internals.rs`.
 //!
-//! This module knows nothing about keys or connections. It takes the [`Status`] of peers and the time, and returns what
+//! This module knows nothing about keys or connections. It takes the [`MemberStatus`] of peers and the time, and returns what
 //! the node has to do.
 
 mod list;
@@ -30,7 +30,7 @@ pub(crate) use self::members::CachedPosition;
 use self::members::Members;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
-pub use self::status::{Continuing, Lack, Stage, Status, TableId, TakeoverStatus};
+pub use self::status::{Continuing, Lack, MemberStatus, Stage, TableId, TakeoverStatus};
 use self::takeover::Takeover;
 use crate::cluster::events::{EndCause, Event};
 use crate::crdt::RunId;
@@ -84,7 +84,7 @@ pub(crate) type Essentials = (u64, Option<TableId>, Option<u64>, Continuing);
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     /// The last status that the member's run has sent.
-    pub status: Status,
+    pub status: MemberStatus,
     list: Arc<List>,
     /// Whether the member has the same list as this node.
     pub agrees: bool,
@@ -106,7 +106,7 @@ pub(crate) struct Membership {
     /// The cluster's setting, if it has one.
     on_partition: Option<OnPartition>,
     /// The status that this node sends to its peers. [`Self::status`] fills in the stage, the division and the takeover.
-    own: Status,
+    own: MemberStatus,
     /// When this run last got its slices from a recount. `None` if it has not yet.
     divided: Option<Instant>,
     /// Whether the node has divided, and has not settled a recount since.
@@ -153,11 +153,11 @@ impl Membership {
             slices: Slices::None,
             takeover: Takeover::default(),
             on_partition: None,
-            own: Status {
+            own: MemberStatus {
                 run,
                 is_discovering: true,
                 closing_timeout: recount::CLOSING_TIMEOUT.as_millis_ceil(),
-                ..Status::default()
+                ..MemberStatus::default()
             },
             divided: None,
             is_division_unsettled: false,
@@ -208,7 +208,7 @@ impl Membership {
         self.version
     }
 
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> MemberStatus {
         let stage = match self.phase {
             Phase::Joining | Phase::Changed | Phase::Left | Phase::Out => Stage::Absent,
             Phase::Prepared => Stage::Prepared,
@@ -217,7 +217,7 @@ impl Membership {
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
         let takeover = Some(self.takeover.status);
-        Status { stage, saved: self.announced_saved(), division: self.division(), takeover, ..self.own.clone() }
+        MemberStatus { stage, saved: self.announced_saved(), division: self.division(), takeover, ..self.own.clone() }
     }
 
     /// The part of this node's status that a peer must know to interpret this node's further messages.
@@ -386,7 +386,7 @@ impl Membership {
 
         for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
             let peer = self.peers.get_or_add(node, || {
-                let status = Status { run, is_discovering: true, ..Status::default() };
+                let status = MemberStatus { run, is_discovering: true, ..MemberStatus::default() };
                 Peer { status, list: Arc::default(), agrees: false, heard: now, hearing: None }
             });
             peer.agrees = peer.list.is_same(&list, now);

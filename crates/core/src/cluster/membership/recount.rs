@@ -14,7 +14,7 @@
 //! key takes the place of `1/n`, see [`Portion`].
 //!
 //! If a member fails between steps 2 and 3, the others would stay closed until that member is forgotten. So each node
-//! has a timeout for closing, `Status::closing_timeout`. A node that exceeds it does not close, but begins another
+//! has a timeout for closing, `MemberStatus::closing_timeout`. A node that exceeds it does not close, but begins another
 //! round of the recount. Once the longest timeout has passed, no member can still close. The closed slices are then
 //! widened: each gets its share back, up to the share that the recount would give it.
 //!
@@ -24,7 +24,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Membership, Peer, Phase, Slices, Stage, Status};
+use super::{MemberStatus, Membership, Peer, Phase, Slices, Stage};
 use crate::cluster::events::Event;
 use crate::crdt::{Ancestor, Progress};
 use crate::escrow::portion::Portion;
@@ -33,7 +33,7 @@ use crate::model::key::fnv;
 use crate::model::limit::LimitId;
 use crate::model::time::{Instant, Nanos, Now};
 
-/// A node's initial timeout for closing, see [`Status::closing_timeout`]. The node doubles it after each
+/// A node's initial timeout for closing, see [`MemberStatus::closing_timeout`]. The node doubles it after each
 /// round in which it could not close in time.
 pub(super) const CLOSING_TIMEOUT: Nanos = Nanos::SECOND;
 const CLOSING_TIMEOUT_MAX: Nanos = Nanos::from_secs(64);
@@ -88,7 +88,7 @@ impl Membership {
 
     /// Begins the recount for the current list.
     ///
-    /// The arguments become the fields of the same names in this node's [`Status`].
+    /// The arguments become the fields of the same names in this node's [`MemberStatus`].
     pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<Ancestor>, capacities: Vec<(LimitId, u64)>) {
         debug_assert_eq!(self.phase, Phase::Changed);
         self.own.ended = ended;
@@ -99,7 +99,7 @@ impl Membership {
         self.note_step("prepared");
     }
 
-    /// Returns this node's number for the current recount, and its [`Status::ended`]. `None` unless the node has
+    /// Returns this node's number for the current recount, and its [`MemberStatus::ended`]. `None` unless the node has
     /// prepared and has yet to close.
     pub fn preparation(&self) -> Option<(u32, &[Progress])> {
         matches!(self.phase, Phase::Prepared | Phase::Synced(_)).then_some((self.own.recount, &self.own.ended))
@@ -200,7 +200,7 @@ impl Membership {
     }
 
     /// Notes if a peer's status shows that the recount for which this node has closed is divided.
-    pub(super) fn note_division_of(&mut self, status: &Status) {
+    pub(super) fn note_division_of(&mut self, status: &MemberStatus) {
         if let Slices::Closed { division, may_be_divided, .. } = &mut self.slices {
             *may_be_divided |= status.division == Some(*division);
         }

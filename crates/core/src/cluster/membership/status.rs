@@ -42,7 +42,7 @@ impl TableId {
 /// A node's state under its list of members. The node sends its status whenever it changes. A status applies to all
 /// items that follow it on the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Status {
+pub struct MemberStatus {
     /// The node's run.
     pub run: u64,
     /// `None` until the node has a table.
@@ -87,7 +87,7 @@ pub enum Lack {
     UsableFiles,
 }
 
-impl Status {
+impl MemberStatus {
     /// Whether the node may begin a cluster.
     pub(crate) const fn may_begin(&self) -> bool {
         self.only_joins.is_none()

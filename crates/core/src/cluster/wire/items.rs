@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use super::{Cancellation, Copied, CopiedPeriod, Loss, Name, Revision};
-use crate::cluster::membership::{Hearing, Listing, Status};
+use crate::cluster::membership::{Hearing, Listing, MemberStatus};
 use crate::crdt::lease_state::{LeaseState, Want};
 use crate::crdt::{CellUpdate, Lineage, Progress, RunId, RunIndex};
 use crate::escrow::share::Share;
@@ -20,7 +20,7 @@ pub enum Item {
     /// Assigns a number to a run.
     Run(RunIndex, RunId),
     /// The sender's list of members, unless the list is unchanged, and the sender's status under the list.
-    Status(Option<Listing>, Box<Status>),
+    Status(Option<Listing>, Box<MemberStatus>),
     /// An item about one key.
     Key {
         /// Hash of limit and key. If the key has several counts, the rule tells which one is meant.

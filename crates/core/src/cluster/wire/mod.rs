@@ -21,7 +21,7 @@ pub(crate) use self::keys::in_items;
 pub use self::keys::{
     CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Loss, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name,
 };
-use crate::cluster::membership::{Listing, Status};
+use crate::cluster::membership::{Listing, MemberStatus};
 pub use crate::cluster::protocol::{Outdated, Revision, VERSION};
 use crate::crdt::lease_state::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, LeaseState, Want};
 pub use crate::crdt::reset::LastReset;
@@ -256,7 +256,7 @@ fn validate_name(name: &Name) -> Result<(), DecodeError> {
     within("a key's text", (1..=KEY_BYTES_MAX).contains(&name.text.len()))
 }
 
-fn validate_status(listing: Option<&Listing>, status: &Status) -> Result<(), DecodeError> {
+fn validate_status(listing: Option<&Listing>, status: &MemberStatus) -> Result<(), DecodeError> {
     if let Some(Listing { nodes, round }) = listing {
         at_most("runs", nodes.len(), RUNS_MAX)?;
         at_most("members", nodes.iter().filter(|node| node.run.is_member()).count(), MEMBERS_MAX)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::feed::Feed;
 use super::{PeerIndex, Peers, WATCHED_MEMBERS_MAX};
-use crate::cluster::membership::{List, Listing, Status, Verdict};
+use crate::cluster::membership::{List, Listing, MemberStatus, Verdict};
 use crate::cluster::view::ReplicaId;
 use crate::cluster::wire::{Header, Item, Reports};
 use crate::model::time::{Instant, Nanos, Now, WallNanos};
@@ -104,7 +104,7 @@ impl Peers {
         &mut self,
         peer: PeerIndex,
         listing: Option<Listing>,
-        status: &Status,
+        status: &MemberStatus,
         now: Instant,
     ) -> Verdict {
         let link = &mut self.links[peer.0];

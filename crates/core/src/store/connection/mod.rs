@@ -41,7 +41,7 @@ pub enum When {
 
 /// Whether the store is up, and how it shares the decisions with the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub struct StoreStatus {
     /// Whether the store responds, so that the node may ask it.
     pub is_up: bool,
     /// Whether some peer grants tokens without the store. A request must then be allowed both by the store and by this
@@ -156,10 +156,16 @@ impl Connection {
         }
     }
 
-    pub const fn status(&self) -> Status {
+    pub const fn status(&self) -> StoreStatus {
         let Self { is_alone, switches, .. } = *self;
         let shares = self.shares || self.bypass.is_at_peer;
-        Status { is_up: self.breaker.is_up(), shares, is_alone, is_awaited: self.awaited_until.is_some(), switches }
+        StoreStatus {
+            is_up: self.breaker.is_up(),
+            shares,
+            is_alone,
+            is_awaited: self.awaited_until.is_some(),
+            switches,
+        }
     }
 
     pub const fn episode(&self) -> Episode {

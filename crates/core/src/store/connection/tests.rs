@@ -111,14 +111,14 @@ fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too()
     trial.around.peers[0].state = PeerState::Silent;
     trial.run(1300);
     let switches = Switches { to_store: 1, to_nodes: 0 };
-    let status = Status { is_up: true, shares: true, switches, ..Status::default() };
+    let status = StoreStatus { is_up: true, shares: true, switches, ..StoreStatus::default() };
     assert_eq!(
         (trial.connection.status(), trial.connection.heartbeat(&trial.around.peers, false).decider),
         (status, Decider::Store)
     );
     trial.hear("b", Decider::Store);
     trial.run(50);
-    assert_eq!(trial.connection.status(), Status { shares: false, is_alone: true, ..status });
+    assert_eq!(trial.connection.status(), StoreStatus { shares: false, is_alone: true, ..status });
 }
 
 #[test]

@@ -4,7 +4,7 @@ use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::escrow::share::WHOLE;
 
 use super::{PeerMessage, Process, Spillgate, time};
-use crate::cluster::Status;
+use crate::cluster::ProcessStatus;
 use crate::observe::{Observation, Reach};
 use crate::scenario::Endpoint;
 use crate::stage::Stage;
@@ -78,7 +78,7 @@ pub(super) fn islands(stage: &Stage<'_>, has_share: impl Fn(Endpoint) -> bool) -
     let running = (0..nodes.len()).filter(|node| nodes[*node].runs());
     let (paused, awake): (Vec<_>, Vec<_>) = running.partition(|node| nodes[*node].paused);
 
-    let staying: Vec<_> = awake.iter().copied().filter(|node| nodes[*node].status == Status::Up).collect();
+    let staying: Vec<_> = awake.iter().copied().filter(|node| nodes[*node].status == ProcessStatus::Up).collect();
     let without = |joining: &Endpoint| staying.iter().copied().filter(|node| node != joining).collect();
     let without_one = staying.iter().filter(|node| !has_share(**node)).map(without);
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::overlap::ImportOverlap;
-use crate::cluster::membership::{Status, TableId};
+use crate::cluster::membership::{MemberStatus, TableId};
 use crate::cluster::stored::{UsagePart, schema};
 use crate::crdt::{AWAY_MAX, Addition, Cell, Counter, Lineage, Progress, RunId, RunIndex};
 use crate::gossip::peers::Peers;
@@ -317,6 +317,6 @@ impl Replication {
 }
 
 /// The lineage of a member's table. `None` if it has no table.
-fn lineage_of(status: &Status) -> Option<Lineage> {
+fn lineage_of(status: &MemberStatus) -> Option<Lineage> {
     Some(Lineage { cluster: status.table?.cluster, ancestors: status.ancestors.clone() })
 }
