@@ -54,7 +54,7 @@ pub(super) fn repeated_ban(name: &str, cost: u64, limits: &Limits) -> Option<Str
 
 /// How long an empty key may have to wait for `cost` tokens. `None` if it is never denied for a lack of them.
 fn longest_refill(rule: &Rule, cost: u64) -> Option<Nanos> {
-    if cost == 0 || rule.rate().is_fixed() || rule.can_never_grant(cost, 0) {
+    if cost == 0 || rule.rate().is_blocked_or_unlimited() || rule.can_never_grant(cost, 0) {
         return None;
     }
 

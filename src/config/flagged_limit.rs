@@ -42,7 +42,7 @@ impl<'a> Flag<'a> {
             spec.algorithm = flag.algorithm;
         }
 
-        let has_burst = !spec.algorithm.windowed() && !spec.rate.is_fixed();
+        let has_burst = !spec.algorithm.windowed() && !spec.rate.is_blocked_or_unlimited();
         spec.burst = flag.burst.or(file.burst.filter(|_| has_burst));
 
         // the file's `max_overshoot` is a part of its accuracy

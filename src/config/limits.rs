@@ -319,7 +319,9 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::MonthsOfOther(..) => known!("rate"),
         LimitError::Ban => known!("ban"),
         LimitError::History(_) | LimitError::HistoryOfOther(_) => known!("history"),
-        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => known!("burst"),
+        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfBlockedOrUnlimited(..) => {
+            known!("burst")
+        }
         LimitError::DelayOfOther(_) => known!("max_delay"),
         LimitError::MaxOvershoot(_) => known!("max_overshoot"),
         LimitError::Kind(rate) if rate.concurrency().is_some() => known!("concurrency"),

@@ -107,7 +107,8 @@ fn longest_delay(rule: &GatewayRule, limits: &Limits) -> Option<Nanos> {
         let overrides = limit.overrides().into_iter().map(|(_, rate)| rate);
         overrides.chain(limit.plans().map(|(_, rate)| rate)).chain([limit.rule()])
     });
-    let buckets = rates.filter(|rate| rate.algorithm() == Algorithm::LeakyBucket && !rate.rate().is_fixed());
+    let buckets =
+        rates.filter(|rate| rate.algorithm() == Algorithm::LeakyBucket && !rate.rate().is_blocked_or_unlimited());
     buckets.map(|bucket| bucket.window().min(bucket.spec().max_delay.unwrap_or(Nanos::MAX))).max()
 }
 

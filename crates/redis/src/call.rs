@@ -192,7 +192,10 @@ fn add_rule(fields: &mut Fields, query: &StoreQuery) {
     let rule = &query.rule;
     fields.text("algorithm", rule.algorithm().as_str());
     fields.integer("tokens", rule.rate().tokens());
-    fields.number("period", micros(if rule.rate().is_fixed() { rule.window() } else { rule.rate().period() }));
+    fields.number(
+        "period",
+        micros(if rule.rate().is_blocked_or_unlimited() { rule.window() } else { rule.rate().period() }),
+    );
     fields.integer("capacity", rule.capacity());
     fields.flag("is_inline", rule.origin() == Origin::Inline);
     fields.flag("is_dry_run", !rule.spec().enforce);

@@ -72,7 +72,7 @@ fn window_ms(rule: &Rule) -> u64 {
 }
 
 fn burst(rule: &Rule) -> Option<u64> {
-    (!rule.algorithm().windowed() && !rule.rate().is_fixed()).then(|| rule.capacity())
+    (!rule.algorithm().windowed() && !rule.rate().is_blocked_or_unlimited()).then(|| rule.capacity())
 }
 
 /// One limit. `change` is present if it was set through the API. `default` is the cluster's.

@@ -33,7 +33,7 @@ struct Need {
 /// The limit's own rate. For a bucket, also half of it, twice and four times as much.
 fn rates(rule: &Rule) -> Vec<Rate> {
     let own = rule.rate();
-    if own.is_fixed() {
+    if own.is_blocked_or_unlimited() {
         return Vec::new();
     }
     if rule.algorithm().windowed() {

@@ -60,8 +60,8 @@ struct Sample {
 impl Sample {
     fn count_earlier(&mut self, limit: &Tally, check: LoggedCheck) {
         let rule = limit.other_rules.get(&check.key).unwrap_or(&limit.rule);
-        let is_slow =
-            !rule.rate().is_fixed() && rule.capacity() as f64 > rule.rate().per_second() * BUSIEST_SECONDS as f64;
+        let is_slow = !rule.rate().is_blocked_or_unlimited()
+            && rule.capacity() as f64 > rule.rate().per_second() * BUSIEST_SECONDS as f64;
         if !is_slow || !limit.has_denied(check.key) {
             return;
         }
@@ -116,7 +116,7 @@ fn samples(routed: &mut Routed, limits: &[Tally]) -> std::io::Result<Vec<Sample>
         }
         // a cluster changes nothing for a key that is unlimited or blocked
         let rule = limit.other_rules.get(&check.key).unwrap_or(&limit.rule);
-        if check.cost > 0 && !rule.rate().is_fixed() {
+        if check.cost > 0 && !rule.rate().is_blocked_or_unlimited() {
             sample.checks.push(LoggedCheck { cost: check.cost.min(COST_MAX), ..check });
         }
     })?;

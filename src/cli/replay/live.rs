@@ -87,7 +87,7 @@ fn try_request(node: &Node, request: &Request, sender: &Sender, now: Now) -> any
 /// The terms of a recorded rule, with a top-up of `extra` tokens. Its `rule` is enforced, so that a trial can ban.
 pub(in crate::cli) fn terms(plan: Option<&str>, plain: Rule, extra: u64) -> anyhow::Result<Terms> {
     let mut spec = RuleSpec { enforce: true, ..plain.spec().clone() };
-    if extra > 0 && !spec.rate.is_fixed() {
+    if extra > 0 && !spec.rate.is_blocked_or_unlimited() {
         let capacity = plain.capacity().saturating_add(extra).min(CAPACITY_MAX);
         spec = spec.with_rate(Some(spec.rate.with_tokens(capacity)), None);
     }

@@ -77,7 +77,7 @@ pub(super) struct Plans {
 
 /// A rule's rate, and its burst if it has one.
 pub(super) fn rate_and_burst(rule: &Rule) -> String {
-    let has_burst = !rule.algorithm().windowed() && !rule.rate().is_fixed();
+    let has_burst = !rule.algorithm().windowed() && !rule.rate().is_blocked_or_unlimited();
     if has_burst { format!("{}, burst {}", rule.rate(), rule.capacity()) } else { rule.rate().to_string() }
 }
 

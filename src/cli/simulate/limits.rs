@@ -94,7 +94,7 @@ pub(in crate::cli) fn adopt_times(setup: &mut Setup, config: &Config) {
 
 /// The rules of `--limit`, and those of the file's other limits.
 fn rules(args: &SimulateArgs, config: &Config, notes: &mut Notes) -> anyhow::Result<Vec<Arc<Rule>>> {
-    let has_rate = |rule: &Rule| !rule.rate().is_fixed() && !rule.is_concurrency();
+    let has_rate = |rule: &Rule| !rule.rate().is_blocked_or_unlimited() && !rule.is_concurrency();
     config.limit_warnings.iter().for_each(|warning| notes.note(warning));
     if config.redis.is_some() || config.memcached.is_some() {
         notes.note("the nodes are simulated as a cluster, without their central store");

@@ -83,7 +83,7 @@ pub(super) fn of_traffic(traffic: &Traffic, is_trial: bool) -> Vec<String> {
         notes.push(
             "The application only counts here, and decides by itself. --try shows whom its limit denies.".to_owned(),
         );
-    } else if !rule.rate().is_fixed() && rule.window() > traffic.span.end.since(traffic.span.start) {
+    } else if !rule.rate().is_blocked_or_unlimited() && rule.window() > traffic.span.end.since(traffic.span.start) {
         notes.push(format!(
             "The limit takes {} to refill, which is longer than the recording. Each key begins with what it had used, \
              but may need more than this shows.",

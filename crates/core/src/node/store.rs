@@ -70,7 +70,7 @@ impl Node {
     /// See [`super::Limiter::bound`]. Nodes that share only a central store have no bound while it is down.
     pub(super) fn bound(&self, rule: &Rule) -> f64 {
         let is_unshared = !self.limiter.is_clustered() && self.limiter.store_decides();
-        let depends_on_store = is_unshared && !rule.rate().is_fixed();
+        let depends_on_store = is_unshared && !rule.rate().is_blocked_or_unlimited();
         if depends_on_store && self.store().is_some_and(|store| !store.status().is_up) {
             return f64::INFINITY;
         }

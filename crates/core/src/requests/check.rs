@@ -105,7 +105,7 @@ pub(super) struct WithoutEntry {
 
 impl WithoutEntry {
     fn new(decision: Decision, shard: &Shard, rule: &Rule) -> Self {
-        let is_by_rule = rule.banned_until().is_some() || rule.rate().is_fixed();
+        let is_by_rule = rule.banned_until().is_some() || rule.rate().is_blocked_or_unlimited();
         Self { decision, tally: shard.catalog().tally(rule), enforced: rule.spec().enforce, is_by_rule }
     }
 
@@ -222,7 +222,7 @@ impl Limiter {
             denied
         } else if rule.is_concurrency() {
             concurrency::peek(shard, id, rule, cost, request.summary, now)?
-        } else if rule.rate().is_fixed() {
+        } else if rule.rate().is_blocked_or_unlimited() {
             fixed(rule, cost)
         } else {
             let Some(decision) = self.decide_unchanged(shard, request, rule, reserved) else { return Ok(None) };

@@ -123,7 +123,7 @@ impl Limiter {
     /// The most tokens that all nodes together may grant beyond a limit. The bound is infinite under `gossip`.
     #[must_use]
     pub fn bound(&self, rule: &Rule) -> f64 {
-        if !self.clustered || rule.rate().is_fixed() {
+        if !self.clustered || rule.rate().is_blocked_or_unlimited() {
             return 0.0;
         }
         match rule.spec().accuracy {

@@ -100,7 +100,7 @@ impl Limiter {
     ) -> Decision {
         let rule = entry.rule();
         let Outcome { cost, reason, .. } = outcome;
-        if rule.rate().is_fixed() {
+        if rule.rate().is_blocked_or_unlimited() {
             return fixed(rule, cost);
         }
 

@@ -43,7 +43,7 @@ impl SmallLimits {
     /// it has become small or is small no longer.
     pub fn notice(&mut self, rule: &Rule, portion: &Portion, catalog: &Catalog, now: Instant) -> bool {
         let configured = catalog.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
-        let own_rule = configured.map(Limit::rule).filter(|own| !own.rate().is_fixed());
+        let own_rule = configured.map(Limit::rule).filter(|own| !own.rate().is_blocked_or_unlimited());
         let capacity = own_rule.map_or(rule.capacity(), |own| own.capacity());
         let wanted = portion.owners_for(capacity);
         let owners = portion.owners(rule);
@@ -73,7 +73,8 @@ impl SmallLimits {
 
     /// The capacities that this node announces in a recount among that many members.
     pub fn announced(&self, catalog: &Catalog, members: usize) -> Vec<(LimitId, u64)> {
-        let rules = catalog.limits.iter().map(|(_, limit)| limit.rule()).filter(|rule| !rule.rate().is_fixed());
+        let rules =
+            catalog.limits.iter().map(|(_, limit)| limit.rule()).filter(|rule| !rule.rate().is_blocked_or_unlimited());
         let small = rules.filter(|rule| rule.is_sliced() && is_small(rule.capacity(), members));
         let mut all: BTreeMap<LimitId, u64> =
             small.map(|rule| (rule.limit_id(), rule.capacity())).take(CAPACITIES_MAX / 2).collect();

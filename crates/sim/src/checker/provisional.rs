@@ -58,7 +58,7 @@ impl<'s> Provisional<'s> {
 
     fn check(&mut self, at: Nanos, request: &Request, now: Now, decision: &Decision) -> Result<(), &'static str> {
         let rule = self.scenario.rule(request.limit, request.key);
-        let has_rule = decision.capacity == rule.capacity() && !rule.rate().is_fixed();
+        let has_rule = decision.capacity == rule.capacity() && !rule.rate().is_blocked_or_unlimited();
         let in_all = self.in_all.at(request.limit, request.key, &0);
 
         if !decision.allowed {

@@ -254,7 +254,7 @@ fn read_override(table: &Table<'_>) -> Option<OverrideSpec> {
 const fn key_at_fault(error: &LimitError) -> &'static str {
     match error {
         LimitError::Name(_) | LimitError::Duplicate(_) => "name",
-        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
+        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfBlockedOrUnlimited(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
         LimitError::MonthsOfOther(..)
         | LimitError::PlanName(_)

@@ -104,7 +104,7 @@ impl WireSource {
         // A rule with a rate of 0 counts requests only as a dry run, so a described one must be a dry run.
         spec.enforce &= !spec.rate.is_blocked();
         spec.history = Some(self.history);
-        spec.replaced_rate = spec.rate.is_fixed().then_some(periods);
+        spec.replaced_rate = spec.rate.is_blocked_or_unlimited().then_some(periods);
         let rule = Rule::new(&wire.limit, Origin::Configured, spec).ok().filter(Rule::has_counts)?;
         let Self { asked_plan, pattern, settings, plan, .. } = self.clone();
         let rule = rule.with_count_tag(self.count_tag);
@@ -130,7 +130,7 @@ pub fn describe_source(rule: &Rule) -> Option<WireSource> {
         count_tag: rule.count_tag(),
         extra: rule.extra(),
         history: rule.history(),
-        is_unlimited: rule.rate().is_fixed().then(|| rule.rate().is_unlimited()),
+        is_unlimited: rule.rate().is_blocked_or_unlimited().then(|| rule.rate().is_unlimited()),
     })
 }
 

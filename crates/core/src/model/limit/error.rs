@@ -21,7 +21,7 @@ pub enum LimitError {
     BurstOfWindow(u64, &'static str),
     /// A rate that grants nothing or everything has no burst.
     #[error("burst {0} has no meaning for a rate of {1}")]
-    BurstOfFixed(u64, Rate),
+    BurstOfBlockedOrUnlimited(u64, Rate),
     /// Only a leaky bucket delays.
     #[error("max_delay has no meaning for {0}: only leaky-bucket delays requests")]
     DelayOfOther(&'static str),

@@ -33,7 +33,7 @@ impl RuleSpec {
     /// How many periods of `rate` cover `count` periods of this rate. `None` unless they are shorter, and have rows.
     fn shorter_periods(&self, rate: Rate, count: u128) -> Option<u128> {
         let own = self.periods();
-        if self.history_or_default() == 0 || rate.is_fixed() || rate.period() >= own.period() {
+        if self.history_or_default() == 0 || rate.is_blocked_or_unlimited() || rate.period() >= own.period() {
             return None;
         }
 

@@ -270,7 +270,7 @@ impl RuleSpec {
     pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
         let burst = if rate.is_some() { burst } else { burst.or(self.burst) };
         let rate = rate.unwrap_or(self.rate);
-        let replaced_rate = rate.is_fixed().then(|| self.periods());
+        let replaced_rate = rate.is_blocked_or_unlimited().then(|| self.periods());
         Self { rate, burst, history: self.history_for(rate), replaced_rate, ..self.clone() }
     }
 
@@ -279,7 +279,7 @@ impl RuleSpec {
     /// That is usually the rule's own rate, or else [`Self::replaced_rate`]. An unlimited rate that has replaced none
     /// is counted by the month under a calendar window, and otherwise by the day.
     pub(super) fn periods(&self) -> Rate {
-        if self.rate.is_fixed()
+        if self.rate.is_blocked_or_unlimited()
             && let Some(replaced) = self.replaced_rate
         {
             return replaced;

@@ -21,7 +21,8 @@ impl RuleSpec {
 
     pub(super) fn validate_leases(&self) -> Result<(), LimitError> {
         let is_concurrency = self.algorithm == Algorithm::Concurrency;
-        let rate_fits_algorithm = is_concurrency == self.rate.concurrency().is_some() || self.rate.is_fixed();
+        let rate_fits_algorithm =
+            is_concurrency == self.rate.concurrency().is_some() || self.rate.is_blocked_or_unlimited();
         let reject = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
         if self.lease_ttl == Nanos::ZERO || self.lease_ttl > LEASE_TTL_MAX {
             Err(LimitError::LeaseTtl(self.lease_ttl))

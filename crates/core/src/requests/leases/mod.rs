@@ -107,7 +107,7 @@ impl Leases {
         let key = cx.table().key_id(check.limit, check.key);
         let key = if rule.is_concurrency() { key.of_slots() } else { key };
         self.registry.find_room(key)?;
-        if rule.is_concurrency() && !rule.rate().is_fixed() {
+        if rule.is_concurrency() && !rule.rate().is_blocked_or_unlimited() {
             let shard = cx.table().lock(key);
             let is_settled = cx.peers.membership().is_settled();
             if is_settled && cx.small_limits.notice(&rule, shard.portion(&rule), shard.catalog(), now.at) {

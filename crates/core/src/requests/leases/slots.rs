@@ -52,7 +52,7 @@ impl Leases {
         let cost = check.cost;
         let rate = rule.rate();
         let held = self.registry.held(key);
-        let reason = if rate.is_fixed() {
+        let reason = if rate.is_blocked_or_unlimited() {
             rate.is_blocked().then_some(Reason::OverLimit)
         } else if rule.can_never_grant(cost, 0) {
             Some(Reason::TooLarge)
@@ -64,7 +64,8 @@ impl Leases {
             verdict(rule, levels, cost, ahead, summary).err()
         };
 
-        let taken = if reason.is_none() && !rate.is_fixed() { Amount::tokens(cost) } else { Amount::ZERO };
+        let taken =
+            if reason.is_none() && !rate.is_blocked_or_unlimited() { Amount::tokens(cost) } else { Amount::ZERO };
         let decision = decision(rule, cost, held + taken, reason);
         let retry_after = cx.limiter.at_most_until_forgotten(decision.retry_after, reason, now);
         let mut decision = Decision { retry_after, ..decision };
@@ -88,7 +89,7 @@ impl Leases {
         let mut shard = cx.table().lock(key);
         let tally = shard.catalog().tally(rule);
         count(&mut shard, tally, &decision, Attempt::First, rule.spec().enforce);
-        let is_decided_by_slots = !rule.rate().is_fixed() && rule.banned_until().is_none();
+        let is_decided_by_slots = !rule.rate().is_blocked_or_unlimited() && rule.banned_until().is_none();
         if let Some(index) = shard.index_of(key).filter(|_| is_decided_by_slots) {
             shard.learn_text(index, check.key);
         }

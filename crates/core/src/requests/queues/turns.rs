@@ -182,7 +182,7 @@ pub fn tell(
         // A request that may wait for less than the length of one turn is not announced. It would often give up before
         // the tokens come.
         let is_long = rule.is_concurrency() || waiter.wait >= trip.times(TURN_TRIPS);
-        let can_borrow = cx.limiter.is_clustered() && rule.is_sliced() && !rule.rate().is_fixed();
+        let can_borrow = cx.limiter.is_clustered() && rule.is_sliced() && !rule.rate().is_blocked_or_unlimited();
         is_long && can_borrow
     });
 

@@ -266,8 +266,9 @@ impl Waiter {
     fn place_under_rate(&self, cx: &Context<'_>, key: KeyId, check: &Check<'_>, now: Now) -> Option<QueueEntry> {
         let mut shard = cx.table().lock(key);
         let summary = cx.limiter.summary().get();
-        let has_tokens =
-            |rule: &Rule| !rule.rate().is_fixed() && !rule.is_concurrency() && rule.banned_until().is_none();
+        let has_tokens = |rule: &Rule| {
+            !rule.rate().is_blocked_or_unlimited() && !rule.is_concurrency() && rule.banned_until().is_none()
+        };
         let has_tokens = shard.rule(key, check.limit, check.key, now).is_ok_and(|rule| has_tokens(&rule));
         if check.cost == 0 || !has_tokens {
             return None;

@@ -182,7 +182,7 @@ impl Limiter {
 
         // Turn the reply into a decision. The store does not say why it has denied a check.
         let exceeds_capacity = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
-        let is_too_large = exceeds_capacity && !query.rule.rate().is_fixed();
+        let is_too_large = exceeds_capacity && !query.rule.rate().is_blocked_or_unlimited();
         let denial = if is_too_large { Reason::TooLarge } else { Reason::OverLimit };
         let reason = if reply.granted { None } else { Some(denial) };
         let mut decision = self.result_of(query, reply, reason, now).decision;
@@ -325,13 +325,13 @@ impl Limiter {
         let is_change = reply.taken != 0 || is_reset_with_room;
         let must_tell_peers = self.clustered && is_change;
         // the limit may have been removed or blocked meanwhile
-        let is_fixed = shard.rule(id, limit, key, now).map(|rule| !rule.has_counts());
+        let has_no_counts = shard.rule(id, limit, key, now).map(|rule| !rule.has_counts());
         let uses_entry = shard.index_of(id).is_some() || reply.taken > 0 || must_tell_peers;
-        if is_fixed != Ok(false) || !uses_entry {
+        if has_no_counts != Ok(false) || !uses_entry {
             if let Some(entry) = shard.find_untouched(id) {
                 entry.edit_account(|account, _| account.undo_query(query));
             }
-            return is_fixed.map(|_| None);
+            return has_no_counts.map(|_| None);
         }
 
         let changes = match query.op {

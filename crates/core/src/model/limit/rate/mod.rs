@@ -91,7 +91,7 @@ impl Rate {
     /// count the tokens.
     #[must_use]
     #[inline]
-    pub const fn is_fixed(self) -> bool {
+    pub const fn is_blocked_or_unlimited(self) -> bool {
         self.is_blocked() || self.is_unlimited()
     }
 

@@ -172,7 +172,7 @@ fn reads_every_form_of_a_duration() {
 fn zero_and_unlimited_are_rates() {
     for (text, shown) in [("0/s", "0/s"), ("0 per minute", "0/m"), ("0k/d", "0/d"), (" Unlimited ", "unlimited")] {
         let rate: Rate = text.parse().unwrap();
-        assert_eq!((rate.to_string().as_str(), rate.is_fixed()), (shown, true));
+        assert_eq!((rate.to_string().as_str(), rate.is_blocked_or_unlimited()), (shown, true));
         assert_eq!(rate.is_blocked(), text.starts_with('0'));
         assert_eq!(shown.parse(), Ok(rate));
     }
@@ -234,7 +234,7 @@ proptest! {
     fn parsing_never_panics(text in "\\PC*", number in "[0-9_., kMG]{0,24}", unit in "[0-9., a-zµ]{0,24}") {
         for text in [text, format!("{number}/{unit}"), format!("{number}{unit}"), format!("{number}rps")] {
             if let Ok(rate) = text.parse::<Rate>() {
-                prop_assert!(rate.is_fixed() || (1..=CAPACITY_MAX).contains(&rate.tokens()));
+                prop_assert!(rate.is_blocked_or_unlimited() || (1..=CAPACITY_MAX).contains(&rate.tokens()));
                 prop_assert!((PERIOD_MIN..=PERIOD_MAX).contains(&rate.period()));
             }
             let _ = parse_duration(&text);

@@ -34,7 +34,9 @@ impl Rule {
         }
 
         let capacity = match (spec.algorithm.windowed(), spec.burst) {
-            (_, Some(b)) if spec.rate.is_fixed() => return Err(LimitError::BurstOfFixed(b, spec.rate)),
+            (_, Some(b)) if spec.rate.is_blocked_or_unlimited() => {
+                return Err(LimitError::BurstOfBlockedOrUnlimited(b, spec.rate));
+            }
             (_, None) if spec.rate.is_unlimited() => CAPACITY_MAX,
             (_, None) => spec.rate.tokens(),
             (true, Some(b)) => return Err(LimitError::BurstOfWindow(b, spec.algorithm.as_str())),

@@ -91,7 +91,7 @@ impl Rule {
 
     fn for_period(self: &Arc<Self>, extra: u64, stay: StayNumber) -> Arc<Self> {
         let rule = self.plain();
-        let extra = if self.rate().is_fixed() { 0 } else { extra };
+        let extra = if self.rate().is_blocked_or_unlimited() { 0 } else { extra };
         if extra == self.extra() && stay == self.stay {
             return Arc::clone(self);
         }

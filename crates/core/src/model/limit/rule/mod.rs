@@ -138,7 +138,7 @@ impl Rule {
     #[must_use]
     #[inline]
     pub const fn has_counts(&self) -> bool {
-        self.counts_all || !self.spec.rate.is_fixed()
+        self.counts_all || !self.spec.rate.is_blocked_or_unlimited()
     }
 
     /// Whether a table entry that has the rule `other` can switch to this rule.
