@@ -1,4 +1,4 @@
-//! A part of a snapshot in format 1. It is a [`OldSnapshotPart`], which leases may follow, or an empty list of them and [`Unsent`].
+//! A part of a snapshot in format 1. It is an [`OldSnapshotPart`], which leases may follow, or an empty list of them and [`Unsent`].
 
 use bincode::Decode;
 
