@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::responses::fixtures;
 
 /// The responses from which the facts are read.
 struct Responses {
@@ -36,11 +37,10 @@ fn well() -> Responses {
 }
 
 fn found(Responses { cluster, limits, history }: &Responses) -> Vec<(&'static str, String)> {
-    let history = Option::<History>::deserialize(history).unwrap().unwrap_or_default();
     let facts = Facts {
-        cluster: Cluster::deserialize(cluster).unwrap(),
-        limits: Limits::deserialize(limits).unwrap(),
-        history,
+        cluster: Cluster::deserialize(fixtures::cluster(cluster.clone())).unwrap(),
+        limits: Limits::deserialize(json!({"limits": fixtures::limits(limits["limits"].clone())})).unwrap(),
+        history: History::deserialize(fixtures::history(history.clone())).unwrap(),
     };
     let checks = checks(&facts).into_iter();
     let findings =

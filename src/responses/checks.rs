@@ -9,7 +9,6 @@ use crate::schemas;
 /// The decision of a check.
 // The daemon writes this response without serde, in `api/render/decided.rs`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Decision {
     /// Whether the request is allowed.
     pub allowed: bool,
@@ -46,7 +45,6 @@ pub struct Decision {
 
 /// What a refund or a reset has given back.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Refunded {
     /// The limit's name.
     pub limit: String,
@@ -65,7 +63,6 @@ pub struct Refunded {
 
 /// Tokens that a holder has taken for a time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Lease {
     #[schema(schema_with = schemas::lease_id)]
     pub lease: String,
@@ -89,7 +86,6 @@ pub struct Lease {
 
 /// The oldest leases that are held, and how many are held in all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Leases {
     /// The leases, the oldest first.
     pub leases: Vec<Lease>,
@@ -99,6 +95,7 @@ pub struct Leases {
 
 /// An error, as in RFC 9457.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+// A proxy in front of the daemon may send fewer fields.
 #[serde(default)]
 pub struct Problem {
     /// The kind of error, like `urn:spillgate:problem:unknown-limit`.

@@ -10,7 +10,6 @@ use crate::schemas;
 
 /// The nodes of the cluster, and the state of this one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Cluster {
     /// The cluster's name. `null` for a single node.
     pub cluster: Option<String>,
@@ -31,7 +30,7 @@ pub struct Cluster {
     /// The central Redis, if one is configured.
     pub redis: Option<Redis>,
     /// The Memcached servers. It is absent if none is configured.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memcached: Vec<MemcachedServer>,
     /// What `spillgate doctor` looks at.
     pub health: Health,
@@ -41,7 +40,6 @@ pub struct Cluster {
 
 /// The state of the central Redis.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Redis {
     /// When Redis decides, as configured.
     pub mode: String,
@@ -68,7 +66,6 @@ pub struct Redis {
 
 /// The state of a Memcached server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct MemcachedServer {
     /// Its host and port.
     pub address: String,
@@ -91,7 +88,6 @@ pub struct MemcachedServer {
 
 /// A node of the cluster, as this node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Member {
     /// The node's id.
     pub node: String,

@@ -13,7 +13,6 @@ use crate::schemas;
 
 /// What the node has found. `null` means that the value is unknown or doesn't apply.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Health {
     /// The configured seeds.
     pub seeds: Vec<SeedHealth>,
@@ -28,7 +27,7 @@ pub struct Health {
     /// The addresses of seeds at which a node of another cluster responds.
     pub seeds_refusing: Vec<String>,
     /// The processes that were refused in the last hour because their node id is in use: each id by the address.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub duplicate_ids: BTreeMap<String, String>,
     /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
     pub members_away: Vec<String>,
@@ -107,13 +106,12 @@ pub struct Health {
     /// Limits and plans that keys have, but that don't exist.
     pub orphans: Vec<Orphans>,
     /// What may let all requests pass, or deny all. It is absent if there is nothing.
-    #[serde(skip_serializing_if = "Enforcement::is_fine")]
+    #[serde(default, skip_serializing_if = "Enforcement::is_fine")]
     pub enforcement: Enforcement,
 }
 
 /// The events for one webhook at one node. The counts are those since the node's start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct WebhookHealth {
     /// The host and port of its URL.
     pub webhook: String,
@@ -133,7 +131,6 @@ pub struct WebhookHealth {
 
 /// Why a starting node does not serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Hold {
     /// What the node lacks.
     pub cause: String,
@@ -149,7 +146,6 @@ impl fmt::Display for Hold {
 
 /// What may let all requests pass, or deny all.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Enforcement {
     /// Why checks were rejected in the last five minutes: the access token was `missing`, `wrong` or `read-only`.
     pub rejected_tokens: Vec<String>,
@@ -175,7 +171,6 @@ pub struct Enforcement {
 
 /// A limit that was set through the API, and that hides another one in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct HidingLimit {
     /// The limit's name.
     pub limit: String,
@@ -191,7 +186,6 @@ impl Enforcement {
 
 /// An address that many clients seem to share.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct SharedAddress {
     /// The rule that has taken it for a client's address.
     pub rule: String,
@@ -203,7 +197,6 @@ pub struct SharedAddress {
 
 /// Usage of which only the higher of two totals was kept, as after the restore of a backup into a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct HiddenUsage {
     /// The keys that may lack tokens.
     pub keys: u64,
@@ -213,7 +206,6 @@ pub struct HiddenUsage {
 
 /// An entry of a rule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct RuleEntry {
     /// The rule's name.
     pub rule: String,
@@ -223,7 +215,6 @@ pub struct RuleEntry {
 
 /// A setting of a rule that is probably mistyped.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct RuleTypo {
     /// The rule's name.
     pub rule: String,
@@ -235,7 +226,6 @@ pub struct RuleTypo {
 
 /// A configured address through which the node joins the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct SeedHealth {
     /// `host:port`.
     pub seed: String,
@@ -252,7 +242,6 @@ pub struct SeedHealth {
 
 /// A link between two running nodes that does not work.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct LinkHealth {
     /// The node at one end.
     pub node: String,
@@ -270,7 +259,6 @@ impl From<BrokenLink> for LinkHealth {
 
 /// How long a certificate of this node is accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct CertificateHealth {
     /// Negative once the certificate has expired.
     pub expires_in_ms: i64,

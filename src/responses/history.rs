@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 
 /// What the limits granted and denied in the last minutes. Lists of intervals begin with the oldest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct History {
     /// The length of one interval.
     pub interval_ms: u64,
@@ -21,7 +20,6 @@ pub struct History {
 
 /// Tokens or requests a second at one node, in the last interval.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct NodeRates {
     /// The node's id.
     pub node: String,
@@ -37,7 +35,6 @@ pub struct NodeRates {
 
 /// The rates of one limit, in the cluster and at this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct LimitHistory {
     /// The limit's name.
     pub name: String,
@@ -53,7 +50,6 @@ pub struct LimitHistory {
 
 /// Tokens or requests a second, one number for each interval. A list is empty if all its numbers are 0.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Rates {
     /// Tokens granted per second.
     pub granted: Vec<f32>,

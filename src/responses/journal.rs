@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 /// The nodes that a list covers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Coverage {
     /// The nodes that have responded, including this one.
     pub nodes: Vec<CoveredNode>,
@@ -17,7 +16,6 @@ pub struct Coverage {
 
 /// A node that has contributed to a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct CoveredNode {
     /// The node's id.
     pub node: String,
@@ -27,7 +25,6 @@ pub struct CoveredNode {
 
 /// The denials in a span of time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Denials {
     /// The rows, the latest first.
     pub denials: Vec<DenialRow>,
@@ -43,7 +40,6 @@ pub struct Denials {
 
 /// Denials of one key at one node, with pauses of less than a minute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct DenialRow {
     /// The limit's name, or `(rule:NAME)` if a rule has denied the requests by itself.
     pub limit: String,
@@ -80,7 +76,6 @@ pub struct DenialRow {
 
 /// A key with its denials at all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct DeniedKey {
     /// As in a row.
     pub limit: String,
@@ -94,7 +89,6 @@ pub struct DeniedKey {
 
 /// The latest changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Changes {
     /// The latest first.
     pub changes: Vec<ChangeRow>,
@@ -106,6 +100,7 @@ pub struct Changes {
 
 /// A change of a limit, a rule, a key or a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+// The journal stores these rows, and the file of every release must open.
 #[serde(default)]
 pub struct ChangeRow {
     /// When it was made, in RFC 3339.
@@ -134,7 +129,6 @@ pub struct ChangeRow {
 
 /// The limits that requests have defined in the last hour.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct InlineLimits {
     /// In the order of their names.
     pub limits: Vec<InlineLimit>,
@@ -144,7 +138,6 @@ pub struct InlineLimits {
 
 /// A limit that requests define. Its keys may have other rates than the latest request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct InlineLimit {
     /// The limit's name.
     pub name: String,
@@ -166,7 +159,6 @@ pub struct InlineLimit {
 
 /// A network or a user agent in the rules' requests of the last one to two minutes. The numbers are from a sample.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct BusyClient {
     /// A network like `203.0.113.0/24`, or the start of a user agent.
     pub name: String,

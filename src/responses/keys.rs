@@ -10,7 +10,6 @@ use crate::schemas;
 
 /// The state of a key on this node. `null` means unknown, or unbounded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Key {
     /// The limit's name.
     pub limit: String,
@@ -71,7 +70,6 @@ impl Key {
 
 /// The latest requests for a key at all nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct RecentUse {
     /// The nodes that have responded. This node comes first.
     pub nodes: Vec<NodeUse>,
@@ -95,7 +93,6 @@ impl RecentUse {
 
 /// The latest requests for a key at one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct NodeUse {
     /// The node's id.
     pub node: String,
@@ -111,7 +108,6 @@ pub struct NodeUse {
 
 /// What one node has granted to a key, and what it has refunded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Replica {
     /// The node's id.
     pub node: String,
@@ -133,7 +129,6 @@ pub struct Replica {
 
 /// The busiest keys, busiest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Top {
     /// What the list is sorted by: `granted`, `denied`, `demand` or `waiting`.
     pub by: String,
@@ -223,7 +218,6 @@ impl KeySettings {
 
 /// A page of the keys that have settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct KeysPage {
     /// The settings of each key.
     pub keys: Vec<KeySettings>,
@@ -253,14 +247,13 @@ pub struct KeysSet {
 
 /// A key that all nodes deny.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Ban {
     /// The limit's name.
     pub limit: String,
     /// Whether the limit is one that requests define, and not a configured one.
     pub inline: bool,
     /// `true` if rules deny all addresses in the network that `key` names. Otherwise it is absent.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub network: bool,
     /// The key. A list has only the end of a secret key.
     pub key: String,
@@ -288,7 +281,6 @@ pub struct Ban {
 
 /// What still denies a client after a ban has been lifted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct LiftedBan {
     /// Up to 10 other bans that the caller may have meant, such as those of keys and networks with the same addresses.
     pub other_bans: Vec<Ban>,
@@ -300,7 +292,6 @@ pub struct LiftedBan {
 
 /// A page of the bans in force.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct BansPage {
     /// The bans, sorted by limit and key. Those of configured limits come first.
     pub bans: Vec<Ban>,

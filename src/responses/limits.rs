@@ -10,7 +10,6 @@ use crate::schemas;
 
 /// The limits in force.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Limits {
     /// One item for each limit.
     pub limits: Vec<Limit>,
@@ -21,7 +20,6 @@ pub struct Limits {
 
 /// A limit with all its settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Limit {
     /// The name that requests use.
     pub name: String,
@@ -99,7 +97,6 @@ pub struct Limit {
 
 /// After how many denials a key is banned, and for how long.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct BanRule {
     /// The number of denials within one period of the rate.
     pub after: u64,
@@ -115,7 +112,6 @@ pub struct BanRule {
 
 /// The rate of a key, or of the keys with a prefix.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Override {
     /// The key, or a prefix that ends in `*`.
     pub key: String,
@@ -125,7 +121,6 @@ pub struct Override {
 
 /// A named rate that a request or the settings of a key can choose.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Plan {
     /// The plan's name.
     pub name: String,
@@ -135,7 +130,6 @@ pub struct Plan {
 
 /// What an override or a plan grants.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Rate {
     /// Tokens per period, like `100/s`.
     pub rate: String,
@@ -197,7 +191,6 @@ impl Limits {
 
 /// A limit that is switched off.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct OffLimit {
     /// The limit's name.
     pub limit: String,
@@ -211,7 +204,6 @@ pub struct OffLimit {
 
 /// The result of switching a limit off or on.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Switched {
     /// The limit's name.
     pub limit: String,

@@ -1,11 +1,13 @@
 //! The responses of the HTTP API. The daemon writes them, the commands and the doctor read them, and the OpenAPI
 //! document is derived from them.
 //!
-//! A command also talks to daemons of other versions. It ignores fields that it doesn't know, and takes the default
-//! for those that a daemon lacks. States are strings for the same reason: a later version may have more of them.
+//! A command also talks to daemons of the last release and of later ones. So it ignores fields that it doesn't know, and
+//! a state keeps an unknown word. A field that the last release lacks needs a `serde(default)` until the next one.
 
 mod checks;
 mod cluster;
+#[cfg(test)]
+pub mod fixtures;
 mod health;
 mod history;
 mod journal;

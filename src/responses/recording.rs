@@ -8,7 +8,6 @@ use crate::recording::{RecordedPart, RecordedRule};
 
 /// The requests of a limit since the last poll. The objects in it are for `spillgate tune`, and may change in any version.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Recording {
     /// Whether the limit is one that requests define.
     pub inline: bool,

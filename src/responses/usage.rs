@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 /// What a key has used in one period, at all nodes together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct UsageRow {
     /// The key.
     pub key: String,
@@ -28,9 +27,10 @@ pub struct UsageRow {
 
 /// A page of the usage under a limit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct UsagePage {
     /// One row for each key and period.
+    // The export reads the rows apart from the other fields.
+    #[serde(default)]
     pub usage: Vec<UsageRow>,
     /// Send this as `after` to any node to get the next page. `null` on the last page.
     pub next: Option<String>,
@@ -46,7 +46,6 @@ pub struct UsagePage {
 
 /// The periods of one key, the newest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct UsagePeriods {
     /// One row for each period.
     pub usage: Vec<UsageRow>,
@@ -54,7 +53,6 @@ pub struct UsagePeriods {
 
 /// The result of importing the usage of many keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct UsageRaised {
     /// How many keys had less usage before.
     pub raised: usize,

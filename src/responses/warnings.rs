@@ -92,7 +92,6 @@ impl Warning {
 
 /// Keys whose limit or plan does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct Orphans {
     /// The limit's name.
     pub limit: String,

@@ -7,6 +7,7 @@ pub(super) mod args;
 
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use spillgate_core::limit::CAPACITY_MAX;
 
@@ -132,16 +133,29 @@ pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<
     Ok(Exit::Ok)
 }
 
+/// What a decision or a refund says of its key.
+#[derive(Deserialize)]
+struct KeyOutcome {
+    limit: String,
+    key: String,
+    capacity: u64,
+    remaining: i64,
+    /// A refund has none.
+    #[serde(default)]
+    cost: u64,
+    reason: Option<String>,
+}
+
 /// Whether the key in a decision or a refund is unlimited. Such a key has the largest capacity, but so may another.
 async fn is_unlimited(client: &Client, response: &Value) -> Result<bool, ClientError> {
-    let decision: Decision = parse(response)?;
-    if decision.capacity != CAPACITY_MAX {
+    let KeyOutcome { limit, key, capacity, remaining, cost, reason } = parse(response)?;
+    if capacity != CAPACITY_MAX {
         return Ok(false);
     }
 
     // the node does not remember an unlimited plan or rate that only the request has named
-    let was_free = decision.cost > 0 && decision.reason.is_none() && decision.remaining == CAPACITY_MAX.cast_signed();
-    let path = format!("/v1/keys/{}/{}", escape(&decision.limit), escape(&decision.key));
+    let was_free = cost > 0 && reason.is_none() && remaining == CAPACITY_MAX.cast_signed();
+    let path = format!("/v1/keys/{}/{}", escape(&limit), escape(&key));
     Ok(was_free || client.read::<Key>(&path).await.is_ok_and(|key| key.is_unlimited()))
 }
 
@@ -199,10 +213,11 @@ mod tests {
     use tokio::sync::watch;
 
     use crate::api::serve_tcp;
+    use crate::responses::fixtures::complete;
 
     fn response(allowed: bool, reason: Value) -> Value {
         json!({"allowed": allowed, "remaining": 157, "capacity": 200, "retry_after_ms": 1500, "reset_after_ms": 430,
-            "delay_ms": 0, "reason": reason})
+            "delay_ms": 0, "reason": reason, "limit": "api", "key": "k", "cost": 1})
     }
 
     #[test]
@@ -221,7 +236,7 @@ mod tests {
         let mut delayed = response(true, Value::Null);
         delayed["delay_ms"] = json!(20);
         assert!(check_text(&delayed).starts_with("allowed, go on in 20 ms: "));
-        let held = json!({"allowed": true, "remaining": 0, "capacity": 1, "reset_after_ms": 0});
+        let held = complete::<Decision>(json!({"allowed": true, "remaining": 0, "capacity": 1, "reset_after_ms": 0}));
         assert_eq!(peek_text(&parse(&held).unwrap(), false), "0 of 1 left");
     }
 

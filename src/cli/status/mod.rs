@@ -192,6 +192,7 @@ fn denied_text(keys: &[TopKey]) -> String {
 mod tests {
     use super::*;
     use crate::cli::client::parse;
+    use crate::responses::fixtures;
     use crate::text::KEY_CHARS_SHOWN;
 
     #[test]
@@ -218,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_status_shows_members_and_limits() {
-        let status = json!({
+        let mut status = json!({
             "cluster": {"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "version": "0.1.0",
                 "health": {"members_away": ["c", "d"]},
                 "members": [
@@ -234,6 +235,8 @@ mod tests {
                 "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
             "granted": [], "denied": [],
         });
+        status["cluster"] = fixtures::cluster(status["cluster"].take());
+        status["limits"] = fixtures::limits(status["limits"].take());
 
         let shown = status_text(&parse(&status).unwrap());
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use super::screen::Screen;
 use super::seen::NodeState;
 use crate::cli::client::{ClientError, parse};
+use crate::responses::fixtures::{self, complete};
+use crate::responses::{Lease, NodeRates, Top};
 
 fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
     parse(&json).unwrap()
@@ -26,20 +28,20 @@ fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
         networks: Vec::new(),
         user_agents: Vec::new(),
         off: Vec::new(),
-        cluster: typed(
+        cluster: typed(fixtures::cluster(
             json!({"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "mode": "local", "members": [
             {"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},
             {"node": "b", "self": false, "state": "silent", "address": "10.0.0.2:8471", "round_trip_ms": 1.5}]}),
-        ),
-        limits: typed(json!([{"name": "api", "rate": "100/s"}, {"name": "idle", "rate": "5/m"}])),
-        history: typed(json!({
+        )),
+        limits: typed(fixtures::limits(json!([{"name": "api", "rate": "100/s"}, {"name": "idle", "rate": "5/m"}]))),
+        history: typed(fixtures::history(json!({
             "interval_ms": 5000,
             "nodes": [{"node": "a", "granted": 98.5, "denied": 3.2}],
             "limits": [{"name": "api", "keys": 12, "cluster": {"granted": [98.5], "denied":
                 {"over_limit": [3.0], "unconfirmed": [0.2], "partition": []}}},
-                {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]})),
-        busy: typed(json!({"keys": keys, "span_ms": 75_000})),
-        denied: typed(json!({"keys": keys, "span_ms": 75_000, "lower_bounds": true})),
+                {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]}))),
+        busy: typed(complete::<Top>(json!({"keys": keys, "span_ms": 75_000}))),
+        denied: typed(complete::<Top>(json!({"keys": keys, "span_ms": 75_000, "lower_bounds": true}))),
         leases: Vec::new(),
         opened: None,
     }
@@ -82,7 +84,7 @@ fn figures_name_the_time_and_the_nodes_that_they_cover() {
         |state| drawn(&mut Screen::new(state, false), (120, 30)).0.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut state = seen(&[]);
     state.history.reporting = vec![2; 3];
-    state.history.nodes.push(typed(json!({"node": "b"})));
+    state.history.nodes.push(typed(complete::<NodeRates>(json!({"node": "b"}))));
     let shown = words(state.clone());
     for part in ["Limits (no news from b; /s: last 5 s;", "idle 4.0/15s 5/m 2.0/15s", "b silent 1.5 ms - -"] {
         assert!(shown.contains(part), "{part}:\n{shown}");
@@ -90,14 +92,14 @@ fn figures_name_the_time_and_the_nodes_that_they_cover() {
 
     state.cluster.members.pop();
     assert!(words(state.clone()).contains("Limits (all nodes;"));
-    state.cluster = typed(json!({"state": "ready", "redis": {"address": "10.0.0.9:6379"}}));
+    state.cluster = typed(fixtures::cluster(json!({"state": "ready", "redis": {"address": "10.0.0.9:6379"}})));
     assert!(words(state).contains("Limits (this node only;"));
 }
 
 #[test]
 fn a_truncated_value_never_looks_like_another_valid_one() {
     let mut state = seen(&[("customer-12345678901234", 7, 123_456_789_012)]);
-    state.limits = typed(json!([{"name": "requests-by-month", "rate": "1000000/month"}]));
+    state.limits = typed(fixtures::limits(json!([{"name": "requests-by-month", "rate": "1000000/month"}])));
     let mut screen = Screen::new(state, false);
     for width in 10..200 {
         let (shown, _) = drawn(&mut screen, (width, 40));
@@ -126,7 +128,7 @@ fn a_truncated_title_never_looks_like_another_valid_one() {
 #[test]
 fn holders_are_listed_while_there_are_any() {
     let lease = json!({"limit": "jobs", "key": "acme", "cost": 2, "holder": "w\u{7}7", "node": "b", "age_ms": 5000, "expires_in_ms": 9000});
-    let mut screen = Screen::new(NodeState { leases: typed(json!([lease])), ..seen(&[]) }, false);
+    let mut screen = Screen::new(NodeState { leases: typed(complete::<Lease>(json!([lease]))), ..seen(&[]) }, false);
     screen.press(KeyCode::BackTab);
     for size in [(80, 10), (80, 30), (160, 20)] {
         let shown = drawn(&mut screen, size).0.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -180,7 +182,7 @@ fn an_opened_key_shows_why_it_was_denied_and_which_nodes_grant_it() {
         let known = json!({"accuracy": "bounded", "capacity": 200, "level": 3.2, "weight": 0.25, "last_denied": "unconfirmed", "last_denied_age_ms": 3000,
             "recent": {"missing": ["c"], "nodes": [{"node": "a", "granted": a, "span_ms": span_ms},
                 {"node": "b", "granted": b, "span_ms": span_ms, "lower_bounds": true}]}});
-        screen.see(Ok(NodeState { opened: Some((key.clone(), typed(known))), ..seen(&[("x", 9, 2)]) }));
+        screen.see(Ok(NodeState { opened: Some((key.clone(), typed(fixtures::key(known)))), ..seen(&[("x", 9, 2)]) }));
     }
     let (shown, _) = drawn(&mut screen, (40, 15));
     for part in
@@ -191,7 +193,7 @@ fn an_opened_key_shows_why_it_was_denied_and_which_nodes_grant_it() {
     let words: Vec<String> = shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     assert!(words.contains(&"a 15/s 75 % 530 63 s".to_owned()) && shown.contains("No counts from c."), "{shown}");
     assert!(words.contains(&"b 5.0/s 25 % 17+ 63 s".to_owned()), "{shown}");
-    let banned = typed(json!({"banned_until": "2030-01-31T00:00:00Z"}));
+    let banned = typed(fixtures::key(json!({"banned_until": "2030-01-31T00:00:00Z"})));
     screen.see(Ok(NodeState { opened: Some((key, banned)), ..seen(&[("x", 9, 2)]) }));
     let (shown, _) = drawn(&mut screen, (40, 14));
     assert!(shown.contains("Banned until 2030-01-31T00:00:00Z.") && !shown.contains("Not denied"), "{shown}");
@@ -206,9 +208,9 @@ fn an_opened_key_is_called_unlimited_or_unseen_and_each_list_states_its_span() {
     }
 
     [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
-    let known = typed(
+    let known = typed(fixtures::key(
         json!({"rate": "unlimited", "capacity": 1_000_000_000_000_u64, "level": 1e12, "recent": {"unseen": true}}),
-    );
+    ));
     screen.see(Ok(NodeState { opened: Some((screen.opened().unwrap(), known)), ..seen(&[("x", 9, 2)]) }));
     let (shown, _) = drawn(&mut screen, (80, 24));
     assert!(
@@ -219,7 +221,7 @@ fn an_opened_key_is_called_unlimited_or_unseen_and_each_list_states_its_span() {
 
 #[test]
 fn a_list_without_a_span_states_none() {
-    let top = || typed(json!({"keys": []}));
+    let top = || typed(complete::<Top>(json!({"keys": []})));
     let state = NodeState { busy: top(), denied: top(), ..seen(&[]) };
     let (shown, _) = drawn(&mut Screen::new(state, false), (130, 40));
     assert!(shown.contains("(ASKED: last 15 s)") && shown.contains("Most denied keys here"), "{shown}");

@@ -25,14 +25,14 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// A page whose rows are still JSON. They are converted on another thread, while the node prepares the next page.
 #[derive(Deserialize)]
 struct Page {
-    usage: Option<Box<RawValue>>,
+    usage: Box<RawValue>,
     #[serde(flatten)]
     rest: UsagePage,
 }
 
 impl Page {
     fn rows(&self) -> Result<Vec<UsageRow>, ClientError> {
-        serde_json::from_str(self.usage.as_deref().map_or("[]", RawValue::get)).map_err(ClientError::Unreadable)
+        serde_json::from_str(self.usage.get()).map_err(ClientError::Unreadable)
     }
 }
 
@@ -121,10 +121,10 @@ mod tests {
     fn each_row_of_a_page_is_written_with_its_own_plan_and_period() {
         let text = r#"{"usage": [
             {"key": "a", "starts_at": "s", "ends_at": "t", "used": 1, "capacity": 9, "extra": 2, "final": true},
-            {"key": "a", "starts_at": "s", "ends_at": "u", "used": 3, "capacity": null},
-            {"key": "=b", "plan": "p q", "starts_at": "s", "ends_at": "t"},
-            {"key": "c", "starts_at": "s", "ends_at": "t"}
-        ], "next": "n", "unnamed_keys": 4, "pending": false}"#;
+            {"key": "a", "starts_at": "s", "ends_at": "u", "used": 3, "capacity": null, "extra": 0, "final": false},
+            {"key": "=b", "plan": "p q", "starts_at": "s", "ends_at": "t", "used": 0, "extra": 0, "final": false},
+            {"key": "c", "starts_at": "s", "ends_at": "t", "used": 0, "extra": 0, "final": false}
+        ], "next": "n", "unnamed_keys": 4, "forgotten_tokens": 0, "pending": false}"#;
         let page: Page = serde_json::from_slice(text.as_bytes()).unwrap();
         assert_eq!((page.rest.next.as_deref(), page.rest.unnamed_keys, page.rest.pending), (Some("n"), 4, false));
 
