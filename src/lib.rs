@@ -1,20 +1,3 @@
-//! The spillgate daemon and its commands. This crate does all I/O, and `spillgate-core` makes the decisions.
+//! The commands of the `spillgate` binary. `spillgate serve` runs the node of `spillgate-daemon`.
 
-pub mod api;
 pub mod cli;
-pub mod config;
-pub mod daemon;
-mod diagnosis;
-pub mod driver;
-mod events;
-mod journal;
-pub mod memcached;
-mod recording;
-pub mod redis;
-mod responses;
-mod schemas;
-mod shutdown;
-pub mod storage;
-pub mod telemetry;
-mod text;
-mod timeout;

@@ -11,7 +11,7 @@ use spillgate::cli::{self, Cli, Exit};
 
 fn main() -> ExitCode {
     // first, because a wrong flag ends the process too
-    spillgate::daemon::empty_socket_store();
+    spillgate_daemon::daemon::empty_socket_store();
 
     match cli::run(Cli::parse()) {
         Ok(exit) => exit.into(),

@@ -7,12 +7,14 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
 use super::client::{Client, ClientError, parse, with_user};
-use super::output::{Output, note, warn, warning};
+use super::output::{Output, warn, warning};
 use super::paging::{PageArgs, escape, more};
 use super::reach::{warn_if_other_key, warn_if_unshared};
-use super::terminal_text::{format_millis, printable, table};
+use super::terminal_text::table;
 use super::{ClientArgs, Exit, duration, key_argument, shell_line};
-use crate::responses::{Ban, BansPage, Key, LiftedBan, Warning};
+use spillgate_responses::{Ban, BansPage, Key, LiftedBan, Warning};
+use spillgate_text::note;
+use spillgate_text::{format_millis, printable};
 
 const EXAMPLES: &str = "\
 Examples:

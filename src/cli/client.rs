@@ -13,7 +13,7 @@ use spillgate_client::{NoResponse, Tls};
 use spillgate_toml::{shorten, suggestion};
 
 use super::paging::escape;
-use crate::responses::{Limit, Limits, Problem};
+use spillgate_responses::{Limit, Limits, Problem};
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
@@ -142,7 +142,7 @@ pub enum ClientError {
     Unreadable(serde_json::Error),
     /// The token file can't be read or contains no valid token.
     #[error(transparent)]
-    Token(#[from] crate::api::TokenError),
+    Token(#[from] spillgate_daemon::api::TokenError),
     /// A file of TLS can't be used.
     #[error("{0}")]
     Tls(String),
@@ -193,7 +193,7 @@ impl Client {
         };
         let mut inner = inner.map_err(|_| ClientError::Address(url))?.timeout(TIMEOUT);
         if let Some(file) = token_file {
-            inner = inner.token(&crate::api::read_token(file)?);
+            inner = inner.token(&spillgate_daemon::api::read_token(file)?);
         }
         Ok(Self { address, inner })
     }
@@ -329,7 +329,7 @@ pub(super) fn with_user(path: &str) -> String {
     }
 }
 
-/// Reads a response as one of the types in [`crate::responses`].
+/// Reads a response as one of the types in [`spillgate_responses`].
 pub(super) fn parse<T: DeserializeOwned>(response: &Value) -> Result<T, ClientError> {
     T::deserialize(response).map_err(ClientError::Unreadable)
 }
@@ -345,7 +345,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::sync::watch;
 
-    use crate::api::{bind_unix, serve_tcp, serve_unix};
+    use spillgate_daemon::api::{bind_unix, serve_tcp, serve_unix};
 
     fn tcp(host: &str, port: u16) -> Address {
         Address::Tcp { host: host.into(), port }

@@ -10,9 +10,9 @@ use spillgate_gateways::ratelimit::Import;
 
 use super::Exit;
 use super::explain::{ExplainArgs, explain};
-use super::output::note;
-use crate::config::{Config, Overrides, json_schema, read_ratelimit_file};
-use crate::daemon::{check_tokens, check_webhooks};
+use spillgate_config::{Config, Overrides, json_schema, read_ratelimit_file};
+use spillgate_daemon::daemon::{check_tokens, check_webhooks};
+use spillgate_text::note;
 
 const CHECK_EXAMPLES: &str = "\
 Examples:

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::daemon::CouldNotStart;
+use spillgate_daemon::daemon::CouldNotStart;
 
 /// The outcome of a command, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

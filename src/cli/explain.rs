@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use clap::Args;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde::Serialize;
 use serde_json::json;
 use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, Statuses, network_in};
 
-use super::terminal_text::{counted, escaped};
-use crate::config::{Config, Overrides};
+use spillgate_config::{Config, Overrides};
+use spillgate_text::{counted, escaped};
 
 /// An address that is reserved for examples.
 const DEFAULT_ADDRESS: &str = "192.0.2.1";

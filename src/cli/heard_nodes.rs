@@ -2,8 +2,8 @@
 
 use spillgate_core::view::PeerState;
 
-use super::terminal_text::printable;
-use crate::responses::{Cluster, NodeState};
+use spillgate_responses::{Cluster, NodeState};
+use spillgate_text::printable;
 
 /// The nodes whose figures this node has.
 pub(super) fn heard_nodes(cluster: &Cluster) -> String {

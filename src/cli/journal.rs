@@ -11,9 +11,9 @@ use super::check::args::ClientArgs;
 use super::exit::Exit;
 use super::key_argument;
 use super::paging::escape;
-use super::terminal_text::{counted, escaped, printable, printable_or_dash, table};
-use crate::journal::only_in;
-use crate::responses::{ChangeRow, Changes, Coverage, DenialRow, Denials};
+use super::terminal_text::table;
+use spillgate_responses::{only_in, ChangeRow, Changes, Coverage, DenialRow, Denials};
+use spillgate_text::{counted, escaped, printable, printable_or_dash};
 
 const DENIALS_EXAMPLES: &str = "\
 Examples:

@@ -5,9 +5,10 @@ use clap::{Args, Subcommand};
 use super::client::{Client, ClientError};
 use super::output::Output;
 use super::paging::{PAGE_MAX, escape};
-use super::terminal_text::{format_millis, printable, printable_or_dash, table};
+use super::terminal_text::table;
 use super::{ClientArgs, Exit, key_argument};
-use crate::responses::{Lease, Leases};
+use spillgate_responses::{Lease, Leases};
+use spillgate_text::{format_millis, printable, printable_or_dash};
 
 const EXAMPLES: &str = "\
 Examples:

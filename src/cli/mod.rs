@@ -17,7 +17,6 @@ mod key;
 mod key_argument;
 mod lease;
 mod limit;
-mod log;
 mod output;
 mod paging;
 mod private;
@@ -54,7 +53,6 @@ pub use journal::{ChangesArgs, DenialsArgs};
 pub use key::args::{KeyArgs, KeyCommand};
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use limit::args::{LimitArgs, LimitCommand};
-pub use log::LogArgs;
 pub use replay::ReplayArgs;
 pub use run::RunArgs;
 pub use serve::ServeArgs;
@@ -243,7 +241,7 @@ mod tests {
     #[test]
     fn a_failed_start_exits_with_3_and_other_errors_with_2() {
         let taken = || anyhow::anyhow!("address 127.0.0.1:8470 is in use");
-        let late = Err::<(), _>(taken()).context("http").context(crate::daemon::CouldNotStart).unwrap_err();
+        let late = Err::<(), _>(taken()).context("http").context(spillgate_daemon::daemon::CouldNotStart).unwrap_err();
         assert_eq!(Exit::after(&late).code(), 3);
         assert_eq!(explain(&late), "spillgate: could not start: http: address 127.0.0.1:8470 is in use\n");
         assert_eq!(Exit::after(&taken()).code(), 2);

@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::client::{ClientError, parse};
-use super::terminal_text::escaped;
-use crate::responses::Warning;
+use spillgate_responses::Warning;
+use spillgate_text::note;
 
 /// Where a command prints, and how.
 pub struct Output<'a> {
@@ -33,12 +33,6 @@ impl Output<'_> {
         writeln!(self.to, "{text}")?;
         Ok(self.to.flush()?)
     }
-}
-
-/// Prints a note on standard error.
-pub(super) fn note(text: &str) {
-    // a command goes on if nobody reads its notes
-    let _ = writeln!(std::io::stderr(), "spillgate: {}", escaped(text));
 }
 
 /// Prints a warning on standard error: the command goes on, but may not do what was meant.

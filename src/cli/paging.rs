@@ -3,7 +3,7 @@
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
-use super::terminal_text::escaped;
+use spillgate_text::escaped;
 
 /// The most items on a page.
 pub(super) const PAGE_MAX: u32 = 10_000;

@@ -5,7 +5,7 @@ use spillgate_gateways::network_in;
 use super::client::Client;
 use super::output::warn;
 use super::paging::escape;
-use crate::responses::{Cluster, Key, Warning};
+use spillgate_responses::{Cluster, Key, Warning};
 
 /// Prints the node's warnings about `key`, if that is an address or a network, or seems to stand for other keys.
 pub(super) async fn warn_if_other_key(client: &Client, limit: &str, key: &str) {

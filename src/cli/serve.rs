@@ -13,9 +13,9 @@ use spillgate_core::limit::OnPartition;
 use spillgate_core::time::Nanos;
 
 use super::{Exit, duration, variables};
-use crate::config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
-use crate::daemon::{CouldNotStart, Daemon, StoredSockets, check_tokens, check_webhooks};
-use crate::telemetry::logs;
+use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
+use spillgate_daemon::daemon::{CouldNotStart, Daemon, StoredSockets, check_tokens, check_webhooks};
+use spillgate_daemon::telemetry::logs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_help_tells_the_defaults_of_the_configuration() {
-        use crate::config::{CLUSTER_LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT};
+        use spillgate_config::{CLUSTER_LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT};
         let command = Cli::command();
         let serve = command.find_subcommand("serve").unwrap();
         for (id, default) in [("http", HTTP_LISTEN_DEFAULT), ("cluster_listen", CLUSTER_LISTEN_DEFAULT)] {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::ClientArgs;
-use super::terminal_text::escaped;
+use spillgate_text::escaped;
 
 /// The `command` with its `arguments`, for the node that `client` reaches.
 pub(super) fn for_same_node(client: &ClientArgs, command: &str, arguments: &[&str]) -> String {

@@ -25,12 +25,12 @@ use spillgate_sim::run::{Job, RunResult, run_jobs};
 use spillgate_sim::scenario::{NO_LEASES, Scenario};
 use spillgate_sim::strategy::{self, Registered};
 
-use super::log::LogArgs;
 use super::{Exit, latency};
-use crate::config::{LimitFlag, parse_unnamed_limits};
 use limits::Trial;
 use notes::Notes;
 use progress::Progress;
+use spillgate_config::{LimitFlag, parse_unnamed_limits};
+use spillgate_readers::log::LogArgs;
 use summary::Summary;
 
 const EXAMPLES: &str = "\

@@ -2,13 +2,6 @@
 
 use spillgate_sim::report::words::grouped;
 
-pub(crate) use crate::text::{escaped, format_millis, printable, printable_or_dash};
-
-/// A number with a noun, like `1 key` or `2 keys`.
-pub(crate) fn counted(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 /// An overshoot in whole tokens. A bucket refills steadily, so a token that is granted a moment too early is a fraction.
 pub(crate) fn whole_tokens(tokens: f64) -> String {
     match tokens.round() as u64 {

@@ -4,7 +4,7 @@ use clap::CommandFactory as _;
 use spillgate_toml::{nearest, shorten};
 
 use super::Cli;
-use crate::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
+use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 
 const PREFIX: &str = "SPILLGATE_";
 /// What follows the prefix in the variables of the clients, their test helpers, the hosted gateways and the file for Docker Compose.

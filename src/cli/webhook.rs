@@ -9,9 +9,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Exit;
-use super::terminal_text::escaped;
-use crate::config::{Config, Overrides};
-use crate::events::{Event, Id, Receiver};
+use spillgate_config::{Config, Overrides};
+use spillgate_daemon::{Event, EventId, Receiver};
+use spillgate_text::escaped;
 
 /// The type of the test event. Every webhook gets it, whatever its `types` are.
 const TEST_TYPE: &str = "webhook.test";
@@ -48,7 +48,7 @@ pub(super) fn run(args: &WebhookArgs, out: &mut impl Write) -> anyhow::Result<Ex
     ensure!(!config.webhooks.is_empty(), "{} has no [[webhook]]", file.display());
 
     let millis = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
-    let event = Event::new(Id::of(TEST_TYPE, &[rand::random()]), TEST_TYPE, &json!({}), millis, millis);
+    let event = Event::new(EventId::of(TEST_TYPE, &[rand::random()]), TEST_TYPE, &json!({}), millis, millis);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
     let mut exit = Exit::Ok;

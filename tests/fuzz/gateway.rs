@@ -4,8 +4,8 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use spillgate::api::{Http, Protocol as _, Remote, Timeouts};
-use spillgate::config::{Config, Overrides};
+use spillgate_config::{Config, Overrides};
+use spillgate_daemon::api::{Http, Protocol as _, Remote, Timeouts};
 use spillgate_gateways::Gateways;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;

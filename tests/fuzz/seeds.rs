@@ -1,7 +1,5 @@
 //! Inputs that the binary itself encodes. The mutations of binary formats start from them.
 
-use spillgate::storage::Identity;
-use spillgate::storage::usage::UsageLog;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::algorithm::WindowSpan;
 use spillgate_core::internals::amount::Amount;
@@ -13,6 +11,8 @@ use spillgate_core::internals::wire::{
 };
 use spillgate_core::lease::{Booking, Bookings, End, LeaseId, LeaseState, Want};
 use spillgate_core::time::{Nanos, Now};
+use spillgate_daemon::storage::Identity;
+use spillgate_daemon::storage::usage::UsageLog;
 
 use crate::targets::node;
 

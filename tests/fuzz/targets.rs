@@ -2,7 +2,7 @@
 //! mutates the corpora and the libFuzzer targets in `libfuzzer/` share these functions. Each returns a short
 //! description of the outcome. An input with a new outcome is worth mutating further.
 
-#[path = "../../src/api/resp/tests/fixed_control.rs"]
+#[path = "../../crates/daemon/src/api/resp/tests/fixed_control.rs"]
 mod fixed_control;
 #[path = "gateway.rs"]
 mod gateway;
@@ -14,14 +14,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
-use spillgate as daemon;
-use spillgate::api::{Api, Http, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts};
-use spillgate::config::{Config, ConfigError, Overrides, limit_of_change};
-use spillgate::driver::Driver;
-use spillgate::storage::Identity;
-use spillgate::storage::legacy::LegacyChange;
-use spillgate::storage::unusable::Trust;
-use spillgate::storage::usage::UsageLog;
+use spillgate_config::{Config, ConfigError, Overrides, limit_of_change};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::internals::escrow::share::WHOLE;
@@ -32,9 +25,17 @@ use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, UsageCursor};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
+use spillgate_daemon as daemon;
+use spillgate_daemon::api::{Api, Http, Protocol as _, Reader, Remote, Resp, Timeouts};
+use spillgate_daemon::control::Readiness;
+use spillgate_daemon::driver::Driver;
+use spillgate_daemon::storage::Identity;
+use spillgate_daemon::storage::legacy::LegacyChange;
+use spillgate_daemon::storage::unusable::Trust;
+use spillgate_daemon::storage::usage::UsageLog;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 pub use self::gateway::gateway;
 
@@ -392,18 +393,8 @@ fn runtime() -> Runtime {
 
 fn api() -> Arc<Api> {
     let driver = Driver::new(node_config(false), limits());
-    Arc::new(Api {
-        driver,
-        control: Arc::new(fixed_control::FixedControl {
-            readiness: Readiness::Ready,
-            gateways: gateway::RULES.clone(),
-        }),
-        access: Arc::default(),
-        journal: Arc::default(),
-        events: Arc::default(),
-        polls: Default::default(),
-        hold_permits: Arc::new(Semaphore::new(2)),
-    })
+    let control = fixed_control::FixedControl { readiness: Readiness::Ready, gateways: gateway::RULES.clone() };
+    Api::new(driver, Arc::new(control), Arc::default(), Arc::default(), Arc::default(), 2)
 }
 
 fn server_of_its_own() -> (Runtime, Arc<Http>) {

@@ -48,7 +48,7 @@ async fn the_configurations_and_scenarios_in_the_manual_are_valid() {
 
 #[test]
 fn the_manual_explains_every_metric_and_no_other() {
-    let files = fs::read_dir(root().join("src/telemetry/metrics")).unwrap();
+    let files = fs::read_dir(root().join("crates/daemon/src/telemetry/metrics")).unwrap();
     let source: String = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let page = fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
 
@@ -63,7 +63,7 @@ fn the_manual_explains_every_metric_and_no_other() {
 
 #[test]
 fn every_check_of_doctor_is_explained() {
-    let paths = ["src/diagnosis", "src/cli/doctor"].into_iter().flat_map(|folder| files(&root().join(folder)));
+    let paths = ["crates/diagnosis/src", "src/cli/doctor"].into_iter().flat_map(|folder| files(&root().join(folder)));
     let source: String = paths.map(|path| fs::read_to_string(path).unwrap()).collect();
     let calls = source.split("Check::new(").skip(1).chain(source.split("certificate(").skip(1));
     let names: Vec<&str> = calls.filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next()).collect();

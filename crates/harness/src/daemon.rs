@@ -132,7 +132,7 @@ impl Daemon {
     /// Like [`Self::start`], but returns the log if the daemon ends before it listens.
     pub async fn try_start(directory: &Arc<TempDir>, setup: Setup) -> Result<Self, String> {
         // the tests open more connections than a shell allows by default
-        spillgate::api::raise_file_limit().unwrap();
+        spillgate_daemon::api::raise_file_limit().unwrap();
 
         let file = directory.path().join(format!("{}.toml", setup.name));
         std::fs::write(&file, setup.config()).unwrap();

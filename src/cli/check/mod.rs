@@ -16,8 +16,8 @@ use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn};
 use crate::cli::paging::escape;
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared, warn_of_key};
-use crate::cli::terminal_text::format_millis;
-use crate::responses::{Decision, Key, Refunded, Warning};
+use spillgate_responses::{Decision, Key, Refunded, Warning};
+use spillgate_text::format_millis;
 
 const UNLIMITED: &str = "the key is unlimited";
 
@@ -212,8 +212,8 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::sync::watch;
 
-    use crate::api::serve_tcp;
-    use crate::responses::fixtures::complete;
+    use spillgate_daemon::api::serve_tcp;
+    use spillgate_responses::fixtures::complete;
 
     fn response(allowed: bool, reason: Value) -> Value {
         json!({"allowed": allowed, "remaining": 157, "capacity": 200, "retry_after_ms": 1500, "reset_after_ms": 430,

@@ -7,7 +7,7 @@ use spillgate_core::time::Nanos;
 
 use super::Plan;
 use crate::cli::{Exit, duration};
-use crate::config::parse_unnamed_limits;
+use spillgate_config::parse_unnamed_limits;
 
 const EXAMPLES: &str = "\
 Examples:

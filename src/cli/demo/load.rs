@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::Plan;
 use super::measure::{Measure, Sample};
-use crate::api::raise_file_limit;
+use spillgate_daemon::api::raise_file_limit;
 
 /// The most connections to all nodes together. Each node has its share of them.
 ///
@@ -278,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn requests_that_a_node_holds_do_not_keep_later_ones_from_being_sent() {
         const REQUESTS: usize = 2 * WAITING_MAX;
-        let listener = crate::api::bind_tcp("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = spillgate_daemon::api::bind_tcp("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(hold(listener, REQUESTS));
 

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Plan;
 use crate::cli::client::{Address, Client};
-use crate::responses;
-use crate::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
+use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
+use spillgate_responses as responses;
 
 /// How long a daemon may take to start, and how long the daemons may take to find one another.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::cli::client::Address;
 use crate::cli::{ClientArgs, CredentialArgs, Exit, ServeArgs};
-use crate::config::{Config, HttpConfig};
+use spillgate_config::{Config, HttpConfig};
 
 const EXAMPLES: &str = "\
 Examples:

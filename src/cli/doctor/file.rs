@@ -7,12 +7,12 @@ use spillgate_cluster::check_credentials;
 use spillgate_cluster::private_file::is_public;
 use spillgate_core::limit::Limit;
 
-use crate::cli::terminal_text::printable;
-use crate::config::{Config, ConfigError, CredentialFiles};
-use crate::daemon::{access, credentials};
-use crate::diagnosis::{Check, Facts, Finding};
-use crate::responses;
-use crate::responses::NodeState;
+use spillgate_config::{Config, ConfigError, CredentialFiles};
+use spillgate_daemon::daemon::{access, credentials};
+use spillgate_diagnosis::{Check, Facts, Finding};
+use spillgate_responses as responses;
+use spillgate_responses::NodeState;
+use spillgate_text::printable;
 
 /// The checks that need no running node.
 pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<Check> {

@@ -14,13 +14,13 @@ use tokio::time::sleep;
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::config::{Config, ConfigError};
-use crate::daemon::hold_of_single_node;
-use crate::diagnosis::{self, Check, Facts, Finding, Findings, OTHER_NODES};
-use crate::responses::{Cluster, Member};
+use spillgate_config::{Config, ConfigError};
+use spillgate_daemon::daemon::hold_of_single_node;
+use spillgate_diagnosis::{self as diagnosis, Check, Facts, Finding, Findings, OTHER_NODES};
+use spillgate_responses::{Cluster, Member};
 
 /// How many intervals of the node's history to read: all, which is some minutes.
-const INTERVALS: usize = crate::telemetry::history::INTERVALS_MAX;
+const INTERVALS: usize = spillgate_daemon::telemetry::history::INTERVALS_MAX;
 
 /// How long to wait until the node has tried to reach all its peers. It gives each 3 s.
 const REACH_MAX: Duration = Duration::from_secs(4);

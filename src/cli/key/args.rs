@@ -9,8 +9,8 @@ use spillgate_core::time::Nanos;
 
 use super::settings::SETTINGS;
 use crate::cli::paging::PageArgs;
-use crate::cli::sheet::SheetArgs;
 use crate::cli::{ClientArgs, duration, key_argument};
+use spillgate_readers::sheet::SheetArgs;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,8 +6,9 @@ use super::settings::{SETTINGS, values};
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::cli::sheet::{self, write_cell};
-use crate::responses::KeySettings;
+use crate::cli::sheet;
+use spillgate_readers::sheet::write_cell;
+use spillgate_responses::KeySettings;
 
 /// Writes nothing until it has all keys, so that an error leaves no part of a file that looks whole.
 pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {

@@ -13,9 +13,10 @@ use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn_if_in_memory, warning};
 use crate::cli::paging::escape;
-use crate::cli::sheet::{Batches, Layout, Progress, Row, Table, UNCHANGED, plan_in, zone_of};
-use crate::cli::terminal_text::{counted, printable};
-use crate::responses::{KeySettings, KeysSet, Limit, Warning};
+use crate::cli::sheet::{Batches, Progress, plan_in, zone_of};
+use spillgate_readers::sheet::{Layout, Row, Table, UNCHANGED};
+use spillgate_responses::{KeySettings, KeysSet, Limit, Warning};
+use spillgate_text::{counted, printable};
 
 const LAYOUT: Layout = Layout { columns: &SETTINGS, dates: &["starts", "expires_at"], required: None };
 
@@ -33,7 +34,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     let mut warnings = Vec::new();
     for batch in batches.each() {
         let checked = batch.post(client, &path, &fields(true)).await;
-        let checked: KeysSet = checked.map_err(|error| anyhow!("{}\n{UNCHANGED}", sheet.error_text(&error, &batch)))?;
+        let checked: KeysSet = checked.map_err(|error| anyhow!("{}\n{UNCHANGED}", batch.error_text(&error, sheet)))?;
         new += checked.new;
         removed += checked.removed.unwrap_or(0);
         let room = checked.room;

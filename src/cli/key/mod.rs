@@ -19,8 +19,9 @@ use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::{PAGE_MAX, PageArgs, escape, more};
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
-use crate::cli::terminal_text::{printable, table};
-use crate::responses::{KeySettings, KeysPage, Warning};
+use crate::cli::terminal_text::table;
+use spillgate_responses::{KeySettings, KeysPage, Warning};
+use spillgate_text::printable;
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {

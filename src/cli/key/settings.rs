@@ -1,6 +1,6 @@
 //! The settings of a key as named values.
 
-use crate::responses::KeySettings;
+use spillgate_responses::KeySettings;
 
 pub(super) const SETTINGS: [&str; 7] = KeySettings::NAMES;
 

@@ -11,8 +11,9 @@ use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::escape;
-use crate::cli::terminal_text::{escaped, printable, table};
-use crate::responses::{DeletedLimit, InlineLimit, InlineLimits, Limit, Limits, OffLimit, SetLimit, Switched};
+use crate::cli::terminal_text::table;
+use spillgate_responses::{DeletedLimit, InlineLimit, InlineLimits, Limit, Limits, OffLimit, SetLimit, Switched};
+use spillgate_text::{escaped, printable};
 
 /// A change to a limit.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use spillgate_core::rate::Rate;
 use spillgate_core::time::Now;
 
 use super::results::{Ordinary, Smallest};
-use crate::recording::Action;
+use spillgate_recording::Action;
 
 /// A key is no ordinary client if it needs this many times what nine in ten keys need.
 const OUTLIER_TIMES: u64 = 10;

@@ -6,8 +6,8 @@ use clap::Args;
 use spillgate_core::time::Nanos;
 
 use crate::cli::latency;
-use crate::cli::log::LogArgs;
-use crate::config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
+use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
+use spillgate_readers::log::LogArgs;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,7 +3,7 @@
 use spillgate_gateways::{Sender, Senders, is_private};
 use spillgate_sim::report::words::{grouped, part_of};
 
-use crate::cli::log::{Field, Reader};
+use spillgate_readers::log::{Field, Reader};
 
 /// The clients of a rule, or of the limits that no rule names.
 #[derive(Default)]

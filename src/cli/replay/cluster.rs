@@ -20,9 +20,9 @@ use super::sorted::{self, LoggedCheck, Takes};
 use super::tally::Tally;
 use super::timeline::BUSIEST_SECONDS;
 use crate::cli::simulate::limits::adopt_times;
-use crate::cli::terminal_text::counted;
-use crate::config::Config;
-use crate::recording::Action;
+use spillgate_config::Config;
+use spillgate_recording::Action;
+use spillgate_text::counted;
 
 /// The most requests that are simulated for one limit.
 const REQUESTS_MAX: usize = 200_000;

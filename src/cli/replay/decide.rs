@@ -17,7 +17,7 @@ use super::routed::{Names, Routed, RoutedLimit};
 use super::sorted::{LoggedCheck, Takes};
 use super::tally::{Keys, Row, Tally, Verdict};
 use super::timeline::Timeline;
-use crate::recording::Action;
+use spillgate_recording::Action;
 
 /// The node gets one tick for so many checks. A tick drops several times as many idle keys.
 const CHECKS_PER_TICK: usize = 2048;

@@ -3,7 +3,7 @@
 use indexmap::IndexSet;
 use spillgate_gateways::start_of_path;
 
-use crate::cli::log::{Field, Request};
+use spillgate_readers::log::{Field, Request};
 
 /// Longer texts are cut off.
 const TEXT_BYTES_MAX: usize = 256;

@@ -14,8 +14,9 @@ use super::results::Results;
 use super::tally::Tally;
 use super::timeline::{Counts, DAY_SECONDS, Timeline, round_interval};
 use super::words::{self, Answer};
-use crate::cli::sheet::{mark_as_utf8, write_cell};
-use crate::cli::terminal_text::escaped;
+use crate::cli::sheet::mark_as_utf8;
+use spillgate_readers::sheet::write_cell;
+use spillgate_text::escaped;
 
 /// The most labels on the axis of time.
 const TICKS_MAX: u64 = 4;

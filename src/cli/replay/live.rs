@@ -14,7 +14,7 @@ use super::routed::Names;
 use super::tally::{Keys, Row, Tally, Verdict};
 use super::timeline::Timeline;
 use super::{Report, node_config, recorded};
-use crate::recording::{Action, Outcome, Request};
+use spillgate_recording::{Action, Outcome, Request};
 
 /// The requests of one limit at all nodes.
 pub(in crate::cli) struct Traffic {

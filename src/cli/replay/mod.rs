@@ -49,10 +49,10 @@ use self::routed::Routed;
 use self::tally::Tally;
 pub(super) use self::words::sample_note;
 use super::Exit;
-use super::log::{Options, Reader};
-use super::terminal_text::counted;
-use crate::config::{Config, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, STALE_AFTER_DEFAULT, limit_of_change};
-use crate::storage::records::RecordLog;
+use spillgate_config::{Config, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, STALE_AFTER_DEFAULT, limit_of_change};
+use spillgate_daemon::storage::records::RecordLog;
+use spillgate_readers::log::{Options, Reader};
+use spillgate_text::counted;
 
 /// Replays the logs, and prints and writes the results.
 pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exit> {

@@ -11,7 +11,7 @@ use spillgate_core::time::{Nanos, Now};
 
 use super::routed::RoutedLimit;
 use super::tally::Verdict;
-use crate::recording::Action;
+use spillgate_recording::Action;
 
 /// Gives the keys of a saved recording their own rates, unless the configuration has some for them. Returns a note if
 /// the limit can't have such a rate.

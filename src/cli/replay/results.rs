@@ -7,7 +7,7 @@ use spillgate_core::limit::{Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_sim::scenario::UNIX_TIME_MIN;
 
-use crate::cli::log::Sources;
+use spillgate_readers::log::Sources;
 
 #[derive(Default, Serialize)]
 pub(in crate::cli) struct Results {

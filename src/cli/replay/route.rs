@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use axum::http::header::USER_AGENT;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use indexmap::{IndexMap, IndexSet};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::Node;
@@ -17,9 +17,9 @@ use super::clients::Clients;
 use super::examples::{Examples, Shown};
 use super::routed::{Names, Routed, RoutedLimit};
 use super::sorted::{RUN_CHECKS, SortedChecks};
-use crate::cli::log::{Field, NO_ACCESS_LINE, Reader, Request};
-use crate::cli::terminal_text::printable;
-use crate::recording::Action;
+use spillgate_readers::log::{Field, NO_ACCESS_LINE, Reader, Request};
+use spillgate_recording::Action;
+use spillgate_text::printable;
 
 /// A rule that is replayed, and the requests that it has given to no limit.
 struct RoutedRule<'r> {

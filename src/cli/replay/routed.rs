@@ -7,7 +7,7 @@ use spillgate_gateways::{Forwarded, GatewayRule, Listed};
 
 use super::examples::{Examples, Shown};
 use super::sorted::{LoggedCheck, SortedChecks, Takes};
-use crate::cli::log::{Field, Request};
+use spillgate_readers::log::{Field, Request};
 
 /// Texts, each with the index that checks have in its place.
 pub(in crate::cli) type Names = IndexSet<compact_str::CompactString, foldhash::fast::RandomState>;

@@ -7,7 +7,7 @@ use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
 
 use spillgate_core::time::Nanos;
 
-use crate::recording::Action;
+use spillgate_recording::Action;
 
 /// How many checks are kept in memory, at 48 bytes each.
 pub(super) const RUN_CHECKS: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub(super) struct LoggedCheck {
     pub takes: Takes,
     /// Only a saved recording has other actions than checks.
     pub action: Action,
-    /// See [`crate::recording::Request::stranded`].
+    /// See [`spillgate_recording::Request::stranded`].
     pub stranded: u32,
 }
 

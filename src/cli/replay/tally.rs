@@ -16,7 +16,7 @@ use super::plans::{Member, Plan, Plans, Terms};
 use super::results::{KeyResults, LimitResults, NearKey, PlanResults};
 use super::routed::Names;
 use super::timeline::{Busiest, Counts, Timeline};
-use crate::recording::Action;
+use spillgate_recording::Action;
 
 /// How many of the most denied keys are named, and how many of those nearest to their limit.
 const NAMED_KEYS: usize = 10;

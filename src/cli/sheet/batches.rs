@@ -9,6 +9,8 @@ use std::time::Duration;
 use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spillgate_readers::sheet::SheetArgs;
+use spillgate_text::escaped;
 
 use crate::cli::client::{Client, ClientError, with_user};
 
@@ -81,6 +83,17 @@ impl Batch<'_> {
     /// The line of the row that has this index in the request.
     pub fn line(&self, index: usize) -> Option<usize> {
         Some(self.rows.get(index)?.0)
+    }
+
+    /// The text of an error. If the daemon has rejected one row of this batch, it names that row's line in `sheet`.
+    pub fn error_text(&self, error: &ClientError, sheet: &SheetArgs) -> String {
+        if let ClientError::Rejected { index: Some(index), detail, .. } = error
+            && let Some(line) = self.line(*index)
+        {
+            let text = detail.split_once(&format!("[{index}]: ")).map_or(detail.as_str(), |(_, text)| text);
+            return format!("{}: {}", sheet.place(line), escaped(text));
+        }
+        error.to_string()
     }
 
     /// Posts an object whose last field is the list of the rows. `fields` is the JSON before that list.

@@ -13,7 +13,7 @@ use super::SimulateArgs;
 use super::notes::Notes;
 use super::summary::{self, Row, Summary};
 use crate::cli::serve::ServeArgs;
-use crate::config::{Config, Overrides};
+use spillgate_config::{Config, Overrides};
 
 /// One limit on a cluster, with or without a fault.
 pub(super) struct Trial {

@@ -1,6 +1,7 @@
 //! What was not simulated, or not checked. It is printed at once, and kept for the HTML report.
 
-use crate::cli::output::{note, warning};
+use crate::cli::output::warning;
+use spillgate_text::note;
 
 #[derive(Default)]
 pub(super) struct Notes {

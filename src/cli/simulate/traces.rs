@@ -3,8 +3,8 @@
 use indicatif::ProgressBar;
 use spillgate_sim::scenario::{RecordedRequest, TraceFile};
 
-use crate::cli::log::{Field, LogArgs, Options, Reader};
-use crate::cli::output::note;
+use spillgate_readers::log::{Field, LogArgs, Options, Reader};
+use spillgate_text::note;
 
 /// Returns the requests of a log. A row of a table that can't be read is an error. In other logs, it is skipped.
 pub(super) fn read(trace: TraceFile<'_>, args: &LogArgs) -> Result<Vec<RecordedRequest>, String> {

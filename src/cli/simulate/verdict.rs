@@ -1,7 +1,7 @@
 //! The last line of `spillgate simulate`, and the first of its report. It claims only what the runs have checked.
 
 use super::Plan;
-use crate::cli::terminal_text::counted;
+use spillgate_text::counted;
 
 /// A warning for each expectation that names a strategy which has not run.
 pub(super) fn skipped(plans: &[Plan]) -> Vec<String> {

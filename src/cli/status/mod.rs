@@ -10,9 +10,12 @@ use super::limit::limits_text;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::cli::terminal_text::{format_millis, printable, printable_or_dash, table};
-use crate::responses::{BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, NodeState, OffLimit, TopKey};
-use crate::text::escaped;
+use crate::cli::terminal_text::table;
+use spillgate_responses::{
+    BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, NodeState, OffLimit, TopKey,
+};
+use spillgate_text::escaped;
+use spillgate_text::{format_millis, printable, printable_or_dash};
 
 /// How many keys each list of `status` shows.
 const STATUS_KEYS: usize = 10;
@@ -192,8 +195,8 @@ fn denied_text(keys: &[TopKey]) -> String {
 mod tests {
     use super::*;
     use crate::cli::client::parse;
-    use crate::responses::fixtures;
-    use crate::text::KEY_CHARS_SHOWN;
+    use spillgate_responses::fixtures;
+    use spillgate_text::KEY_CHARS_SHOWN;
 
     #[test]
     fn tables_are_aligned_and_escaped() {

@@ -3,7 +3,7 @@
 use spillgate_core::view::PeerState;
 
 use super::seen::NodeState;
-use crate::responses::{self, History, NodeRates};
+use spillgate_responses::{self as responses, History, NodeRates};
 
 /// The time that a rate per second covers.
 pub(super) fn interval(history: &History) -> String {

@@ -11,8 +11,8 @@ use ratatui::widgets::Paragraph;
 use super::lists;
 use super::seen::Key;
 use super::table::{self, Column};
-use crate::cli::terminal_text::{format_millis, printable};
-use crate::responses::{self, NodeUse, RecentUse};
+use spillgate_responses::{self as responses, NodeUse, RecentUse};
+use spillgate_text::{format_millis, printable};
 
 /// A key that the user has opened.
 pub(super) struct Detail {

@@ -10,8 +10,8 @@ use super::coverage;
 use super::seen::{Key, NodeState};
 use super::table::{Column, cut, draw};
 use crate::cli::heard_nodes::heard_nodes;
-use crate::cli::terminal_text::{escaped, format_millis, printable, printable_or_dash};
-use crate::responses::{BusyClient, Lease, Limit, Member, Rates, Top, TopKey};
+use spillgate_responses::{BusyClient, Lease, Limit, Member, Rates, Top, TopKey};
+use spillgate_text::{escaped, format_millis, printable, printable_or_dash};
 
 /// A list on the screen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::lists::Kind;
 use super::seen::{Key, NodeState};
 use super::table::cut;
 use crate::cli::client::ClientError;
-use crate::cli::terminal_text::{escaped, format_millis, printable};
+use spillgate_text::{escaped, format_millis, printable};
 
 /// The smallest window, in columns and rows, that shows the lists in a grid.
 const GRID: (u16, u16) = (150, 16);

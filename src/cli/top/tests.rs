@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::screen::Screen;
 use super::seen::NodeState;
 use crate::cli::client::{ClientError, parse};
-use crate::responses::fixtures::{self, complete};
-use crate::responses::{Lease, NodeRates, Top};
+use spillgate_responses::fixtures::{self, complete};
+use spillgate_responses::{Lease, NodeRates, Top};
 
 fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
     parse(&json).unwrap()

@@ -9,8 +9,8 @@ use indexmap::{IndexMap, IndexSet};
 use spillgate_core::time::Nanos;
 
 use crate::cli::replay::name_with_handle;
-use crate::recording::{Bounds, KeyName, PartKey, RecordedPart, RecordedRule, Request, Sample, SampledKey};
-use crate::responses::Recording;
+use spillgate_recording::{Bounds, KeyName, RecordedPart, PartKey, RecordedRule, Request, Sample, SampledKey};
+use spillgate_responses::Recording;
 
 /// What the command holds.
 pub(super) const BOUNDS: Bounds = Bounds { keys: 200_000, requests: 2_000_000 };
@@ -117,8 +117,8 @@ impl Collection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recording::{Action, Outcome};
-    use crate::responses::{Coverage, CoveredNode};
+    use spillgate_recording::{Action, Outcome};
+    use spillgate_responses::{Coverage, CoveredNode};
 
     const SMALL: Bounds = Bounds { keys: 100, requests: 1000 };
 

@@ -24,8 +24,8 @@ use self::rules::Rules;
 use super::Exit;
 use super::client::{Client, ClientError};
 use super::replay::{self, Results, TrialResults};
-use crate::recording::Outcome;
-use crate::responses::Recording;
+use spillgate_recording::Outcome;
+use spillgate_responses::Recording;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A node waits for its peers for less than this.

@@ -5,8 +5,8 @@ use spillgate_sim::report::words::grouped;
 
 use super::collection::Collection;
 use crate::cli::replay::{RecordingResults, Traffic, sample_note};
-use crate::recording::Outcome;
-use crate::text::{format_millis, printable};
+use spillgate_recording::Outcome;
+use spillgate_text::{format_millis, printable};
 
 /// A node that has recorded for this much less than the command has waited counts as missing for a time.
 const GAP_TOLERATED: Nanos = Nanos::SECOND;

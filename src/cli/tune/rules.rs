@@ -10,8 +10,8 @@ use spillgate_toml::{shorten, suggestion};
 use super::args::{Trial, TuneArgs};
 use super::collection::Collection;
 use crate::cli::replay::{Terms, terms};
-use crate::recording::RecordedRule;
-use crate::responses::Recording;
+use spillgate_recording::RecordedRule;
+use spillgate_responses::Recording;
 
 /// The rules that a limit defines.
 pub(super) struct Rules<'a> {

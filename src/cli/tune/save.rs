@@ -8,7 +8,8 @@ use jiff::Timestamp;
 use spillgate_core::limit::Rule;
 
 use crate::cli::replay::Traffic;
-use crate::cli::sheet::{mark_as_utf8, replace, write_cell};
+use crate::cli::sheet::{mark_as_utf8, replace};
+use spillgate_readers::sheet::write_cell;
 
 const HEADER: &str = "time,key,cost,plan,node,decision,spillgate_action,spillgate_stranded,\
                       spillgate_own_rate,spillgate_priority,spillgate_limit,spillgate_sample\n";

@@ -7,7 +7,7 @@ use spillgate_core::time::Nanos;
 use super::collection::Collection;
 use super::rules::Analysed;
 use crate::cli::replay::{Names, Sender, Terms, Traffic};
-use crate::recording::{Action, Outcome, Request, Sample};
+use spillgate_recording::{Action, Outcome, Request, Sample};
 
 /// `rules` has an item for each of the collection's rules.
 pub(super) fn of(collection: Collection, defined: Vec<Terms>, rules: &[Analysed]) -> Traffic {

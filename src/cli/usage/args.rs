@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use crate::cli::ClientArgs;
 use crate::cli::key::args::{ImportArgs, OneKey, tokens};
 use crate::cli::paging::PageArgs;
-use crate::cli::sheet::Time;
+use spillgate_readers::sheet::Time;
 
 const EXAMPLES: &str = "\
 Examples:

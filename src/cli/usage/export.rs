@@ -12,10 +12,12 @@ use super::args::ExportArgs;
 use super::query::Gaps;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, note};
+use crate::cli::output::Output;
 use crate::cli::paging::{PAGE_MAX, PageArgs};
-use crate::cli::sheet::{self, Progress, write_cell};
-use crate::responses::{UsagePage, UsageRow};
+use crate::cli::sheet::{self, Progress};
+use spillgate_readers::sheet::write_cell;
+use spillgate_responses::{UsagePage, UsageRow};
+use spillgate_text::note;
 
 const HEADER: &str = "key,plan,starts_at,ends_at,used,capacity,extra,final\n";
 /// How long an export waits for a page to become final, and how often it asks.

@@ -11,10 +11,12 @@ use super::query::{key_path, now_millis, path};
 use crate::cli::client::{Client, ClientError, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::ImportArgs;
-use crate::cli::output::{Output, note};
-use crate::cli::sheet::{Batches, Layout, Progress, Row, plan_in, zone_of};
-use crate::cli::terminal_text::{counted, printable};
-use crate::responses::{Limit, Plan, UsageRaised};
+use crate::cli::output::Output;
+use crate::cli::sheet::{Batches, Progress, plan_in, zone_of};
+use spillgate_readers::sheet::{Layout, Row};
+use spillgate_responses::{Limit, Plan, UsageRaised};
+use spillgate_text::note;
+use spillgate_text::{counted, printable};
 
 /// All columns of an export. The values of `starts_at`, `capacity` and `final` follow from the limit, and are not read.
 const LAYOUT: Layout = Layout {
@@ -80,7 +82,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     let mut unchanged = 0;
     for batch in batches.each() {
         let result: UsageRaised = batch.post(client, &path, r#""usage":"#).await.map_err(|error| {
-            let cause = sheet.error_text(&error, &batch);
+            let cause = batch.error_text(&error, sheet);
             let done = progress.done();
             anyhow!("{cause}\nat least {done} of {total} rows were imported: it is safe to run the import again")
         })?;

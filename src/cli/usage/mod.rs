@@ -11,11 +11,13 @@ use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
 use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::OneKey;
-use crate::cli::output::{Output, note};
+use crate::cli::output::Output;
 use crate::cli::paging::more;
 use crate::cli::reach::warn_if_other_key;
-use crate::cli::terminal_text::{printable, printable_or_dash, table};
-use crate::responses::{UsagePage, UsagePeriods, UsageRow};
+use crate::cli::terminal_text::table;
+use spillgate_responses::{UsagePage, UsagePeriods, UsageRow};
+use spillgate_text::note;
+use spillgate_text::{printable, printable_or_dash};
 
 pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
     match &args.command {

@@ -7,10 +7,10 @@ use spillgate_core::limit::{Zone, format_instant};
 
 use super::args::Selection;
 use crate::cli::client::Client;
-use crate::cli::output::note;
 use crate::cli::paging::escape;
 use crate::cli::sheet::zone_of;
-use crate::responses::UsagePage;
+use spillgate_responses::UsagePage;
+use spillgate_text::note;
 
 /// The path of the usage under a limit.
 pub(super) fn path(limit: &str) -> String {

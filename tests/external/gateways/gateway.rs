@@ -237,6 +237,6 @@ pub async fn application() -> (watch::Sender<bool>, Arc<AtomicUsize>, u16) {
         ([("x-path", path), ("x-received", body.len().to_string())], "passed")
     };
     let (running, stopped) = watch::channel(false);
-    tokio::spawn(spillgate::api::serve_tcp(listener, Router::new().fallback(response), stopped));
+    tokio::spawn(spillgate_daemon::api::serve_tcp(listener, Router::new().fallback(response), stopped));
     (running, passed, port)
 }

@@ -1,7 +1,7 @@
 //! More checks wait for a slow Redis than a node holds.
 
 use serde_json::json;
-use spillgate::api::{HELD_MAX, raise_file_limit};
+use spillgate_daemon::api::{HELD_MAX, raise_file_limit};
 use spillgate_harness::daemon::until;
 use spillgate_harness::http1::Http1;
 use spillgate_harness::redis_server::Redis;

@@ -33,12 +33,12 @@ const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\na
 const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000\naccuracy = \"gossip\"\n";
 
 /// The most requests that may wait for one key at a node. Others get a response at once.
-const HELD_MAX: usize = spillgate::driver::WAITING_MAX / 2;
+const HELD_MAX: usize = spillgate_daemon::driver::WAITING_MAX / 2;
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs a listen backlog above 128")]
 async fn a_full_wait_queue_blocks_no_other_key_and_loses_no_grant() {
-    spillgate::api::raise_file_limit().unwrap();
+    spillgate_daemon::api::raise_file_limit().unwrap();
     let limit = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limit)).await;
     assert_eq!(daemon.check("k", 1000).await["allowed"], true);

@@ -7,7 +7,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ring::digest::{SHA256, digest};
 use serde_json::json;
-use spillgate::storage::Identity;
 use spillgate_cluster::ClusterSecret;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
@@ -17,6 +16,7 @@ use spillgate_core::limit::Limits;
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
+use spillgate_daemon::storage::Identity;
 use spillgate_harness::command;
 use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
 use spillgate_harness::data_dir::{data_dir, forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};

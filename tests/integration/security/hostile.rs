@@ -352,7 +352,7 @@ async fn a_flood_of_keys_evicts_no_busy_key() {
 async fn ten_thousand_idle_connections_delay_no_client() {
     // reserves files for the listeners, pipes and files of the other tests in this process
     const KEPT: u64 = 1000;
-    let allowed = spillgate::api::raise_file_limit().unwrap();
+    let allowed = spillgate_daemon::api::raise_file_limit().unwrap();
     let wanted = 10_000.min(usize::try_from(allowed.saturating_sub(KEPT)).unwrap());
     let mut daemon = start().await;
     let before = daemon.resident_bytes();

@@ -47,7 +47,7 @@ pub use limits::{LimitIndex, ScenarioLimit, limits_with};
 pub use links::{LinkRule, Membership, Network, Profile, Spread as Latency};
 pub use nodes::{Endpoint, NodeSpec, Nodes, STORE};
 pub use published::{Figure, Published};
-pub use recorded::{ReadTrace, RecordedRequest, TIME_UNITS, TraceFile, TraceRow, UNIX_TIME_MIN};
+pub use recorded::{ReadTrace, RecordedRequest, TraceFile, TraceRow, UNIX_TIME_MIN};
 pub use redis::{Redis, RedisFault};
 pub use requests::{Arrivals, Cost, KeyChoice, NodeChoice, Phases, Retry, Shape, Workload};
 pub use setup::Setup;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use spillgate_core::time::Nanos;
+use spillgate_text::TIME_UNITS;
 use spillgate_toml::Table;
 
 use super::keys::{KeyIndex, Keys};
@@ -11,10 +12,6 @@ use super::nodes::{Endpoint, Nodes};
 
 /// A recorded time from this one on is a Unix time. An earlier one counts from the start of its recording.
 pub const UNIX_TIME_MIN: Nanos = Nanos::from_secs(100_000_000);
-
-/// The units that a trace's times may have.
-pub const TIME_UNITS: [(&str, Nanos); 4] =
-    [("s", Nanos::SECOND), ("ms", Nanos(1_000_000)), ("us", Nanos(1_000)), ("ns", Nanos(1))];
 
 /// Returns the requests in a file, or an error.
 pub type ReadTrace<'f> = dyn Fn(TraceFile<'_>) -> Result<Vec<RecordedRequest>, String> + 'f;

@@ -1,0 +1,222 @@
+//! Handles checks, from the body to the response.
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{Request, Response};
+use bytes::Bytes;
+use spillgate_core::decision::Decision;
+use spillgate_core::limit::COST_MAX;
+use spillgate_core::limit::Origin;
+use spillgate_core::time::Nanos;
+use utoipa::{IntoParams, ToSchema};
+
+use super::{HandlerResult, Shared};
+use crate::api::Api;
+use crate::api::decide::FirstResult;
+use crate::api::gate::Operation;
+use crate::api::hold::Hold;
+use crate::api::problem::Problem;
+use crate::api::render::{self, Decided};
+use crate::api::request::{self, CheckRequest, Target};
+use crate::api::server::body;
+use crate::api::server::cork::Eof;
+use crate::api::unavailable::Fallback;
+use crate::queries::Freshness;
+use spillgate_responses as responses;
+
+/// The decisions of a batch, in the order of its checks.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `render::many` writes")]
+struct Decisions {
+    /// Whether all checks are allowed.
+    allowed: bool,
+    /// One decision for each check.
+    results: Vec<responses::Decision>,
+}
+
+/// A decision, and the count of its key.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `render::counted` writes")]
+struct DecisionAndCount {
+    #[serde(flatten)]
+    decision: responses::Decision,
+    /// The key's count. It can exceed the capacity.
+    used: u64,
+    /// Present and `false` if the request is denied although its key has the tokens. Its cost is not counted then.
+    #[schema(nullable = false)]
+    counted: Option<bool>,
+}
+
+/// The headers of a check.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "it only describes what `Hold` reads")]
+struct Headers {
+    /// With `never`, a check that would wait for peers gets status 409, and counts nothing. With `waited=120`, the
+    /// longest wait is that many milliseconds shorter.
+    #[param(rename = "Spillgate-Hold", nullable = false)]
+    hold: Option<String>,
+}
+
+/// The query of a check.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "it only describes what `Fallback` reads")]
+struct Query {
+    /// A node without a share then decides provisionally, instead of responding with status 503. It has no value:
+    /// `?gateway`. Send it only after a 503, if you would otherwise let the request pass.
+    #[param(nullable = false)]
+    gateway: Option<String>,
+}
+
+/// Handles the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
+pub async fn one(
+    api: &Api,
+    body: &[u8],
+    hold: Hold,
+    fallback: Fallback,
+    eof: Option<&Eof>,
+) -> Result<Response<Bytes>, Problem> {
+    let (wanted, decision) = match fallback {
+        Fallback::Error => decide(api, body, hold, None, eof).await?,
+        Fallback::Provisional => Box::pin(decide_for_gateway(api, body, hold, eof)).await?,
+    };
+
+    let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(render::one(decided, |limit| api.kind_of(limit)))
+}
+
+/// Like [`decide`], but a node without a share decides provisionally.
+async fn decide_for_gateway<'b>(
+    api: &Api,
+    body: &'b [u8],
+    hold: Hold,
+    eof: Option<&Eof>,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
+    let mut wanted = request::check(body)?;
+    if api.skips_wait(Fallback::Provisional) {
+        wanted.wait = Nanos::ZERO;
+    }
+
+    let decision = api.check_or_fall_back(&wanted, hold, Fallback::Provisional, eof).await?;
+    conclude(api, wanted, decision)
+}
+
+/// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
+pub(super) async fn decide<'b>(
+    api: &Api,
+    body: &'b [u8],
+    hold: Hold,
+    first: Option<FirstResult>,
+    eof: Option<&Eof>,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
+    let mut wanted = request::check(body)?;
+    if needs_resolving(api, &wanted) {
+        api.admit(Operation::Check)?;
+        // boxed, because a connection's task is as large as the largest future in it
+        wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
+    }
+
+    let decision = api.finish_check(&wanted, first.map_or_else(|| api.begin_check(&wanted, hold), Ok)?, eof).await?;
+    conclude(api, wanted, decision)
+}
+
+/// Records the final decision on a check. A cost that can never be granted is an error.
+#[inline]
+fn conclude<'b>(
+    api: &Api,
+    wanted: CheckRequest<'b>,
+    decision: Decision,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
+    api.keeper.record(&wanted.check(), &decision);
+    api.reject_too_large(wanted.limit.as_ref(), &decision)?;
+    Ok((wanted, decision))
+}
+
+/// Whether the check is a peek under a name that is not configured. An operator peeks so under a limit that requests
+/// define.
+#[inline]
+pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
+    let limit = wanted.limit.as_ref();
+    wanted.cost == 0 && limit.origin() == Origin::Configured && !api.configured(limit, |_| true)
+}
+
+/// Handles the batch of checks in `body`; `eof` works as in [`one`].
+pub async fn many(
+    api: &Api,
+    body: &[u8],
+    hold: Hold,
+    fallback: Fallback,
+    eof: Option<&Eof>,
+) -> Result<Response<Bytes>, Problem> {
+    let batch = request::batch(body)?;
+    let hold = api.hold_for(fallback, hold);
+    let skips_wait = api.skips_wait(fallback);
+    let wait = |i: usize| if skips_wait { Nanos::ZERO } else { batch.checks[i].wait };
+    let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
+    if hold == Hold::Never && batch.checks.iter().all(|wanted| wanted.wait == Nanos::ZERO) {
+        api.reject_if_waiting(&asked)?;
+    }
+
+    let mut decisions =
+        api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
+    api.fall_back_for_batch(fallback, &asked, &mut decisions, batch.mode);
+    api.require_decisions(&mut decisions, batch.mode)?;
+    let results = asked.iter().zip(&decisions);
+    results.clone().for_each(|(check, decision)| api.keeper.record(check, decision));
+
+    let results: Vec<_> =
+        results.map(|(asked, decision)| Decided { limit: asked.limit, key: asked.key, decision }).collect();
+    Ok(render::many(&results, batch.mode, |limit| api.kind_of(limit)))
+}
+
+/// Decides one check.
+#[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>, params(Query, Headers),
+    responses((status = 200, body = responses::Decision), (status = 404), (status = 409), (status = 503)))]
+pub async fn check(State(api): Shared, request: Request<Body>) -> HandlerResult {
+    let hold = Hold::of(request.headers());
+    let fallback = Fallback::of(request.uri());
+    let body = body::read(request).await?;
+    one(&api, &body, hold, fallback, None).await.map(|r| r.map(Body::from))
+}
+
+/// Decides several checks.
+#[utoipa::path(post, path = "/v1/checks", request_body = request::BatchBody<'_>, params(Query, Headers),
+    responses((status = 200, body = Decisions), (status = 404), (status = 409), (status = 503)))]
+pub async fn check_batch(State(api): Shared, request: Request<Body>) -> HandlerResult {
+    let hold = Hold::of(request.headers());
+    let fallback = Fallback::of(request.uri());
+    let body = body::read(request).await?;
+    many(&api, &body, hold, fallback, None).await.map(|r| r.map(Body::from))
+}
+
+/// Decides a check, and counts its cost even if the key lacks the tokens, unless the key is banned.
+#[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>, params(Query, Headers),
+    responses((status = 200, body = DecisionAndCount), (status = 404), (status = 409), (status = 503)))]
+pub async fn count(State(api): Shared, request: Request<Body>) -> HandlerResult {
+    // the fast path's reader has parsed the header already
+    let hold = request.extensions().get().copied().unwrap_or_else(|| Hold::of(request.headers()));
+    let fallback = Fallback::of(request.uri());
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;
+    let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
+    let check = wanted.check();
+
+    let exact = api.check_or_fall_back(&wanted, api.hold_for(fallback, hold), Fallback::Error, None).await;
+    let is_provisional = exact.is_err();
+    let mut decision = exact.or_else(|problem| api.fall_back(fallback, &check, problem))?;
+
+    let countable = api.countable(&check, decision);
+    if let Some(denial) = countable.filter(|decision| decision.reason.is_some() && cost > 0) {
+        let counted = if is_provisional {
+            api.driver.node().provisional().count_denied(&check, &denial, api.driver.now())
+        } else {
+            api.driver.count_denied(&check, &denial).await
+        };
+        decision = counted.map_err(|e| api.problem(&e))?;
+    }
+    let decision = api.conclude_count(&check, decision);
+
+    let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(render::counted(decided, countable.is_some(), |limit| api.kind_of(limit)).map(Body::from))
+}

@@ -1,0 +1,83 @@
+//! Reads the configuration, the certificates and the tokens again on SIGHUP, and when their files change.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use notify::RecommendedWatcher;
+use tokio::signal::unix::Signal;
+use tokio::sync::{mpsc, watch};
+
+use super::certificate::ExpiryWarnings;
+use super::control::DaemonControl;
+use super::file_watcher::watch_files;
+use crate::control::Configuration as _;
+use crate::shutdown::wait_for_shutdown;
+
+/// Editors write a file in several steps. The file is read when it has not changed for this long.
+const QUIET: Duration = Duration::from_millis(200);
+/// How often certificates and tokens are read without a change. Changes on network file systems are not always noticed.
+const CERTIFICATE_EVERY: Duration = Duration::from_secs(3600);
+
+/// Reloads on SIGHUP and after changes, until stopped. The files are watched from this call on.
+pub(super) fn watch(
+    control: Arc<DaemonControl>,
+    hangup: Signal,
+    stopped: watch::Receiver<bool>,
+) -> impl Future<Output = ()> {
+    let (changed, changes) = mpsc::channel(1);
+    let watcher = watch_files(&control.files(), changed.clone());
+    reload_on(hangup, changes, changed, watcher, control, stopped)
+}
+
+async fn reload_on(
+    mut hangup: Signal,
+    mut changes: mpsc::Receiver<()>,
+    changed: mpsc::Sender<()>,
+    mut watcher: Option<RecommendedWatcher>,
+    control: Arc<DaemonControl>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let mut certificate = tokio::time::interval(CERTIFICATE_EVERY);
+    let reloading = async {
+        let mut warnings = ExpiryWarnings::default();
+        loop {
+            tokio::select! {
+                _ = hangup.recv() => reload(&control, "SIGHUP").await,
+                Some(()) = changes.recv() => {
+                    while tokio::time::timeout(QUIET, changes.recv()).await.is_ok_and(|change| change.is_some()) {}
+                    // the links may lead to other files now
+                    drop(watcher.take());
+                    watcher = watch_files(&control.files(), changed.clone());
+                    reload(&control, "its file changed").await;
+                }
+                _ = certificate.tick() => look_at_certificate(&control, &mut warnings).await,
+            }
+        }
+    };
+
+    // this also ends a reload that waits for a file on a network that is gone
+    tokio::select! {
+        () = reloading => {}
+        () = wait_for_shutdown(&mut stopped) => {}
+    }
+}
+
+async fn look_at_certificate(control: &Arc<DaemonControl>, warnings: &mut ExpiryWarnings) {
+    let reader = control.clone();
+    if let Err(error) = tokio::task::spawn_blocking(move || (reader.renew_certificate(), reader.renew_access())).await {
+        tracing::error!(%error, "checking the certificate failed");
+    }
+    if let Some(validity) = control.certificate_validity() {
+        warnings.look(validity, SystemTime::now());
+    }
+}
+
+async fn reload(control: &Arc<DaemonControl>, why: &str) {
+    let control = control.clone();
+    // a panic in a reload is a bug, but no reason to stop the daemon
+    match tokio::task::spawn_blocking(move || control.reload()).await {
+        Ok(Ok(report)) => tracing::info!(why, report, "configuration reloaded"),
+        Ok(Err(error)) => tracing::error!(why, error, "the new configuration is bad, the old one stays"),
+        Err(error) => tracing::error!(why, %error, "reloading failed"),
+    }
+}

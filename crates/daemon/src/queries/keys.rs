@@ -1,0 +1,45 @@
+//! Queries for the key with a handle: its text, and what the nodes have granted and denied to it in the last minutes.
+
+use spillgate_core::internals::records::{Kind, Subject};
+
+use super::{Freshness, Queries, Query};
+use spillgate_responses::{NodeUse, RecentUse};
+
+impl Queries {
+    /// This node's counts of the key with that `handle`. This reads all entries of a shard, so it must run off the
+    /// async threads.
+    pub fn own_use(&self, handle: u64) -> NodeUse {
+        let node = self.driver.node();
+        let table = node.table();
+        let (found, span) = table.with_span(self.driver.now().at, || table.keys_by_handle(&[handle].into()));
+        let (granted, denied) = found.get(&handle).map_or((0, 0), |key| (key.granted, key.denied));
+
+        NodeUse {
+            node: node.replica().node.to_string(),
+            granted,
+            denied,
+            span_ms: span.length.as_millis_ceil(),
+            lower_bounds: span.has_lower_bounds,
+        }
+    }
+
+    /// Adds the peers' counts to this node's `own`. They may be a second old.
+    pub async fn recent_use(&self, handle: u64, own: NodeUse) -> RecentUse {
+        let (mut nodes, coverage) = self.ask_peers(&Query::KeyUse(handle), Freshness::Cached).await;
+        nodes.insert(0, own);
+        RecentUse { nodes, missing: coverage.missing, this_node_only: coverage.this_node_only, unseen: false }
+    }
+
+    /// The key with this handle, if this node has its text. This may take some milliseconds.
+    pub(super) fn own_key_by_handle(&self, limit: &str, handle: u64) -> Option<String> {
+        let node = self.driver.node();
+        let counted = node.table().keys_by_handle(&[handle].into()).into_values().map(|found| found.key);
+        let recent = self.journal.busy_keys.list().into_iter().map(|(name, _)| name.key);
+
+        let first = Subject { kind: Kind::Ban, limit, key: "" };
+        let bans = node.records().list(first, |ban| ban.kind == Kind::Ban && ban.limit == limit, self.driver.now());
+        let banned = bans.filter_map(|ban| Some(ban.subject()?.key.to_owned()));
+
+        counted.chain(recent).chain(banned).find(|key| self.keeper.handle(limit, key) == handle)
+    }
+}
