@@ -17,12 +17,26 @@ use spillgate_responses::Recording;
 pub(super) struct Rules<'a> {
     args: &'a TuneArgs,
     is_inline: bool,
-    /// The limit's own rule, and then those of its plans, as the recording has begun with them.
-    first: Vec<RecordedRule>,
-    /// Those, and the later ones. Each says whether `--try` replaces it.
-    all: IndexMap<RecordedRule, bool>,
+    /// The limit's own rule, and then those of its plans, as the nodes applied them when the recording began.
+    initial: Vec<RecordedRule>,
+    /// Each rule that the limit or one of its plans has had during the recording. A change of the limit adds rules, and
+    /// removes none, because the requests before it have the old ones.
+    history: IndexMap<RecordedRule, UnderTrial>,
     has_changed: bool,
     was_off: bool,
+}
+
+/// What `--try` does with the rate of a rule that the limit defines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnderTrial {
+    Replaced,
+    Kept,
+}
+
+/// A rule of [`Rules::history`], in the form in which the rules of requests are compared with it.
+struct Definition {
+    terms: Terms,
+    under_trial: UnderTrial,
 }
 
 /// How the requests with one recorded rule are analysed.
@@ -44,14 +58,16 @@ impl<'a> Rules<'a> {
         let mut rules = Self {
             args,
             is_inline: first.inline,
-            first: defined(first).map(as_applied).collect(),
-            all: IndexMap::new(),
+            initial: defined(first).map(as_applied).collect(),
+            history: IndexMap::new(),
             has_changed: false,
             was_off: false,
         };
         rules.add(first);
 
-        if let Some(plan) = args.plan.as_deref().filter(|_| !rules.all.values().any(|is_tried| *is_tried)) {
+        if let Some(plan) = args.plan.as_deref()
+            && rules.history.values().all(|under_trial| *under_trial == UnderTrial::Kept)
+        {
             let names = || first.plans.iter().filter_map(|rule| rule.plan.as_deref());
             let known = if first.plans.is_empty() { "none".to_owned() } else { Vec::from_iter(names()).join(", ") };
             bail!(
@@ -69,18 +85,28 @@ impl<'a> Rules<'a> {
     /// Takes note of the rules in a response.
     pub fn add(&mut self, response: &Recording) {
         self.was_off |= response.off;
-        let is_first = self.all.is_empty();
+        let is_first = self.history.is_empty();
         if self.is_inline && !is_first {
             return;
         }
 
         for rule in defined(response) {
-            let is_tried = match (&self.args.plan, &rule.plan) {
-                (Some(wanted), plan) => plan.as_ref().is_some_and(|plan| plan.eq_ignore_ascii_case(wanted)),
-                (None, plan) => plan.as_ref().is_none_or(|plan| response.plans_without_rate.contains(plan)),
-            };
-            self.has_changed |= self.all.insert(rule.clone(), is_tried).is_none() && !is_first;
+            let under_trial = self.under_trial(rule, response);
+            let is_new = self.history.insert(rule.clone(), under_trial).is_none();
+            self.has_changed |= is_new && !is_first;
         }
+    }
+
+    /// `--try` replaces the rate of the plan that `--plan` names. Without that, it replaces the limit's own rate, also in
+    /// the plans that inherit it.
+    fn under_trial(&self, rule: &RecordedRule, response: &Recording) -> UnderTrial {
+        let is_replaced = match (&self.args.plan, &rule.plan) {
+            (Some(wanted), Some(plan)) => plan.eq_ignore_ascii_case(wanted),
+            (Some(_), None) => false,
+            (None, Some(plan)) => response.plans_without_rate.contains(plan),
+            (None, None) => true,
+        };
+        if is_replaced { UnderTrial::Replaced } else { UnderTrial::Kept }
     }
 
     /// A limit that requests define has no rule of its own. The one that most requests have sent stands in for it.
@@ -93,8 +119,9 @@ impl<'a> Rules<'a> {
         let sample = &collection.sample;
         sample.requests.iter().for_each(|request| requests[sample.keys[request.key as usize].rule] += 1);
         if let Some(most) = (0..requests.len()).max_by_key(|rule| requests[*rule]) {
-            self.first = vec![collection.rules[most].clone()];
-            self.all = IndexMap::from([(self.first[0].clone(), true)]);
+            let rule = &collection.rules[most];
+            self.initial = vec![rule.clone()];
+            self.history = IndexMap::from([(rule.clone(), UnderTrial::Replaced)]);
         }
     }
 
@@ -109,25 +136,33 @@ impl<'a> Rules<'a> {
 
     /// The limit's own terms, and then those of its plans.
     pub fn defined_terms(&self) -> anyhow::Result<Vec<Terms>> {
-        Ok(self.analysed(&self.first)?.into_iter().map(|analysed| analysed.terms).collect())
+        Ok(self.analysed(&self.initial)?.into_iter().map(|analysed| analysed.terms).collect())
     }
 
     /// How the requests with each of the `recorded` rules are analysed.
     pub fn analysed<'r>(&self, recorded: impl IntoIterator<Item = &'r RecordedRule>) -> anyhow::Result<Vec<Analysed>> {
-        let defined = self.all.iter().map(|(rule, is_tried)| Ok((self.real_terms(rule)?, *is_tried)));
-        let defined: Vec<_> = defined.collect::<anyhow::Result<_>>()?;
+        let mut definitions = Vec::with_capacity(self.history.len());
+        for (rule, &under_trial) in &self.history {
+            definitions.push(Definition { terms: self.real_terms(rule)?, under_trial });
+        }
 
-        let analyse = |recorded: &RecordedRule| {
-            let real = self.real_terms(recorded)?;
-            let is_tried = defined.iter().find(|(terms, _)| terms.is_same_plan(&real)).map(|(_, is_tried)| *is_tried);
-            let own_rule = (is_tried.is_none() || recorded.extra > 0).then(|| Arc::clone(&real.rule));
-            let terms = match self.args.trial.filter(|_| is_tried == Some(true)) {
-                Some(trial) => self.tried_terms(&real, trial, recorded.extra)?,
-                None => real,
-            };
-            Ok(Analysed { terms, own_rule })
+        recorded.into_iter().map(|rule| self.analyse(rule, &definitions)).collect()
+    }
+
+    fn analyse(&self, recorded: &RecordedRule, definitions: &[Definition]) -> anyhow::Result<Analysed> {
+        let real = self.real_terms(recorded)?;
+        let definition = definitions.iter().find(|definition| definition.terms.is_same_plan(&real));
+
+        // a rule that the limit has never defined comes from an override or from a key's settings
+        let has_own_rate = definition.is_none() || recorded.extra > 0;
+        let own_rule = has_own_rate.then(|| Arc::clone(&real.rule));
+
+        let is_replaced = definition.is_some_and(|definition| definition.under_trial == UnderTrial::Replaced);
+        let terms = match self.args.trial {
+            Some(trial) if is_replaced => self.tried_terms(&real, trial, recorded.extra)?,
+            _ => real,
         };
-        recorded.into_iter().map(analyse).collect()
+        Ok(Analysed { terms, own_rule })
     }
 
     fn real_terms(&self, recorded: &RecordedRule) -> anyhow::Result<Terms> {
