@@ -1,5 +1,6 @@
 //! Writes a recording as a CSV file that `spillgate replay` reads.
 
+use std::fmt::{Display, Write as _};
 use std::io;
 use std::path::Path;
 
@@ -11,8 +12,28 @@ use crate::cli::replay::Traffic;
 use crate::cli::sheet::{mark_as_utf8, replace};
 use spillgate_readers::sheet::write_cell;
 
-const HEADER: &str = "time,key,cost,plan,node,decision,spillgate_action,spillgate_stranded,\
-                      spillgate_own_rate,spillgate_priority,spillgate_limit,spillgate_sample\n";
+const COLUMNS: [&str; 12] = [
+    "time",
+    "key",
+    "cost",
+    "plan",
+    "node",
+    "decision",
+    "spillgate_action",
+    "spillgate_stranded",
+    "spillgate_own_rate",
+    "spillgate_priority",
+    "spillgate_limit",
+    "spillgate_sample",
+];
+
+/// A value in the file.
+enum Cell<'a> {
+    /// Any text. It is quoted and marked as needed, so that a spreadsheet keeps it as text.
+    Text(&'a str),
+    /// A number, a time or a keyword. It is written as it is.
+    Plain(&'a dyn Display),
+}
 
 fn failure(path: &Path) -> String {
     format!("cannot write {}", path.display())
@@ -36,34 +57,51 @@ fn own_rate(rule: &Rule) -> String {
 }
 
 fn csv(traffic: &Traffic, nodes: &[String], sample: u64) -> io::Result<String> {
-    let mut limit_and_sample = String::new();
-    write_cell(traffic.defined[0].plain.limit(), &mut limit_and_sample);
-    limit_and_sample += &format!(",{sample}\n");
+    let limit = traffic.defined[0].plain.limit();
+    let mut csv = String::new();
+    write_row(&COLUMNS.map(Cell::Text), &mut csv);
 
-    let mut csv = HEADER.to_owned();
     for request in &traffic.requests {
         let sender = &traffic.senders[request.key as usize];
         let time = Timestamp::from_nanosecond(request.time.0.into()).map_err(io::Error::other)?;
-        csv += &format!("{time:.6},");
-        write_cell(&traffic.names[sender.name as usize], &mut csv);
-        csv += &format!(",{},", request.cost);
-        write_cell(sender.terms.plan.as_deref().unwrap_or_default(), &mut csv);
-        csv.push(',');
-
+        let time = format!("{time:.6}");
         // what a key had used before belongs to no node
-        if !request.action.is_earlier_usage() {
-            write_cell(&nodes[usize::from(request.node)], &mut csv);
-        }
+        let node = if request.action.is_earlier_usage() { "" } else { nodes[usize::from(request.node)].as_str() };
         let decision = if request.action.is_request() { request.outcome.as_str() } else { "" };
-        csv += &format!(",{decision},{},{},", request.action.as_str(), request.stranded);
-        if let Some(rule) = &sender.own_rule {
-            write_cell(&own_rate(rule), &mut csv);
-        }
-        csv.push(',');
-        write_cell(sender.priority.as_deref().unwrap_or_default(), &mut csv);
-        csv.extend([",", &limit_and_sample]);
+        let action = request.action.as_str();
+        let rate = sender.own_rule.as_deref().map(own_rate).unwrap_or_default();
+
+        let row = [
+            Cell::Plain(&time),
+            Cell::Text(traffic.names[sender.name as usize].as_str()),
+            Cell::Plain(&request.cost),
+            Cell::Text(sender.terms.plan.as_deref().unwrap_or_default()),
+            Cell::Text(node),
+            Cell::Plain(&decision),
+            Cell::Plain(&action),
+            Cell::Plain(&request.stranded),
+            Cell::Text(&rate),
+            Cell::Text(sender.priority.as_deref().unwrap_or_default()),
+            Cell::Text(limit),
+            Cell::Plain(&sample),
+        ];
+        write_row(&row, &mut csv);
     }
 
     mark_as_utf8(&mut csv);
     Ok(csv)
+}
+
+/// Appends a line with a cell for each of the [`COLUMNS`].
+fn write_row(row: &[Cell<'_>; COLUMNS.len()], csv: &mut String) {
+    for (column, cell) in row.iter().enumerate() {
+        if column > 0 {
+            csv.push(',');
+        }
+        match cell {
+            Cell::Text(text) => write_cell(text, csv),
+            Cell::Plain(value) => _ = write!(csv, "{value}"),
+        }
+    }
+    csv.push('\n');
 }
