@@ -66,9 +66,10 @@ pub(super) fn replay(node: &Node, routed: &mut Routed, progress: &ProgressBar) -
 }
 
 fn tally_of(routed: RoutedLimit, timeline: Timeline) -> Tally {
-    let RoutedLimit { limit, keys: names, is_secret, shows_addresses, examples, .. } = routed;
+    let RoutedLimit { limit, keys: names, masked_keys, is_secret, shows_addresses, examples, .. } = routed;
     let rules = [limit.rule()].into_iter().chain(limit.plans().map(|(_, rule)| rule));
-    Tally::new(&Vec::from_iter(rules.map(Terms::of)), Keys { names, is_secret, shows_addresses, examples }, timeline)
+    let keys = Keys { names, masked_keys, is_secret, shows_addresses, examples };
+    Tally::new(&Vec::from_iter(rules.map(Terms::of)), keys, timeline)
 }
 
 fn decide(node: &Node, batch: &[LoggedCheck], limits: &mut [Tally], plans: &Names, now: Now) {

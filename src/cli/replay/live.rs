@@ -8,6 +8,7 @@ use spillgate_core::limit::{CAPACITY_MAX, Limits, Origin, Rule, RuleSpec};
 use spillgate_core::node::Node;
 use spillgate_core::time::{Instant, Nanos, Now};
 
+use super::handles::MaskedKeys;
 use super::plans::Terms;
 use super::results::Results;
 use super::routed::Names;
@@ -24,6 +25,7 @@ pub(in crate::cli) struct Traffic {
     pub defined: Vec<Terms>,
     /// The keys, as they may be shown.
     pub names: Names,
+    pub masked_keys: MaskedKeys,
     pub senders: Vec<Sender>,
     /// In the order of time. The `key` of each is an index into `senders`.
     pub requests: Vec<Request>,
@@ -41,10 +43,11 @@ pub(in crate::cli) struct Sender {
 
 /// Reports the denials that the nodes have made. With `is_trial`, a node without peers decides the requests again.
 pub(in crate::cli) fn analyse(traffic: Traffic, is_trial: bool, mut results: Results) -> anyhow::Result<Report> {
-    let Traffic { span, defined, names, senders, requests } = traffic;
+    let Traffic { span, defined, names, masked_keys, senders, requests } = traffic;
     // each key may have a second entry, which counts its denials
     let node = is_trial.then(|| Node::new(node_config(4 * names.len().max(1024)), Limits::default()));
-    let mut tally = Tally::new(&defined, Keys { names, ..Keys::default() }, Timeline::new(span.start, span.end));
+    let keys = Keys { names, masked_keys, ..Keys::default() };
+    let mut tally = Tally::new(&defined, keys, Timeline::new(span.start, span.end));
     let origin = requests.first().map_or(span.start, |first| first.time);
 
     for request in &requests {

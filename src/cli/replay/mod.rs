@@ -39,7 +39,7 @@ use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 pub use self::args::ReplayArgs;
-pub(super) use self::handles::name_with_handle;
+pub(super) use self::handles::{MaskedKeys, name_with_handle};
 pub(super) use self::live::{Sender, Traffic, analyse, terms};
 pub(super) use self::plans::Terms;
 pub(super) use self::results::{RecordingResults, Results, TrialResults};

@@ -15,6 +15,7 @@ use spillgate_sim::report::words::grouped;
 use super::args::ReplayArgs;
 use super::clients::Clients;
 use super::examples::{Examples, Shown};
+use super::handles::MaskedKeys;
 use super::routed::{Names, Routed, RoutedLimit};
 use super::sorted::{RUN_CHECKS, SortedChecks};
 use spillgate_readers::log::{Field, NO_ACCESS_LINE, Reader, Request};
@@ -152,6 +153,7 @@ impl<'r> Router<'r> {
                     is_secret,
                     shows_addresses: gateways.secret_by_default.contains(name),
                     keys: Names::default(),
+                    masked_keys: MaskedKeys::new(),
                     examples: Examples::default(),
                     own_rates: IndexMap::new(),
                     counts_all,

@@ -6,6 +6,7 @@ use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Listed};
 
 use super::examples::{Examples, Shown};
+use super::handles::{MaskedKeys, parse_mask};
 use super::sorted::{LoggedCheck, SortedChecks, Takes};
 use spillgate_readers::log::{Field, Request};
 
@@ -37,6 +38,7 @@ pub(super) struct RoutedLimit {
     /// Whether keys that are addresses are shown all the same.
     pub shows_addresses: bool,
     pub keys: Names,
+    pub masked_keys: MaskedKeys,
     pub examples: Examples,
     /// The rates that a recording has for single keys, by the index of the key.
     pub own_rates: IndexMap<usize, String>,
@@ -89,20 +91,23 @@ impl Routed {
         Some(batch)
     }
 
-    /// A check of the limit with this index. A cost in the log replaces `cost`.
+    /// A check of the key `name` under the limit with this index. A cost in the log replaces `cost`.
     pub fn check(
         &mut self,
         request: &Request<'_>,
         index: usize,
-        key: &str,
+        name: &str,
         cost: u64,
         plan: Option<&str>,
     ) -> LoggedCheck {
-        let RoutedLimit { limit, keys, examples, own_rates, .. } = &mut self.limits[index];
+        let RoutedLimit { limit, keys, masked_keys, examples, own_rates, .. } = &mut self.limits[index];
         let known_keys = keys.len();
-        let key = index_in(keys, key);
+        let key = index_in(keys, name);
         if key == known_keys {
             examples.push(request, self.shown);
+            if parse_mask(name).is_some() {
+                masked_keys.insert(key);
+            }
         }
         if let Some(rate) = request.get(Field::OwnRate) {
             own_rates.entry(key).or_insert_with(|| rate.to_owned());

@@ -11,7 +11,7 @@ use spillgate_core::time::{Nanos, Now};
 use spillgate_gateways::{is_of_address, without_credential};
 
 use super::examples::Examples;
-use super::handles::is_masked;
+use super::handles::MaskedKeys;
 use super::plans::{Member, Plan, Plans, Terms};
 use super::results::{KeyResults, LimitResults, NearKey, PlanResults};
 use super::routed::Names;
@@ -25,6 +25,7 @@ const NAMED_KEYS: usize = 10;
 #[derive(Default)]
 pub(super) struct Keys {
     pub names: Names,
+    pub masked_keys: MaskedKeys,
     pub is_secret: bool,
     /// Whether keys that are addresses are shown all the same.
     pub shows_addresses: bool,
@@ -215,11 +216,12 @@ impl Keys {
 
     fn shown(&self, key: usize) -> String {
         let name = &*self.names[key];
-        match self.is_secret(name) {
-            // a recording has done that already
-            _ if is_masked(name) => name.to_owned(),
-            true => masked(name),
-            false => without_credential(name).into_owned(),
+        if self.masked_keys.contains(&key) {
+            name.to_owned()
+        } else if self.is_secret(name) {
+            masked(name)
+        } else {
+            without_credential(name).into_owned()
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Joins the parts of all nodes into one sample.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ pub(super) const BOUNDS: Bounds = Bounds { keys: 200_000, requests: 2_000_000 };
 pub(super) struct Collection {
     /// The rule of each key is an index into `rules`.
     pub sample: Sample<usize>,
+    /// The keys whose text is a mask with a handle. Some may have left the sample.
+    pub masked: HashSet<KeyName>,
     pub rules: IndexSet<RecordedRule>,
     priorities: IndexSet<Arc<str>>,
     /// Each node, with how long it has recorded.
@@ -36,6 +38,7 @@ impl Collection {
     pub fn new(bounds: Bounds) -> Self {
         Self {
             sample: Sample::new(bounds, 0),
+            masked: HashSet::new(),
             rules: IndexSet::new(),
             priorities: IndexSet::new(),
             nodes: IndexMap::new(),
@@ -95,8 +98,12 @@ impl Collection {
         let PartKey { handle, key, is_masked, priority, start, .. } = key;
         let priority = priority.map(|priority| self.priorities.insert_full(priority.into()).0);
         let variant = (rule as u64) << 32 | priority.map_or(0, |index| index as u64 + 1);
+        let name = KeyName { handle, variant };
 
-        let index = self.sample.key(KeyName { handle, variant }, || {
+        let index = self.sample.key(name, || {
+            if is_masked {
+                self.masked.insert(name);
+            }
             let text = if is_masked { name_with_handle(&key, handle) } else { key };
             let priority = priority.map(|index| Arc::clone(&self.priorities[index]));
             Some(SampledKey { text: text.into(), rule, priority, start: None })

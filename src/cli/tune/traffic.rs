@@ -6,22 +6,29 @@ use spillgate_core::time::Nanos;
 
 use super::collection::Collection;
 use super::rules::Analysed;
-use crate::cli::replay::{Names, Sender, Terms, Traffic};
+use crate::cli::replay::{MaskedKeys, Names, Sender, Terms, Traffic};
 use spillgate_recording::{Action, Outcome, Request, Sample};
 
 /// `rules` has an item for each of the collection's rules.
 pub(super) fn of(collection: Collection, defined: Vec<Terms>, rules: &[Analysed]) -> Traffic {
-    let Collection { sample: Sample { keys, mut requests, .. }, span, full_at, .. } = collection;
+    let Collection { sample: Sample { keys, mut requests, .. }, masked, span, full_at, .. } = collection;
     let mut span = span.unwrap_or_default();
     span.end = full_at.unwrap_or(span.end).max(span.start);
 
     let mut names = Names::default();
+    let mut masked_keys = MaskedKeys::new();
     let mut name_of_handle = HashMap::new();
     let mut senders = Vec::with_capacity(keys.len());
     // by name: the time of the key's first request, the index of its sender, and what it had used before
     let mut starts = Vec::new();
     for (index, (id, key)) in (0..).zip(keys) {
-        let name = *name_of_handle.entry(id.handle).or_insert_with(|| names.insert_full(key.text.into()).0);
+        let name = *name_of_handle.entry(id.handle).or_insert_with(|| {
+            let name = names.insert_full(key.text.into()).0;
+            if masked.contains(&id) {
+                masked_keys.insert(name);
+            }
+            name
+        });
         let Analysed { terms, own_rule } = rules[key.rule].clone();
         senders.push(Sender { name: name as u32, terms, own_rule, priority: key.priority });
 
@@ -43,7 +50,7 @@ pub(super) fn of(collection: Collection, defined: Vec<Terms>, rules: &[Analysed]
     }
     requests.sort_by_key(|request| (request.time, !request.action.is_earlier_usage()));
 
-    let mut traffic = Traffic { span, defined, names, senders, requests };
+    let mut traffic = Traffic { span, defined, names, masked_keys, senders, requests };
     leave_new_bans_to_trials(&mut traffic);
     traffic
 }
