@@ -5,6 +5,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
+use spillgate_responses::{Ban, BansPage, Key, LiftedBan, Warning};
+use spillgate_text::{format_millis, note, printable};
 
 use super::client::{Client, ClientError, parse, with_user};
 use super::output::{Output, warn, warning};
@@ -12,9 +14,6 @@ use super::paging::{PageArgs, escape, more};
 use super::reach::{warn_if_other_key, warn_if_unshared};
 use super::terminal_text::table;
 use super::{ClientArgs, Exit, duration, key_argument, shell_line};
-use spillgate_responses::{Ban, BansPage, Key, LiftedBan, Warning};
-use spillgate_text::note;
-use spillgate_text::{format_millis, printable};
 
 const EXAMPLES: &str = "\
 Examples:

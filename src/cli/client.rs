@@ -10,10 +10,10 @@ use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use spillgate_client::{NoResponse, Tls};
+use spillgate_responses::{Limit, Limits, Problem};
 use spillgate_toml::{shorten, suggestion};
 
 use super::paging::escape;
-use spillgate_responses::{Limit, Limits, Problem};
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";

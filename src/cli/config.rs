@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use spillgate_config::{Config, Overrides, json_schema, read_ratelimit_file};
+use spillgate_daemon::daemon::{check_tokens, check_webhooks};
 use spillgate_gateways::ratelimit::Import;
+use spillgate_text::note;
 
 use super::Exit;
 use super::explain::{ExplainArgs, explain};
-use spillgate_config::{Config, Overrides, json_schema, read_ratelimit_file};
-use spillgate_daemon::daemon::{check_tokens, check_webhooks};
-use spillgate_text::note;
 
 const CHECK_EXAMPLES: &str = "\
 Examples:

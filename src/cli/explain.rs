@@ -8,9 +8,8 @@ use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde::Serialize;
 use serde_json::json;
-use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, Statuses, network_in};
-
 use spillgate_config::{Config, Overrides};
+use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, Statuses, network_in};
 use spillgate_text::{counted, escaped};
 
 /// An address that is reserved for examples.

@@ -1,7 +1,6 @@
 //! Says which nodes a figure of the whole cluster covers.
 
 use spillgate_core::view::PeerState;
-
 use spillgate_responses::{Cluster, NodeState};
 use spillgate_text::printable;
 

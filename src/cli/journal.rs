@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use clap::Args;
 use spillgate_core::limit::parse_instant;
 use spillgate_gateways::network_in;
+use spillgate_responses::{ChangeRow, Changes, Coverage, DenialRow, Denials, only_in};
+use spillgate_text::{counted, escaped, printable, printable_or_dash};
 
 use super::ban::handle_note;
 use super::check::args::ClientArgs;
@@ -12,8 +14,6 @@ use super::exit::Exit;
 use super::key_argument;
 use super::paging::escape;
 use super::terminal_text::table;
-use spillgate_responses::{only_in, ChangeRow, Changes, Coverage, DenialRow, Denials};
-use spillgate_text::{counted, escaped, printable, printable_or_dash};
 
 const DENIALS_EXAMPLES: &str = "\
 Examples:

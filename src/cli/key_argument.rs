@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use clap::builder::{NonEmptyStringValueParser, TypedValueParser};
 use spillgate_core::limit::KEY_BYTES_MAX;
 use spillgate_gateways::shortened_key;
-
 use spillgate_text::note;
 
 /// Shortens a key that is too long as a rule does, so that an operator can name a long bearer token.

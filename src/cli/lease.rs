@@ -1,14 +1,14 @@
 //! `spillgate lease`: shows who holds leases.
 
 use clap::{Args, Subcommand};
+use spillgate_responses::{Lease, Leases};
+use spillgate_text::{format_millis, printable, printable_or_dash};
 
 use super::client::{Client, ClientError};
 use super::output::Output;
 use super::paging::{PAGE_MAX, escape};
 use super::terminal_text::table;
 use super::{ClientArgs, Exit, key_argument};
-use spillgate_responses::{Lease, Leases};
-use spillgate_text::{format_millis, printable, printable_or_dash};
 
 const EXAMPLES: &str = "\
 Examples:

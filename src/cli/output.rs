@@ -4,10 +4,10 @@ use std::io::Write;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use super::client::{ClientError, parse};
 use spillgate_responses::Warning;
 use spillgate_text::note;
+
+use super::client::{ClientError, parse};
 
 /// Where a command prints, and how.
 pub struct Output<'a> {

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-
 use spillgate_text::escaped;
 
 /// The most items on a page.

@@ -1,11 +1,11 @@
 //! Asks the node what a command does not reach, where the response to the command has no warnings.
 
 use spillgate_gateways::network_in;
+use spillgate_responses::{Cluster, Key, Warning};
 
 use super::client::Client;
 use super::output::warn;
 use super::paging::escape;
-use spillgate_responses::{Cluster, Key, Warning};
 
 /// Prints the node's warnings about `key`, if that is an address or a network, or seems to stand for other keys.
 pub(super) async fn warn_if_other_key(client: &Client, limit: &str, key: &str) {

@@ -5,17 +5,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, FromArgMatches as _};
 use spillgate_cluster::private_file::warn_if_public;
+use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
 use spillgate_core::limit::OnPartition;
 use spillgate_core::time::Nanos;
+use spillgate_daemon::daemon::{StoredSockets, check_tokens, check_webhooks, serve};
+use spillgate_daemon::telemetry::logs;
 
 use super::{Exit, duration, variables};
-use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
-use spillgate_daemon::daemon::{CouldNotStart, Daemon, StoredSockets, check_tokens, check_webhooks};
-use spillgate_daemon::telemetry::logs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -193,16 +192,11 @@ pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
         tracing::info!(limits = config.limits.len(), "the configuration is valid");
         return Ok(Exit::Ok);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(CouldNotStart)?;
-    let ended = runtime.block_on(async {
-        let file = args.config.clone();
-        let stop_delay = args.stop_delay.unwrap_or_default();
-        let daemon = Daemon::bind(config, file, Arc::new(move || load_and_warn(&args)), stored).await?;
-        daemon.run(stop_delay).await
-    });
-    // don't wait for blocked threads: reading a file from a network drive that is gone may never end
-    runtime.shutdown_background();
-    ended.map(|()| Exit::Ok)
+
+    let file = args.config.clone();
+    let stop_delay = args.stop_delay.unwrap_or_default();
+    serve(config, file, Arc::new(move || load_and_warn(&args)), stored, stop_delay)?;
+    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

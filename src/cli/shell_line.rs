@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use super::ClientArgs;
 use spillgate_text::escaped;
+
+use super::ClientArgs;
 
 /// The `command` with its `arguments`, for the node that `client` reaches.
 pub(super) fn for_same_node(client: &ClientArgs, command: &str, arguments: &[&str]) -> String {

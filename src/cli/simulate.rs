@@ -18,7 +18,9 @@ use std::thread::available_parallelism;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use spillgate_config::{LimitFlag, parse_unnamed_limits};
 use spillgate_core::time::Nanos;
+use spillgate_readers::log::LogArgs;
 use spillgate_sim::expectations::failures;
 use spillgate_sim::report::{self, Report, tables::Outcome};
 use spillgate_sim::run::{Job, RunResult, run_jobs};
@@ -29,8 +31,6 @@ use super::{Exit, latency};
 use limits::Trial;
 use notes::Notes;
 use progress::Progress;
-use spillgate_config::{LimitFlag, parse_unnamed_limits};
-use spillgate_readers::log::LogArgs;
 use summary::Summary;
 
 const EXAMPLES: &str = "\

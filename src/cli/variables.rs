@@ -1,10 +1,10 @@
 //! Finds environment variables that begin with `SPILLGATE_` and that nothing reads.
 
 use clap::CommandFactory as _;
+use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 use spillgate_toml::{nearest, shorten};
 
 use super::Cli;
-use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 
 const PREFIX: &str = "SPILLGATE_";
 /// What follows the prefix in the variables of the clients, their test helpers, the hosted gateways and the file for Docker Compose.

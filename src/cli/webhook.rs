@@ -7,11 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use serde_json::json;
-
-use super::Exit;
 use spillgate_config::{Config, Overrides};
 use spillgate_daemon::{Event, EventId, Receiver};
 use spillgate_text::escaped;
+
+use super::Exit;
 
 /// The type of the test event. Every webhook gets it, whatever its `types` are.
 const TEST_TYPE: &str = "webhook.test";

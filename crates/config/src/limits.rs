@@ -9,6 +9,8 @@ use spillgate_core::limit::{
 };
 use spillgate_core::rate::Rate;
 use spillgate_gateways::ratelimit::Domains;
+use spillgate_responses::Warning;
+use spillgate_toml::{Place, Problem, may_be_secret, values};
 
 use super::bans::read_ban;
 use super::flagged_limit::Flag;
@@ -18,8 +20,6 @@ use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
 use super::retention;
 use super::section::Section;
-use spillgate_responses::Warning;
-use spillgate_toml::{Place, Problem, may_be_secret, values};
 
 /// Where the text of a limit comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]

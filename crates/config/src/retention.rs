@@ -6,7 +6,6 @@ use std::sync::Arc;
 use spillgate_core::limit::{Algorithm, HISTORY_MAX, Limit, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
-
 use spillgate_text::in_words;
 
 /// A twelfth of the average year.

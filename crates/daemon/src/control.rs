@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 use spillgate_cluster::Cluster;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
+use spillgate_responses::{Health, Member, MemcachedServer, Redis};
 
 use crate::driver::Counts;
 use crate::telemetry::history::History;
-use spillgate_responses::{Health, Member, MemcachedServer, Redis};
 
 /// Whether this node should get traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Limit, Limits, Origin};
 use spillgate_gateways::{Gateways, has_credential, is_of_address, without_credential};
+use spillgate_recording::RecordedPart;
 use spillgate_toml::nearest;
 
 use crate::control::Control;
 use crate::driver::Driver;
-use spillgate_recording::RecordedPart;
 
 /// An unknown name of a limit or a rule may be an API key if it is this long.
 const SECRET_BYTES_MIN: usize = 16;

@@ -1,8 +1,9 @@
 //! The checks for a limit that is off, that locks everybody out, or that lacks usage. They appear only if they find something.
 
-use super::{Check, Facts, Finding};
 use spillgate_responses::{Enforcement, Health, HiddenUsage, HidingLimit, LimitHistory, OffLimit, Rates};
 use spillgate_text::{escaped, printable};
+
+use super::{Check, Facts, Finding};
 
 /// The intervals of the history that count: one minute.
 const INTERVALS: usize = 30;

@@ -1,10 +1,10 @@
 //! The check that rules count the right clients, and that gateways obey their denials.
 
 use spillgate_gateways::is_private;
-
-use super::{Check, Finding};
 use spillgate_responses::{Health, RuleEntry, RuleTypo, SharedAddress};
 use spillgate_text::{escaped, printable};
+
+use super::{Check, Finding};
 
 pub(super) fn check(health: &Health) -> Check {
     let mut findings: Vec<_> = health.rules_without_address.iter().map(|rule| no_address(rule)).collect();

@@ -12,10 +12,9 @@ mod webhooks;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
 use spillgate_responses::{Cluster, Health, History, Limits};
 use spillgate_text::escaped;
+use utoipa::ToSchema;
 
 /// A check and its findings.
 #[derive(Debug, PartialEq)]

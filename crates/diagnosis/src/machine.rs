@@ -1,12 +1,12 @@
 //! Checks of the node itself and of its machine.
 
-use spillgate_toml::nearest;
-
-use super::{Check, Facts, Finding, one_line};
 use spillgate_responses::{
     CertificateHealth, Cluster, Health, Limits, MemcachedServer, NodeState, Orphans, Redis, ServerState,
 };
 use spillgate_text::{format_millis, printable};
+use spillgate_toml::nearest;
+
+use super::{Check, Facts, Finding, one_line};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
 const PACKET_BUFFER_BYTES: usize = 4 << 20;

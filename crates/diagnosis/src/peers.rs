@@ -1,14 +1,14 @@
 //! Checks of the node's cluster: peers that can't be reached, and what keeps the nodes from enforcing limits together.
 
 use spillgate_core::limit::OnPartition;
+use spillgate_responses::{Health, LinkHealth, Member, SeedHealth, SeedState};
+use spillgate_text::{format_millis, printable, printable_or_dash};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use spillgate_core::view::PeerState;
 
 use super::{Check, Facts, Finding, one_line};
-use spillgate_responses::{Health, LinkHealth, Member, SeedHealth, SeedState};
-use spillgate_text::{format_millis, printable, printable_or_dash};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
 const SILENT_MS: f64 = 1000.0;

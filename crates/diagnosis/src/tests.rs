@@ -1,9 +1,9 @@
 //! Each problem leads to a finding, and a healthy node has no findings.
 
 use serde_json::{Value, json};
+use spillgate_responses::fixtures;
 
 use super::*;
-use spillgate_responses::fixtures;
 
 /// The responses from which the facts are read.
 struct Responses {

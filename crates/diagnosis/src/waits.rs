@@ -2,11 +2,11 @@
 
 use spillgate_core::decision::Reason;
 use spillgate_core::limit::{Accuracy, CONFIRM_WAIT_DEFAULT, OnPartition};
+use spillgate_responses::{Limit, LimitHistory, Rates};
+use spillgate_text::{format_millis, printable};
 
 use super::peers::steady_ms;
 use super::{Check, Facts, Finding};
-use spillgate_responses::{Limit, LimitHistory, Rates};
-use spillgate_text::{format_millis, printable};
 
 /// The largest part of a limit's requests that may be denied although their keys have tokens, without a finding.
 const WRONG_PART: f64 = 0.01;

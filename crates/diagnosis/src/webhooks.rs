@@ -1,8 +1,9 @@
 //! Whether the webhooks get their events.
 
-use super::{Check, Finding, one_line};
 use spillgate_responses::WebhookHealth;
 use spillgate_text::escaped;
+
+use super::{Check, Finding, one_line};
 
 /// An event has waited too long after this time. That is more than the turns of all nodes.
 const WAIT_MS_MAX: u64 = 60_000;

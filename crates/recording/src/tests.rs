@@ -1,5 +1,6 @@
 //! The recorder, with a node that has no peers.
 
+use spillgate_config::parse_limits;
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;
@@ -9,7 +10,6 @@ use spillgate_core::view::ReplicaId;
 
 use super::recorder::{EXPIRES_AFTER, PART_BOUNDS};
 use super::*;
-use spillgate_config::parse_limits;
 
 const NOW: Now = Now::at(Nanos::SECOND);
 

@@ -30,7 +30,8 @@ pub use health::{
 };
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use journal::{
-    BusyClient, ChangeRow, Changes, Coverage, CoveredNode, DenialRow, Denials, DeniedKey, InlineLimit, InlineLimits, only_in,
+    BusyClient, ChangeRow, Changes, Coverage, CoveredNode, DenialRow, Denials, DeniedKey, InlineLimit, InlineLimits,
+    only_in,
 };
 pub use keys::{
     Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, LiftedBan, NodeUse, RecentUse, Replica, Top, TopKey,

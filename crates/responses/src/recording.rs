@@ -1,10 +1,10 @@
 //! The response from which `spillgate tune` collects a recording.
 
 use serde::{Deserialize, Serialize};
+use spillgate_recording::{RecordedPart, RecordedRule};
 use utoipa::ToSchema;
 
 use super::journal::Coverage;
-use spillgate_recording::{RecordedPart, RecordedRule};
 
 /// The requests of a limit since the last poll. The objects in it are for `spillgate tune`, and may change in any version.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -4,9 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use spillgate_gateways::is_mistyped_network;
-use utoipa::ToSchema;
-
 use spillgate_text::{keys_have, printable};
+use utoipa::ToSchema;
 
 const OTHER_KEY: &str = "other-key";
 const NO_PATTERN: &str = "a * in a key is no pattern, so this reaches only the key with exactly this text; for addresses, \

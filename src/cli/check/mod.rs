@@ -10,14 +10,14 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use spillgate_core::limit::CAPACITY_MAX;
+use spillgate_responses::{Decision, Key, Refunded, Warning};
+use spillgate_text::format_millis;
 
 use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn};
 use crate::cli::paging::escape;
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared, warn_of_key};
-use spillgate_responses::{Decision, Key, Refunded, Warning};
-use spillgate_text::format_millis;
 
 const UNLIMITED: &str = "the key is unlimited";
 

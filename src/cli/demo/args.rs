@@ -2,12 +2,12 @@
 
 use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
+use spillgate_config::parse_unnamed_limits;
 use spillgate_core::limit::{Algorithm, RuleSpec};
 use spillgate_core::time::Nanos;
 
 use super::Plan;
 use crate::cli::{Exit, duration};
-use spillgate_config::parse_unnamed_limits;
 
 const EXAMPLES: &str = "\
 Examples:

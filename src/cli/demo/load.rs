@@ -12,6 +12,7 @@ use hyper::Request;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
+use spillgate_daemon::api::raise_file_limit;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
@@ -19,7 +20,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::Plan;
 use super::measure::{Measure, Sample};
-use spillgate_daemon::api::raise_file_limit;
 
 /// The most connections to all nodes together. Each node has its share of them.
 ///

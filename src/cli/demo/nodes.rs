@@ -10,6 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use spillgate_cluster::ClusterSecret;
 use spillgate_core::view::PeerState;
+use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
+use spillgate_responses as responses;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -19,8 +21,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Plan;
 use crate::cli::client::{Address, Client};
-use spillgate_daemon::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
-use spillgate_responses as responses;
 
 /// How long a daemon may take to start, and how long the daemons may take to find one another.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use clap::Args;
+use spillgate_config::{Config, HttpConfig};
 
 use crate::cli::client::Address;
 use crate::cli::{ClientArgs, CredentialArgs, Exit, ServeArgs};
-use spillgate_config::{Config, HttpConfig};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,16 +8,16 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use spillgate_config::{Config, ConfigError};
 use spillgate_core::view::PeerState;
+use spillgate_daemon::daemon::hold_of_single_node;
+use spillgate_diagnosis::{self as diagnosis, Check, Facts, Finding, Findings, OTHER_NODES};
+use spillgate_responses::{Cluster, Member};
 use tokio::time::sleep;
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use spillgate_config::{Config, ConfigError};
-use spillgate_daemon::daemon::hold_of_single_node;
-use spillgate_diagnosis::{self as diagnosis, Check, Facts, Finding, Findings, OTHER_NODES};
-use spillgate_responses::{Cluster, Member};
 
 /// How many intervals of the node's history to read: all, which is some minutes.
 const INTERVALS: usize = spillgate_daemon::telemetry::history::INTERVALS_MAX;

@@ -6,11 +6,11 @@ use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args, Subcommand};
 use spillgate_core::rate::parse_tokens;
 use spillgate_core::time::Nanos;
+use spillgate_readers::sheet::SheetArgs;
 
 use super::settings::SETTINGS;
 use crate::cli::paging::PageArgs;
 use crate::cli::{ClientArgs, duration, key_argument};
-use spillgate_readers::sheet::SheetArgs;
 
 const EXAMPLES: &str = "\
 Examples:

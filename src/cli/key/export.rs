@@ -1,5 +1,8 @@
 //! `spillgate key export`: writes the settings of all keys as CSV.
 
+use spillgate_readers::sheet::write_cell;
+use spillgate_responses::KeySettings;
+
 use super::args::ExportArgs;
 use super::each_key;
 use super::settings::{SETTINGS, values};
@@ -7,8 +10,6 @@ use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::sheet;
-use spillgate_readers::sheet::write_cell;
-use spillgate_responses::KeySettings;
 
 /// Writes nothing until it has all keys, so that an error leaves no part of a file that looks whole.
 pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {

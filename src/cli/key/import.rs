@@ -5,6 +5,9 @@ use std::collections::HashMap;
 use anyhow::{anyhow, ensure};
 use serde_json::json;
 use spillgate_core::limit::{Zone, format_instant};
+use spillgate_readers::sheet::{Layout, Row, Table, UNCHANGED};
+use spillgate_responses::{KeySettings, KeysSet, Limit, Warning};
+use spillgate_text::{counted, printable};
 
 use super::args::ImportArgs;
 use super::each_key;
@@ -14,9 +17,6 @@ use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn_if_in_memory, warning};
 use crate::cli::paging::escape;
 use crate::cli::sheet::{Batches, Progress, plan_in, zone_of};
-use spillgate_readers::sheet::{Layout, Row, Table, UNCHANGED};
-use spillgate_responses::{KeySettings, KeysSet, Limit, Warning};
-use spillgate_text::{counted, printable};
 
 const LAYOUT: Layout = Layout { columns: &SETTINGS, dates: &["starts", "expires_at"], required: None };
 

@@ -11,6 +11,8 @@ use hyper::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use spillgate_core::limit::format_instant;
 use spillgate_core::time::Nanos;
+use spillgate_responses::{KeySettings, KeysPage, Warning};
+use spillgate_text::printable;
 
 use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::settings::SETTINGS;
@@ -20,8 +22,6 @@ use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::{PAGE_MAX, PageArgs, escape, more};
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
 use crate::cli::terminal_text::table;
-use spillgate_responses::{KeySettings, KeysPage, Warning};
-use spillgate_text::printable;
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {

@@ -6,14 +6,14 @@ use serde_json::{Map, Value, json};
 use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Algorithm;
 use spillgate_core::rate::Rate;
+use spillgate_responses::{DeletedLimit, InlineLimit, InlineLimits, Limit, Limits, OffLimit, SetLimit, Switched};
+use spillgate_text::{escaped, printable};
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::escape;
 use crate::cli::terminal_text::table;
-use spillgate_responses::{DeletedLimit, InlineLimit, InlineLimits, Limit, Limits, OffLimit, SetLimit, Switched};
-use spillgate_text::{escaped, printable};
 
 /// A change to a limit.
 #[derive(Clone, Copy, Debug)]

@@ -8,9 +8,9 @@ use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::Rule;
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Now;
+use spillgate_recording::Action;
 
 use super::results::{Ordinary, Smallest};
-use spillgate_recording::Action;
 
 /// A key is no ordinary client if it needs this many times what nine in ten keys need.
 const OUTLIER_TIMES: u64 = 10;

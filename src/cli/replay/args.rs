@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
 use spillgate_core::time::Nanos;
+use spillgate_readers::log::LogArgs;
 
 use crate::cli::latency;
-use spillgate_config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
-use spillgate_readers::log::LogArgs;
 
 const EXAMPLES: &str = "\
 Examples:

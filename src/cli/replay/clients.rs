@@ -1,9 +1,8 @@
 //! Warns if the clients that a replay has found in a log may not be the real ones.
 
 use spillgate_gateways::{Sender, Senders, is_private};
-use spillgate_sim::report::words::{grouped, part_of};
-
 use spillgate_readers::log::{Field, Reader};
+use spillgate_sim::report::words::{grouped, part_of};
 
 /// The clients of a rule, or of the limits that no rule names.
 #[derive(Default)]

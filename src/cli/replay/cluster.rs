@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use indicatif::ProgressBar;
+use spillgate_config::Config;
 use spillgate_core::internals::algorithm::Gauge;
 use spillgate_core::internals::amount::Amount;
 use spillgate_core::limit::{COST_MAX, OverrideSpec};
 use spillgate_core::time::{Nanos, Now};
+use spillgate_recording::Action;
 use spillgate_sim::observe::Reason;
 use spillgate_sim::run::{Options, RunResult, run_watched};
 use spillgate_sim::scenario::{RecordedRequest, Scenario, ScenarioLimit, Setup};
 use spillgate_sim::strategy;
+use spillgate_text::counted;
 
 use super::args::ReplayArgs;
 use super::results::{AccuracyResults, ClusterResults, Results, format_time};
@@ -20,9 +23,6 @@ use super::sorted::{self, LoggedCheck, Takes};
 use super::tally::Tally;
 use super::timeline::BUSIEST_SECONDS;
 use crate::cli::simulate::limits::adopt_times;
-use spillgate_config::Config;
-use spillgate_recording::Action;
-use spillgate_text::counted;
 
 /// The most requests that are simulated for one limit.
 const REQUESTS_MAX: usize = 200_000;

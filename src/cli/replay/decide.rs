@@ -8,6 +8,7 @@ use spillgate_core::node::{Attempt, Node, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_gateways::is_used_up;
+use spillgate_recording::Action;
 use spillgate_sim::cluster::WALL_AT_START;
 use spillgate_sim::scenario::UNIX_TIME_MIN;
 
@@ -17,7 +18,6 @@ use super::routed::{Names, Routed, RoutedLimit};
 use super::sorted::{LoggedCheck, Takes};
 use super::tally::{Keys, Row, Tally, Verdict};
 use super::timeline::Timeline;
-use spillgate_recording::Action;
 
 /// The node gets one tick for so many checks. A tick drops several times as many idle keys.
 const CHECKS_PER_TICK: usize = 2048;

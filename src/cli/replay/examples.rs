@@ -2,7 +2,6 @@
 
 use indexmap::IndexSet;
 use spillgate_gateways::start_of_path;
-
 use spillgate_readers::log::{Field, Request};
 
 /// Longer texts are cut off.

@@ -5,9 +5,11 @@ use std::path::Path;
 use anyhow::Context as _;
 use spillgate_core::limit::format_instant;
 use spillgate_core::time::Nanos;
+use spillgate_readers::sheet::write_cell;
 use spillgate_sim::report::page_start;
 use spillgate_sim::report::plot::{Axis, Line, bars, curves_along, escape, figure};
 use spillgate_sim::scenario::UNIX_TIME_MIN;
+use spillgate_text::escaped;
 
 use super::plans::Plan;
 use super::results::Results;
@@ -15,8 +17,6 @@ use super::tally::Tally;
 use super::timeline::{Counts, DAY_SECONDS, Timeline, round_interval};
 use super::words::{self, Answer};
 use crate::cli::sheet::mark_as_utf8;
-use spillgate_readers::sheet::write_cell;
-use spillgate_text::escaped;
 
 /// The most labels on the axis of time.
 const TICKS_MAX: u64 = 4;

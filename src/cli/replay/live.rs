@@ -7,6 +7,7 @@ use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::limit::{CAPACITY_MAX, Limits, Origin, Rule, RuleSpec};
 use spillgate_core::node::Node;
 use spillgate_core::time::{Instant, Nanos, Now};
+use spillgate_recording::{Action, Outcome, Request};
 
 use super::handles::MaskedKeys;
 use super::plans::Terms;
@@ -15,7 +16,6 @@ use super::routed::Names;
 use super::tally::{Keys, Row, Tally, Verdict};
 use super::timeline::Timeline;
 use super::{Report, node_config, recorded};
-use spillgate_recording::{Action, Outcome, Request};
 
 /// The requests of one limit at all nodes.
 pub(in crate::cli) struct Traffic {

@@ -31,12 +31,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use spillgate_config::{Config, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, STALE_AFTER_DEFAULT, limit_of_change};
 use spillgate_core::gossip::Pace;
 use spillgate_core::internals::records::{Kind, Record, Source};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
+use spillgate_daemon::storage::records::RecordLog;
+use spillgate_readers::log::{Options, Reader};
+use spillgate_text::counted;
 
 pub use self::args::ReplayArgs;
 pub(super) use self::handles::{MaskedKeys, name_with_handle};
@@ -49,10 +53,6 @@ use self::routed::Routed;
 use self::tally::Tally;
 pub(super) use self::words::sample_note;
 use super::Exit;
-use spillgate_config::{Config, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, STALE_AFTER_DEFAULT, limit_of_change};
-use spillgate_daemon::storage::records::RecordLog;
-use spillgate_readers::log::{Options, Reader};
-use spillgate_text::counted;
 
 /// Replays the logs, and prints and writes the results.
 pub(super) fn run(args: &ReplayArgs, out: &mut impl Write) -> anyhow::Result<Exit> {

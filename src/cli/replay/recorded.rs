@@ -8,10 +8,10 @@ use spillgate_core::limit::{CAPACITY_MAX, COST_MAX, KeySettings};
 use spillgate_core::node::{Attempt, Node};
 use spillgate_core::rate::parse_tokens;
 use spillgate_core::time::{Nanos, Now};
+use spillgate_recording::Action;
 
 use super::routed::RoutedLimit;
 use super::tally::Verdict;
-use spillgate_recording::Action;
 
 /// Gives the keys of a saved recording their own rates, unless the configuration has some for them. Returns a note if
 /// the limit can't have such a rate.

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use serde::Serialize;
 use spillgate_core::limit::{Rule, format_instant};
 use spillgate_core::time::Nanos;
-use spillgate_sim::scenario::UNIX_TIME_MIN;
-
 use spillgate_readers::log::Sources;
+use spillgate_sim::scenario::UNIX_TIME_MIN;
 
 #[derive(Default, Serialize)]
 pub(in crate::cli) struct Results {

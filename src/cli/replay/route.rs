@@ -10,7 +10,10 @@ use spillgate_core::limit::Limits;
 use spillgate_core::node::Node;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Part, Sender};
+use spillgate_readers::log::{Field, NO_ACCESS_LINE, Reader, Request};
+use spillgate_recording::Action;
 use spillgate_sim::report::words::grouped;
+use spillgate_text::printable;
 
 use super::args::ReplayArgs;
 use super::clients::Clients;
@@ -18,9 +21,6 @@ use super::examples::{Examples, Shown};
 use super::handles::MaskedKeys;
 use super::routed::{Names, Routed, RoutedLimit};
 use super::sorted::{RUN_CHECKS, SortedChecks};
-use spillgate_readers::log::{Field, NO_ACCESS_LINE, Reader, Request};
-use spillgate_recording::Action;
-use spillgate_text::printable;
 
 /// A rule that is replayed, and the requests that it has given to no limit.
 struct RoutedRule<'r> {

@@ -4,11 +4,11 @@ use indexmap::{IndexMap, IndexSet};
 use spillgate_core::limit::Limit;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Listed};
+use spillgate_readers::log::{Field, Request};
 
 use super::examples::{Examples, Shown};
 use super::handles::{MaskedKeys, parse_mask};
 use super::sorted::{LoggedCheck, SortedChecks, Takes};
-use spillgate_readers::log::{Field, Request};
 
 /// Texts, each with the index that checks have in its place.
 pub(in crate::cli) type Names = IndexSet<compact_str::CompactString, foldhash::fast::RandomState>;

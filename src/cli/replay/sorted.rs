@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
 
 use spillgate_core::time::Nanos;
-
 use spillgate_recording::Action;
 
 /// How many checks are kept in memory, at 48 bytes each.

@@ -9,6 +9,7 @@ use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Nanos, Now};
 use spillgate_gateways::{is_of_address, without_credential};
+use spillgate_recording::Action;
 
 use super::examples::Examples;
 use super::handles::MaskedKeys;
@@ -16,7 +17,6 @@ use super::plans::{Member, Plan, Plans, Terms};
 use super::results::{KeyResults, LimitResults, NearKey, PlanResults};
 use super::routed::Names;
 use super::timeline::{Busiest, Counts, Timeline};
-use spillgate_recording::Action;
 
 /// How many of the most denied keys are named, and how many of those nearest to their limit.
 const NAMED_KEYS: usize = 10;

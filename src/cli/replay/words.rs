@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 
 use spillgate_core::limit::Rule;
+use spillgate_readers::log::Sources;
 use spillgate_sim::report::words::{grouped, part_of, wrapped};
+use spillgate_text::{counted, escaped, format_millis, printable};
 
 use super::plans::rate_and_burst;
 use super::results::{AccuracyResults, KeyResults, LimitResults, PlanResults, RecordingResults, Results};
 use crate::cli::terminal_text::{table, whole_tokens};
-use spillgate_readers::log::Sources;
-use spillgate_text::{counted, escaped, format_millis, printable};
 
 /// How many of the keys that are nearest to their limit are shown.
 const NEAR_KEYS_SHOWN: usize = 5;

@@ -9,12 +9,12 @@ use std::path::Path;
 use anyhow::Context as _;
 use spillgate_core::limit::Zone;
 use spillgate_readers::sheet::Row;
+use spillgate_responses::Limit;
 
 pub(super) use self::batches::Batches;
 pub(super) use self::progress::Progress;
 use crate::cli::output::Output;
 use crate::cli::private;
-use spillgate_responses::Limit;
 
 /// The plan in a row. `NULL` is none, unless `limit` has a plan of that name.
 pub(super) fn plan_in<'r>(row: &Row<'r>, limit: &Limit) -> Option<&'r str> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use spillgate_config::{Config, Overrides};
 use spillgate_core::limit::{Accuracy, Limit, OnPartition, Rule};
 use spillgate_sim::report::words::{part_of, short, wrapped};
 use spillgate_sim::run::{Options, RunResult, run_watched};
@@ -13,7 +14,6 @@ use super::SimulateArgs;
 use super::notes::Notes;
 use super::summary::{self, Row, Summary};
 use crate::cli::serve::ServeArgs;
-use spillgate_config::{Config, Overrides};
 
 /// One limit on a cluster, with or without a fault.
 pub(super) struct Trial {

@@ -1,7 +1,8 @@
 //! What was not simulated, or not checked. It is printed at once, and kept for the HTML report.
 
-use crate::cli::output::warning;
 use spillgate_text::note;
+
+use crate::cli::output::warning;
 
 #[derive(Default)]
 pub(super) struct Notes {

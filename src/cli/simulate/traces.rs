@@ -1,9 +1,8 @@
 //! Reads the logs that scenarios name as their traces.
 
 use indicatif::ProgressBar;
-use spillgate_sim::scenario::{RecordedRequest, TraceFile};
-
 use spillgate_readers::log::{Field, LogArgs, Options, Reader};
+use spillgate_sim::scenario::{RecordedRequest, TraceFile};
 use spillgate_text::note;
 
 /// Returns the requests of a log. A row of a table that can't be read is an error. In other logs, it is skipped.

@@ -1,7 +1,8 @@
 //! The last line of `spillgate simulate`, and the first of its report. It claims only what the runs have checked.
 
-use super::Plan;
 use spillgate_text::counted;
+
+use super::Plan;
 
 /// A warning for each expectation that names a strategy which has not run.
 pub(super) fn skipped(plans: &[Plan]) -> Vec<String> {

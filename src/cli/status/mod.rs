@@ -4,6 +4,10 @@ pub(super) mod args;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use spillgate_responses::{
+    BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, NodeState, OffLimit, TopKey,
+};
+use spillgate_text::{escaped, format_millis, printable, printable_or_dash};
 
 use super::heard_nodes::heard_nodes;
 use super::limit::limits_text;
@@ -11,11 +15,6 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::table;
-use spillgate_responses::{
-    BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, NodeState, OffLimit, TopKey,
-};
-use spillgate_text::escaped;
-use spillgate_text::{format_millis, printable, printable_or_dash};
 
 /// How many keys each list of `status` shows.
 const STATUS_KEYS: usize = 10;
@@ -193,10 +192,11 @@ fn denied_text(keys: &[TopKey]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cli::client::parse;
     use spillgate_responses::fixtures;
     use spillgate_text::KEY_CHARS_SHOWN;
+
+    use super::*;
+    use crate::cli::client::parse;
 
     #[test]
     fn tables_are_aligned_and_escaped() {

@@ -1,9 +1,9 @@
 //! Says which time the figures of the cluster cover.
 
 use spillgate_core::view::PeerState;
+use spillgate_responses::{self as responses, History, NodeRates};
 
 use super::seen::NodeState;
-use spillgate_responses::{self as responses, History, NodeRates};
 
 /// The time that a rate per second covers.
 pub(super) fn interval(history: &History) -> String {

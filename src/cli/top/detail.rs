@@ -7,12 +7,12 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::Style;
 use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
+use spillgate_responses::{self as responses, NodeUse, RecentUse};
+use spillgate_text::{format_millis, printable};
 
 use super::lists;
 use super::seen::Key;
 use super::table::{self, Column};
-use spillgate_responses::{self as responses, NodeUse, RecentUse};
-use spillgate_text::{format_millis, printable};
 
 /// A key that the user has opened.
 pub(super) struct Detail {

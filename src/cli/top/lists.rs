@@ -5,13 +5,13 @@ use ratatui::layout::Rect;
 use ratatui::style::Style;
 use ratatui::text::Line;
 use spillgate_core::rate::Rate;
+use spillgate_responses::{BusyClient, Lease, Limit, Member, Rates, Top, TopKey};
+use spillgate_text::{escaped, format_millis, printable, printable_or_dash};
 
 use super::coverage;
 use super::seen::{Key, NodeState};
 use super::table::{Column, cut, draw};
 use crate::cli::heard_nodes::heard_nodes;
-use spillgate_responses::{BusyClient, Lease, Limit, Member, Rates, Top, TopKey};
-use spillgate_text::{escaped, format_millis, printable, printable_or_dash};
 
 /// A list on the screen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style};
 use ratatui::text::Line;
 use spillgate_core::view::PeerState;
+use spillgate_text::{escaped, format_millis, printable};
 
 use super::detail::Detail;
 use super::lists::Kind;
 use super::seen::{Key, NodeState};
 use super::table::cut;
 use crate::cli::client::ClientError;
-use spillgate_text::{escaped, format_millis, printable};
 
 /// The smallest window, in columns and rows, that shows the lists in a grid.
 const GRID: (u16, u16) = (150, 16);

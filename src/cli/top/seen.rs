@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use crate::cli::client::{Client, ClientError};
-use crate::cli::paging::escape;
 use spillgate_daemon::telemetry::history::INTERVAL;
 use spillgate_responses::{
     self as responses, BusyClient, Cluster, History, Lease, Leases, Limit, Limits, OffLimit, Top,
 };
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::paging::escape;
 
 /// How many keys each list has.
 const KEYS: usize = 100;

@@ -7,12 +7,12 @@ use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::KeyCode;
 use ratatui::style::Color;
 use serde_json::{Value, json};
+use spillgate_responses::fixtures::{self, complete};
+use spillgate_responses::{Lease, NodeRates, Top};
 
 use super::screen::Screen;
 use super::seen::NodeState;
 use crate::cli::client::{ClientError, parse};
-use spillgate_responses::fixtures::{self, complete};
-use spillgate_responses::{Lease, NodeRates, Top};
 
 fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
     parse(&json).unwrap()

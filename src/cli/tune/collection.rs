@@ -7,10 +7,10 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use indexmap::{IndexMap, IndexSet};
 use spillgate_core::time::Nanos;
+use spillgate_recording::{Bounds, KeyName, PartKey, RecordedPart, RecordedRule, Request, Sample, SampledKey};
+use spillgate_responses::Recording;
 
 use crate::cli::replay::name_with_handle;
-use spillgate_recording::{Bounds, KeyName, RecordedPart, PartKey, RecordedRule, Request, Sample, SampledKey};
-use spillgate_responses::Recording;
 
 /// What the command holds.
 pub(super) const BOUNDS: Bounds = Bounds { keys: 200_000, requests: 2_000_000 };
@@ -123,9 +123,10 @@ impl Collection {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use spillgate_recording::{Action, Outcome};
     use spillgate_responses::{Coverage, CoveredNode};
+
+    use super::*;
 
     const SMALL: Bounds = Bounds { keys: 100, requests: 1000 };
 

@@ -15,6 +15,8 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::json;
 use spillgate_core::time::Nanos;
+use spillgate_recording::Outcome;
+use spillgate_responses::Recording;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -24,8 +26,6 @@ use self::rules::Rules;
 use super::Exit;
 use super::client::{Client, ClientError};
 use super::replay::{self, Results, TrialResults};
-use spillgate_recording::Outcome;
-use spillgate_responses::Recording;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A node waits for its peers for less than this.

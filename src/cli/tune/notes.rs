@@ -1,12 +1,12 @@
 //! Says what a recording covers, and what it can't tell.
 
 use spillgate_core::time::Nanos;
+use spillgate_recording::Outcome;
 use spillgate_sim::report::words::grouped;
+use spillgate_text::{format_millis, printable};
 
 use super::collection::Collection;
 use crate::cli::replay::{RecordingResults, Traffic, sample_note};
-use spillgate_recording::Outcome;
-use spillgate_text::{format_millis, printable};
 
 /// A node that has recorded for this much less than the command has waited counts as missing for a time.
 const GAP_TOLERATED: Nanos = Nanos::SECOND;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail};
 use indexmap::IndexMap;
 use spillgate_core::limit::{Accuracy, Origin, Rule};
+use spillgate_recording::RecordedRule;
+use spillgate_responses::Recording;
 use spillgate_toml::{shorten, suggestion};
 
 use super::args::{Trial, TuneArgs};
 use super::collection::Collection;
 use crate::cli::replay::{Terms, terms};
-use spillgate_recording::RecordedRule;
-use spillgate_responses::Recording;
 
 /// The rules that a limit defines.
 pub(super) struct Rules<'a> {

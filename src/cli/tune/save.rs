@@ -7,10 +7,10 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use spillgate_core::limit::Rule;
+use spillgate_readers::sheet::write_cell;
 
 use crate::cli::replay::Traffic;
 use crate::cli::sheet::{mark_as_utf8, replace};
-use spillgate_readers::sheet::write_cell;
 
 const COLUMNS: [&str; 12] = [
     "time",

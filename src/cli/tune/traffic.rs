@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use spillgate_core::time::Nanos;
+use spillgate_recording::{Action, Outcome, Request, Sample};
 
 use super::collection::Collection;
 use super::rules::Analysed;
 use crate::cli::replay::{MaskedKeys, Names, Sender, Terms, Traffic};
-use spillgate_recording::{Action, Outcome, Request, Sample};
 
 /// `rules` has an item for each of the collection's rules.
 pub(super) fn of(collection: Collection, defined: Vec<Terms>, rules: &[Analysed]) -> Traffic {

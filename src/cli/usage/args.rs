@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use spillgate_readers::sheet::Time;
 
 use crate::cli::ClientArgs;
 use crate::cli::key::args::{ImportArgs, OneKey, tokens};
 use crate::cli::paging::PageArgs;
-use spillgate_readers::sheet::Time;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use spillgate_readers::sheet::write_cell;
+use spillgate_responses::{UsagePage, UsageRow};
+use spillgate_text::note;
 use tokio::task::spawn_blocking;
 
 use super::args::ExportArgs;
@@ -15,9 +18,6 @@ use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::{PAGE_MAX, PageArgs};
 use crate::cli::sheet::{self, Progress};
-use spillgate_readers::sheet::write_cell;
-use spillgate_responses::{UsagePage, UsageRow};
-use spillgate_text::note;
 
 const HEADER: &str = "key,plan,starts_at,ends_at,used,capacity,extra,final\n";
 /// How long an export waits for a page to become final, and how often it asks.

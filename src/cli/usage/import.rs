@@ -6,6 +6,9 @@ use serde::Serialize;
 use serde_json::json;
 use spillgate_core::limit::CAPACITY_MAX;
 use spillgate_core::metering::USAGE_MAX;
+use spillgate_readers::sheet::{Layout, Row};
+use spillgate_responses::{Limit, Plan, UsageRaised};
+use spillgate_text::{counted, note, printable};
 
 use super::query::{key_path, now_millis, path};
 use crate::cli::client::{Client, ClientError, with_user};
@@ -13,10 +16,6 @@ use crate::cli::exit::Exit;
 use crate::cli::key::args::ImportArgs;
 use crate::cli::output::Output;
 use crate::cli::sheet::{Batches, Progress, plan_in, zone_of};
-use spillgate_readers::sheet::{Layout, Row};
-use spillgate_responses::{Limit, Plan, UsageRaised};
-use spillgate_text::note;
-use spillgate_text::{counted, printable};
 
 /// All columns of an export. The values of `starts_at`, `capacity` and `final` follow from the limit, and are not read.
 const LAYOUT: Layout = Layout {

@@ -6,6 +6,8 @@ mod import;
 mod query;
 
 use serde_json::json;
+use spillgate_responses::{UsagePage, UsagePeriods, UsageRow};
+use spillgate_text::{note, printable, printable_or_dash};
 
 use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
 use crate::cli::client::{Client, ClientError, parse, with_user};
@@ -15,9 +17,6 @@ use crate::cli::output::Output;
 use crate::cli::paging::more;
 use crate::cli::reach::warn_if_other_key;
 use crate::cli::terminal_text::table;
-use spillgate_responses::{UsagePage, UsagePeriods, UsageRow};
-use spillgate_text::note;
-use spillgate_text::{printable, printable_or_dash};
 
 pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
     match &args.command {

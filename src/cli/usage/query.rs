@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use spillgate_core::limit::{Zone, format_instant};
+use spillgate_responses::UsagePage;
+use spillgate_text::note;
 
 use super::args::Selection;
 use crate::cli::client::Client;
 use crate::cli::paging::escape;
 use crate::cli::sheet::zone_of;
-use spillgate_responses::UsagePage;
-use spillgate_text::note;
 
 /// The path of the usage under a limit.
 pub(super) fn path(limit: &str) -> String {

@@ -11,11 +11,11 @@ use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
+use spillgate_recording::Action;
+use spillgate_responses::Warning;
 
 use crate::api::Api;
 use crate::journal::Denial;
-use spillgate_recording::Action;
-use spillgate_responses::Warning;
 
 /// NestJS blocks a key while this counter is above 0.
 const BLOCK: &str = "nestjs-block:";

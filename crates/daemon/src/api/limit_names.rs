@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use spillgate_core::limit::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+use spillgate_responses::InlineLimit;
 
 use crate::api::Api;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{Limit, any_rule};
 use crate::queries::{Freshness, Query};
-use spillgate_responses::InlineLimit;
 
 /// The most names in an error.
 const NAMES_SHOWN: usize = 10;

@@ -9,9 +9,9 @@ use spillgate_core::internals::bans::Author;
 use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{IpNet, canonical_address, canonical_network, key_of_address, network_in};
+use spillgate_responses::Warning;
 
 use crate::api::Api;
-use spillgate_responses::Warning;
 
 /// The network that an administrator's `key` names. An address without a prefix length is only a key.
 pub fn named_by(key: &str) -> Option<IpNet> {

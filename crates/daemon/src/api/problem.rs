@@ -10,7 +10,6 @@ use bytes::Bytes;
 use spillgate_core::decision::CheckError;
 use spillgate_core::limit::Limits;
 use spillgate_gateways::GatewayRule;
-
 use spillgate_responses as responses;
 
 /// The most known names that an error for an unknown name lists.
@@ -250,9 +249,10 @@ impl IntoResponse for Problem {
 
 #[cfg(test)]
 mod tests {
+    use spillgate_core::limit::{Algorithm, Limit, RuleSpec};
+
     use super::*;
     use http_body_util::BodyExt;
-    use spillgate_core::limit::{Algorithm, Limit, RuleSpec};
 
     fn limits(n: usize) -> Limits {
         let rate = "10/s".parse().unwrap();

@@ -14,10 +14,10 @@ use serde::Serialize;
 use spillgate_core::decision::{LimitRef, Refunded};
 use spillgate_core::lease::LeaseId;
 use spillgate_core::time::Nanos;
+use spillgate_responses as responses;
 
 use super::request::Mode;
 use headers::describe;
-use spillgate_responses as responses;
 
 pub use super::limit_kind::LimitKind;
 pub use decided::{Decided, numbered};

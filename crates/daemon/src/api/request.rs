@@ -16,6 +16,7 @@ use spillgate_core::lease::{LeaseId, Terms};
 use spillgate_core::limit::{Algorithm, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN, Rate, parse_duration};
 use spillgate_core::time::Nanos;
+use spillgate_responses::schemas;
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
@@ -23,7 +24,6 @@ use self::limit::LimitBody;
 use self::rule::RuleBody;
 pub(super) use self::values::{Number, Object};
 use super::problem::{Kind, Problem};
-use spillgate_responses::schemas;
 
 /// The longest wait that a request may ask for, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;

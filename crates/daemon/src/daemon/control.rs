@@ -12,8 +12,10 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use spillgate_cluster::{Cluster, Validity};
+use spillgate_config::{Config, CredentialFiles};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;
+use spillgate_responses::Hold;
 
 use self::lifecycle::JOINING;
 use super::LoadConfig;
@@ -34,8 +36,6 @@ use crate::journal::Journal;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::recent::RecentErrors;
-use spillgate_config::{Config, CredentialFiles};
-use spillgate_responses::Hold;
 
 /// The daemon's state, and the parts of the daemon that the API needs.
 pub(super) struct DaemonControl {

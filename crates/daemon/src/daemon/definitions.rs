@@ -76,11 +76,11 @@ fn rule(rule: &Rule, default: Option<OnPartition>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use spillgate_config::parse_limits;
     use spillgate_core::limit::{Algorithm, Ban, OverrideSpec, Reserve, RuleSpec};
     use spillgate_core::time::Nanos;
 
     use super::*;
-    use spillgate_config::parse_limits;
 
     fn of(change: impl FnOnce(&mut RuleSpec), overrides: &[OverrideSpec]) -> String {
         let mut spec = RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap());

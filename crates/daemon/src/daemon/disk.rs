@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_config::Config;
+
 use super::files::Files;
 use super::limits::LiveLimits;
 use super::usage::SAVE_EVERY;
@@ -14,7 +16,6 @@ use crate::storage::directory::{DataDir, DataPart, HANGS_AFTER, Pauses, Writer};
 use crate::storage::events::EventsFile;
 use crate::storage::journal::JournalFile;
 use crate::telemetry::metrics::DiskSample;
-use spillgate_config::Config;
 
 /// How often a write that has failed is repeated, and how often the node checks whether its files are still there.
 const RETRY_EVERY: Duration = Duration::from_secs(2);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use spillgate_cluster::Cluster;
 use spillgate_core::limit::{Limit, Origin};
 use spillgate_gateways::{GatewayRule, Gateways, Listed};
+use spillgate_responses::Enforcement;
 
 use super::control::DaemonControl;
 use crate::api::unsent_names;
 use crate::control::{Configuration as _, Inspection as _};
-use spillgate_responses::Enforcement;
 
 impl DaemonControl {
     pub(super) fn enforcement(&self) -> Enforcement {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use spillgate_config::{Config, limit_difference};
 use spillgate_core::internals::records::Records;
 use spillgate_gateways::GatewayRule;
+use spillgate_responses::ChangeRow;
 
 use crate::journal::name_of_rule;
-use spillgate_config::{Config, limit_difference};
-use spillgate_responses::ChangeRow;
 
 /// The rows lack `by`. The `records` say which limits any configuration has made secret.
 pub(super) fn between(old: &Config, new: &Config, records: &Records) -> Vec<ChangeRow> {

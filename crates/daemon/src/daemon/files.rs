@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use spillgate_config::Config;
 
 use super::limits::LiveLimits;
 use super::snapshots::{Content, SnapshotWriter};
@@ -19,7 +20,6 @@ use crate::storage::unusable::Trust;
 use crate::storage::usage::UsageLog;
 use crate::storage::{Identity, Keyring};
 use crate::telemetry::metrics::Written;
-use spillgate_config::Config;
 
 /// The node's records and counts on disk.
 pub(super) struct Files {

@@ -9,6 +9,10 @@ use anyhow::Context as _;
 use ring::digest;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
+use spillgate_config::{
+    ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, HttpConfig, HttpTls,
+    STALE_AFTER_DEFAULT, Storage, WebhookSection, read_webhook_secrets,
+};
 use spillgate_core::gossip::Pace;
 use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
@@ -19,10 +23,6 @@ use super::runtime_thread::RuntimeThread;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles, read_network_tokens};
 use crate::driver::Driver;
 use crate::storage::{Identity, Keyring};
-use spillgate_config::{
-    ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, HttpConfig, HttpTls,
-    STALE_AFTER_DEFAULT, Storage, WebhookSection, read_webhook_secrets,
-};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about

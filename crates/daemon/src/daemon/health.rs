@@ -6,9 +6,7 @@ use std::time::SystemTime;
 use rustix::process::{Resource, getrlimit};
 use spillgate_cluster::{Cluster, DialFailure, OutdatedPeer, Seed, Validity};
 use spillgate_core::view::{PeerState, ReplicaId};
-
-use spillgate_responses::SeedState;
-use spillgate_responses::{CertificateHealth, Health, Member, SeedHealth};
+use spillgate_responses::{CertificateHealth, Health, Member, SeedHealth, SeedState};
 
 /// The health of the process, and of the node's part in the cluster.
 pub(super) fn of(cluster: Option<&Cluster>) -> Health {

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use spillgate_cluster::SeedResponses;
 use spillgate_core::limit::Limits;
+use spillgate_responses::Hold;
 
 use crate::storage::unusable::{Cause, Needed, UnusableFile};
-use spillgate_responses::Hold;
 
 /// The most addresses that a message lists.
 const LISTED_MAX: usize = 5;

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use spillgate_cluster::{Cluster, DialFailure, SeedReach};
 use spillgate_core::node::{Knowledge, Lack, Suspension};
 use spillgate_core::view::BrokenLink;
+use spillgate_responses::Hold;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
@@ -15,7 +16,6 @@ use super::single_data::{self, Gate};
 use super::{holds, systemd};
 use crate::driver::Driver;
 use crate::queries::{Stock, stock_of};
-use spillgate_responses::Hold;
 
 /// How long a node waits for others to find it, if it has no seeds or has met them all. A running cluster may have lost all
 /// its seeds at once. Its other nodes dial these seeds, but the seeds don't know them.

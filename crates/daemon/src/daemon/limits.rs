@@ -10,9 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use spillgate_cluster::{Cluster, Definitions};
+use spillgate_config::limit_of_change;
 use spillgate_core::internals::records::{LimitChange, Source, SwitchedOff};
 use spillgate_core::limit::{Limit, Limits, format_instant};
 use spillgate_gateways::Gateways;
+use spillgate_responses::{ChangeRow, HidingLimit};
 
 use self::file_changes::rate_of;
 use super::definitions::{definition, definitions};
@@ -20,8 +22,6 @@ use super::orphans::OrphanWatch;
 use crate::control::ChangeView;
 use crate::driver::Driver;
 use crate::events::Events;
-use spillgate_config::limit_of_change;
-use spillgate_responses::{ChangeRow, HidingLimit};
 
 /// A limit that has overridden its file for this long is taken to be forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_hours(7 * 24);

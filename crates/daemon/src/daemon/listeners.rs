@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
+use spillgate_config::Config;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -20,7 +21,6 @@ use super::could_not_start::CouldNotStart;
 use super::socket_store::{self, StoredSockets};
 use crate::api::{self, Api, Http, Resp};
 use crate::control::Readiness;
-use spillgate_config::Config;
 
 /// How long a starting node lets connections wait until it has joined its cluster.
 const JOIN_AWAITED: Duration = Duration::from_millis(500);

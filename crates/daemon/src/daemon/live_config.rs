@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use spillgate_config::Config;
 use spillgate_gateways::{Gateways, ratelimit};
+use spillgate_responses::ChangeRow;
 
 use super::LoadConfig;
 use super::file_changes;
 use super::file_reader::FileReader;
 use super::limits::LiveLimits;
-use spillgate_config::Config;
-use spillgate_responses::ChangeRow;
 
 /// The configuration in force.
 pub(super) struct LiveConfig {

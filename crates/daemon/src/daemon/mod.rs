@@ -41,13 +41,15 @@ mod traffic;
 mod typo_watch;
 mod usage;
 
-use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use spillgate_cluster::{Cluster, Inbox};
+use spillgate_config::{Config, ConfigError};
 use spillgate_core::time::Nanos;
+use spillgate_responses::Hold;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -58,8 +60,6 @@ use crate::driver::Driver;
 use crate::journal;
 use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::metrics::Metrics;
-use spillgate_config::{Config, ConfigError};
-use spillgate_responses::Hold;
 
 use control::{DaemonControl, Parts};
 use disk::{Disk, Reports};
@@ -81,8 +81,30 @@ pub use socket_store::{StoredSockets, empty_socket_store};
 /// Reads the configuration again.
 pub type LoadConfig = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
 
+/// Runs a node until a signal stops it. It binds every socket of `config` that is not `stored`. `file` is the configuration
+/// file to watch, and `load` reads it again. After the signal, the node goes on deciding for `stop_delay`.
+///
+/// # Errors
+/// The node could not start, has lost its part in the cluster, or could not save its metered usage. The contexts include
+/// [`CouldNotStart`] if it could not start and the configuration is not the cause.
+// Not `async`: the caller's crate would compile the node's tasks then, and with less optimisation.
+pub fn serve(
+    config: Config,
+    file: Option<PathBuf>,
+    load: LoadConfig,
+    stored: StoredSockets,
+    stop_delay: Duration,
+) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(CouldNotStart)?;
+    let ended = runtime.block_on(async { Daemon::bind(config, file, load, stored).await?.run(stop_delay).await });
+
+    // don't wait for blocked threads: reading a file from a network drive that is gone may never end
+    runtime.shutdown_background();
+    ended
+}
+
 /// A daemon whose sockets are bound. [`Daemon::run`] starts it.
-pub struct Daemon {
+struct Daemon {
     config: Config,
     driver: Driver,
     metrics: Arc<Metrics>,
@@ -102,14 +124,10 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Binds every socket of `config` that is not `stored`. `file` is the configuration file to watch, and `load` reads it again.
-    ///
-    /// # Errors
-    /// A port is taken, or a file can't be used. The error names it. Its contexts include [`CouldNotStart`] if the
-    /// configuration is not the cause.
-    pub async fn bind(
+    /// Binds the sockets. The error names a port that is taken, or a file that can't be used.
+    async fn bind(
         config: Config,
-        file: Option<std::path::PathBuf>,
+        file: Option<PathBuf>,
         load: LoadConfig,
         stored: StoredSockets,
     ) -> anyhow::Result<Self> {
@@ -120,7 +138,7 @@ impl Daemon {
 
     async fn try_bind(
         config: Config,
-        file: Option<std::path::PathBuf>,
+        file: Option<PathBuf>,
         load: LoadConfig,
         stored: StoredSockets,
     ) -> anyhow::Result<Self> {
@@ -188,19 +206,13 @@ impl Daemon {
         })
     }
 
-    /// The address of the HTTP API, with the actual port.
-    #[must_use]
-    pub fn http_addr(&self) -> Option<SocketAddr> {
-        self.listeners.http_addr()
-    }
-
     /// Runs until a signal stops it. Goes on deciding for `stop_delay`, while it sends its clients elsewhere. Then
     /// closes its connections, leaves the cluster, and saves its data.
     ///
     /// # Errors
     /// The node's part in the cluster has failed. A node that doesn't notice which nodes come and go must not continue.
     /// It is also an error if the node could not save its metered usage at the end.
-    pub async fn run(mut self, stop_delay: Duration) -> anyhow::Result<()> {
+    async fn run(mut self, stop_delay: Duration) -> anyhow::Result<()> {
         // before anything is granted: without a handler, these signals end the process, and no snapshot has its last
         // counts
         let stop_signal = stop_signal()?;
@@ -252,7 +264,7 @@ impl Daemon {
     }
 
     fn log_listening(&self) {
-        let http = self.http_addr().map(|a| a.to_string());
+        let http = self.listeners.http_addr().map(|a| a.to_string());
         let unix = self.config.http.unix.as_ref().map(|p| p.display().to_string());
         let cluster = self.cluster.as_ref().map(|c| c.local_addr().to_string());
         let resp = self.listeners.resp_addr().map(|a| a.to_string());

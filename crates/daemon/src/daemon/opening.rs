@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use rustix::process::geteuid;
+use spillgate_config::{Config, Storage};
 use spillgate_core::limit::Limits;
+use spillgate_responses::Hold;
 
 use super::files::Files;
 use super::from_config::{first_hash_key, live_limits, node_config};
@@ -20,8 +22,6 @@ use crate::storage::owner::Heads;
 use crate::storage::unusable::{Cause, Needed, Trust, UnusableFile};
 use crate::storage::usage::has_rows_of_single_node;
 use crate::storage::{Identity, Keyring};
-use spillgate_config::{Config, Storage};
-use spillgate_responses::Hold;
 
 /// The data directory of a node that starts.
 pub(super) struct Opened {

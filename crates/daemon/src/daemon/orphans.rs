@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use spillgate_responses::Orphans;
 
 use crate::driver::Driver;
-use spillgate_responses::Orphans;
 
 /// How often the usage under a missing limit is counted again, because it ends with its periods.
 const COUNT_EVERY: Duration = Duration::from_secs(30);

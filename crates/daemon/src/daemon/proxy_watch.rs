@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use spillgate_gateways::{Forwarded, GatewayRule, Senders, is_private};
-
 use spillgate_responses::SharedAddress;
 
 /// The requests of one rule that are evaluated together.

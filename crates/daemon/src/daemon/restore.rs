@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use spillgate_core::node::Lack;
+use spillgate_responses::Hold;
 
 use super::files::Files;
 use super::holds;
 use crate::storage::owner::missing_files;
 use crate::storage::unusable::{Trust, UnusableFile};
-use spillgate_responses::Hold;
 
 /// The restore of a data directory: first its records, and then its counts, whose keys need their limits.
 pub(super) struct Restore {

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use spillgate_cluster::Inbox;
 use spillgate_core::internals::wire::Outdated;
 use spillgate_core::view::ReplicaId;
+use spillgate_responses::Hold;
 
 use super::files::Files;
 use super::limits::LiveLimits;
 use super::restore::Restore;
 use crate::storage::unusable::Trust;
-use spillgate_responses::Hold;
 
 /// Passes on what the cluster receives, once it is open. Peers send their messages again that it has dropped before.
 pub(super) struct Gate {

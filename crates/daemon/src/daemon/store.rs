@@ -3,16 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use spillgate_config::{CLUSTER_NAME_DEFAULT, Config, JOIN_TIMEOUT_DEFAULT, RedisMode};
 use spillgate_core::internals::store::When;
+use spillgate_responses::{Redis, ServerState};
 use tokio::sync::watch;
 
 use crate::control::DeciderView;
 use crate::driver::Driver;
 use crate::memcached::{Memcached, Workers};
 use crate::redis::{self, Central};
-use spillgate_config::{CLUSTER_NAME_DEFAULT, Config, JOIN_TIMEOUT_DEFAULT, RedisMode};
-use spillgate_responses::Redis;
-use spillgate_responses::ServerState;
 
 /// Where a node keeps its counts, besides in its own table.
 #[derive(Clone)]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways, RuleCounts, Typo, Typos};
-
 use spillgate_responses::RuleTypo;
 
 /// By the rule's name.

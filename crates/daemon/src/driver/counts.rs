@@ -12,10 +12,10 @@ use spillgate_core::internals::bans::Author;
 use spillgate_core::internals::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Node, RefundCall};
+use spillgate_recording::Action;
 use tokio::time::{Instant, sleep};
 
 use super::Driver;
-use spillgate_recording::Action;
 
 /// The most imported keys that wait for the store at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;

@@ -5,9 +5,9 @@ use std::cmp::Ordering;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::lease::{LeaseView, State};
 use spillgate_core::limit::Origin;
+use spillgate_recording::{Action, Event, Recorder};
 
 use super::Driver;
-use spillgate_recording::{Action, Event, Recorder};
 
 impl Driver {
     pub(crate) fn recorder(&self) -> &Recorder {

@@ -3,11 +3,10 @@
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use spillgate_config::{KEY_BANNED, USAGE_THRESHOLD};
 use spillgate_core::internals::records::Record;
 use spillgate_core::limit::format_instant;
 use spillgate_core::metering::Row;
-
-use spillgate_config::{KEY_BANNED, USAGE_THRESHOLD};
 
 /// Names an event, a webhook, or the delivery of an event to a webhook. It is the same at all nodes and in all versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use spillgate_config::WebhookSection;
 use spillgate_core::time::{Instant, Now};
+use spillgate_responses::WebhookHealth;
 
 use super::event::{Event, Id, Occurrence, Topic};
 use super::queue::Queue;
 use crate::journal::CLOCK_TRUSTED_AFTER;
-use spillgate_config::WebhookSection;
-use spillgate_responses::WebhookHealth;
 
 /// A mark lasts this much longer than its event can be found, because clocks differ and step.
 const MARGIN_MS: u64 = 600_000;

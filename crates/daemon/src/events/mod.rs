@@ -22,6 +22,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use parking_lot::{Mutex, MutexGuard};
+use spillgate_config::{KEY_BANNED, WebhookSection};
 use spillgate_core::metering::Import;
 use spillgate_core::time::Now;
 use tokio::sync::watch;
@@ -33,7 +34,6 @@ pub use self::receiver::Receiver;
 pub use self::saving::Head;
 pub use self::sources::{bans_in_force, complete_run, of_ban, of_count};
 use crate::driver::Driver;
-use spillgate_config::{KEY_BANNED, WebhookSection};
 
 /// So many marks are made under one lock.
 const MARKED_PER_LOCK: usize = 1024;

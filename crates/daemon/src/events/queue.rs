@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use spillgate_config::WebhookSection;
 use spillgate_core::time::{Instant, Nanos};
+use spillgate_responses::WebhookHealth;
 
 use super::event::{Event, Id};
-use spillgate_config::WebhookSection;
-use spillgate_responses::WebhookHealth;
 
 /// The memory for the events of one webhook.
 const BYTES_MAX: usize = 96 << 20;

@@ -19,6 +19,7 @@ use ring::hmac;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use spillgate_cluster::crypto_provider;
+use spillgate_config::{WebhookSection, read_webhook_secrets};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
@@ -27,7 +28,6 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::event::Event;
-use spillgate_config::{WebhookSection, read_webhook_secrets};
 
 /// How long the receiver has until the status of its response.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use spillgate_config::{KEY_BANNED, USAGE_THRESHOLD};
 use spillgate_core::internals::key::KeyId;
 use spillgate_core::internals::records::{Kind, Record, Subject};
 use spillgate_core::limit::Origin;
@@ -11,7 +12,6 @@ use spillgate_core::time::{Nanos, Now};
 
 use super::event::{Cause, Id, Occurrence, Topic};
 use crate::driver::Driver;
-use spillgate_config::{KEY_BANNED, USAGE_THRESHOLD};
 
 /// A node that hears of a ban later than this leaves it to the nodes that have seen it in time.
 const BAN_AGE_MS_MAX: u64 = 3_600_000;

@@ -10,7 +10,6 @@ use spillgate_core::internals::key::masked;
 use spillgate_core::limit::format_instant;
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_gateways::network_in;
-
 use spillgate_responses::{ChangeRow, only_in};
 
 /// The memory for the rows of one kind.

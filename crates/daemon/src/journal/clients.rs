@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use spillgate_gateways::{IpNet, canonical_address};
-
 use spillgate_responses::BusyClient;
 
 /// The first so many requests of a second are all sampled, of the next so many a half, then a third, and so on.

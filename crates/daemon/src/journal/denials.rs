@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use spillgate_core::limit::{Origin, TALLY_OTHER_NAME, parse_instant};
 use spillgate_core::time::Now;
+use spillgate_responses::{DenialRow, DeniedKey};
 
 use super::budget::{Budget, MINUTE_BYTES};
 use super::closed::{self, Closed};
 use super::row::{Denial, KeyFacts, NETWORK_BANNED, Row};
 use super::saving::Wanted;
 use super::search::{Matcher, Search};
-use spillgate_responses::{DenialRow, DeniedKey};
 
 const SHARDS: usize = 8;
 /// So many addresses of one key have open rows of their own. The others share a row, so that one key can't fill the journal.

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
 use spillgate_core::limit::Rule;
+use spillgate_responses::InlineLimit;
 
 use super::stripes::{STRIPES, own_stripe};
-use spillgate_responses::InlineLimit;
 
 /// The most names. Each is the label of a metric, and callers can make up any number of them.
 const NAMES_MAX: usize = 100;

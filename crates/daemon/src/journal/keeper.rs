@@ -6,12 +6,12 @@ use std::sync::Arc;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{Origin, format_instant};
+use spillgate_recording::Action;
+use spillgate_responses::ChangeRow;
 
 use super::{ClientRequest, Denial, Journal, KeyFacts, NETWORK_BANNED};
 use crate::driver::Driver;
 use crate::secret_keys::SecretKeys;
-use spillgate_recording::Action;
-use spillgate_responses::ChangeRow;
 
 /// Fills a journal, and keeps secret keys out of it.
 #[derive(Clone)]

@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use spillgate_core::limit::Origin;
 use spillgate_core::time::{Nanos, Now};
 use spillgate_gateways::{RuleCounts, is_of_address};
+use spillgate_responses::ChangeRow;
 
 pub use self::busy_keys::KeyName;
 pub use self::clients::{ClientCounts, Visitor};
@@ -37,7 +38,6 @@ pub use self::row::{ClientRequest, Denial, KeyFacts, NETWORK_BANNED};
 pub use self::saving::{Saved, Wanted};
 pub use self::search::Search;
 pub use self::span::Span;
-use spillgate_responses::ChangeRow;
 
 /// How long a journal keeps its rows if it is not saved.
 const UNSAVED_KEPT_FOR: Nanos = Nanos::from_secs(3600);

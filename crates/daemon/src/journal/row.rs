@@ -8,7 +8,6 @@ use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Origin, format_instant};
 use spillgate_gateways::{has_credential, without_credential};
-
 use spillgate_responses::DenialRow;
 
 /// The reason in the row of a banned network. Its key is the network, which is no secret.

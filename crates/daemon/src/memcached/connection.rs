@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, Write as _};
 
+use spillgate_config::MemcachedTls;
 use spillgate_core::time::{Nanos, Now};
+use spillgate_text::printable;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use super::tls;
-use spillgate_config::MemcachedTls;
-use spillgate_text::printable;
 
 const PREFIX: &str = "spillgate:";
 const LINE_BYTES_MAX: u64 = 1024;

@@ -20,19 +20,19 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ring::digest::{SHA256, digest};
+use spillgate_config::MemcachedSection;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::internals::requests::SharedRequest;
 use spillgate_core::internals::store::{StoreOp, StoreResult};
 use spillgate_core::limit::Origin;
 use spillgate_core::node::Attempt;
+use spillgate_responses::MemcachedServer;
 use tokio::sync::watch;
 
 use self::job::Reply;
 use self::server::{Server, Worker};
 use crate::driver::{CentralStore, Driver, StoreDecisions, StoreFuture};
 use crate::shutdown::wait_for_shutdown;
-use spillgate_config::MemcachedSection;
-use spillgate_responses::MemcachedServer;
 
 /// The servers of `[memcached]`.
 pub struct Memcached {

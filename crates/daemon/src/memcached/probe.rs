@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spillgate_core::view::PeerState;
+use spillgate_text::printable;
 
 use super::connection::{Connection, Write, Written};
 use crate::driver::Driver;
 use crate::timeout::within;
-use spillgate_text::printable;
 
 const VALUE: &[u8] = b"probe";
 const EXPIRY_SECONDS: u64 = 60;

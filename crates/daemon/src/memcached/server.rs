@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
 use parking_lot::Mutex;
+use spillgate_config::MemcachedSection;
 use spillgate_core::internals::requests::SharedRequest;
+use spillgate_responses::MemcachedServer;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
@@ -18,8 +20,6 @@ use super::probe::{Flaw, Probe, warning_of_name};
 use super::round::{Decided, Step, Waiting};
 use crate::driver::Driver;
 use crate::timeout::within;
-use spillgate_config::MemcachedSection;
-use spillgate_responses::MemcachedServer;
 
 /// The most counts in a round, so that a busy server still responds in time.
 const ROUND_COUNTS_MAX: usize = 128;

@@ -1,9 +1,9 @@
 //! Queries for the key with a handle: its text, and what the nodes have granted and denied to it in the last minutes.
 
 use spillgate_core::internals::records::{Kind, Subject};
+use spillgate_responses::{NodeUse, RecentUse};
 
 use super::{Freshness, Queries, Query};
-use spillgate_responses::{NodeUse, RecentUse};
 
 impl Queries {
     /// This node's counts of the key with that `handle`. This reads all entries of a shard, so it must run off the

@@ -7,6 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::limit::Origin;
+use spillgate_diagnosis as diagnosis;
+use spillgate_recording as recording;
+use spillgate_responses::ChangeRow;
 
 use self::peers::Polls;
 pub use self::peers::{Freshness, stock_of};
@@ -14,9 +17,6 @@ use crate::control::Control;
 use crate::driver::Driver;
 use crate::events::{EventQuery, Events};
 use crate::journal::{Found, Journal, Keeper, Search, Span, start_millis};
-use spillgate_diagnosis as diagnosis;
-use spillgate_recording as recording;
-use spillgate_responses::ChangeRow;
 
 /// What a node can be asked for.
 #[derive(Serialize, Deserialize)]

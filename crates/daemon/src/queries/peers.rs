@@ -10,13 +10,13 @@ use serde::de::DeserializeOwned;
 use spillgate_cluster::Cluster;
 use spillgate_core::limit::format_instant;
 use spillgate_core::view::{PeerState, PeerView, ReplicaId};
+use spillgate_responses::{Coverage, CoveredNode};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::{Queries, Query, Response, Stock, encode};
 use crate::journal::start_millis;
-use spillgate_responses::{Coverage, CoveredNode};
 
 /// How long a peer has to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);

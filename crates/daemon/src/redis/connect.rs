@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use spillgate_config::RedisSection;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
@@ -11,7 +12,6 @@ use super::connection::Connection;
 use super::sentinel::Finder;
 use super::target::Target;
 use super::{RedisError, Session};
-use spillgate_config::RedisSection;
 
 /// The time between two attempts to connect, and between two questions to the Sentinels.
 const CONNECT_EVERY: Duration = Duration::from_millis(500);

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use spillgate_config::RedisSection;
 use spillgate_core::decision::{Check, CheckError};
 use spillgate_core::internals::store::{StoreOp, StoreResult, Switches, When};
 use spillgate_core::node::{Attempt, Store};
@@ -33,7 +34,6 @@ use tokio::sync::{Notify, watch};
 
 use crate::driver::{CentralStore, Driver, StoreDecisions, StoreFuture};
 use crate::shutdown::wait_for_shutdown;
-use spillgate_config::RedisSection;
 
 pub use error::RedisError;
 pub use outcomes::Outcome;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisConnectionInfo};
+use spillgate_config::Sentinels;
 
 use super::RedisError;
 use super::target::Target;
-use spillgate_config::Sentinels;
 
 /// How long a Sentinel may take to accept a connection, and to reply.
 const SENTINEL_TIMEOUT: Duration = Duration::from_secs(1);

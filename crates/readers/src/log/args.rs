@@ -4,10 +4,9 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use encoding_rs::Encoding;
 use spillgate_core::time::Nanos;
-use spillgate_text::TIME_UNITS;
+use spillgate_text::{TIME_UNITS, printable};
 
 use crate::sheet::{DateOrder, encoding};
-use spillgate_text::printable;
 
 /// How to read logs.
 #[derive(Args, Clone, Debug, Default)]

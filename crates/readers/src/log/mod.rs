@@ -27,6 +27,8 @@ use http::HeaderName;
 use indicatif::ProgressBar;
 use spillgate_core::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX};
 use spillgate_core::time::Nanos;
+use spillgate_recording::Action;
+use spillgate_text::{counted, escaped, printable};
 
 pub use self::args::LogArgs;
 use self::captures::Captures;
@@ -41,8 +43,6 @@ use self::table::Table;
 use self::time::{GROUPED, Times};
 use self::w3c::W3c;
 use crate::sheet::{NEEDS_DATE_ORDER, cells};
-use spillgate_recording::Action;
-use spillgate_text::{counted, escaped, printable};
 
 /// How many characters of a line that can't be read are shown.
 const LINE_CHARS_SHOWN: usize = 160;

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Sender, key_of_address, parse_address, parse_status};
+use spillgate_recording::Action;
 
 use super::fields::{Field, Values, last_entry};
 use crate::sheet::cells;
-use spillgate_recording::Action;
 
 const NO_CLIENT: &str = "it has no key and no client address; name a field with --key or --address, or count all \
     requests as one key with --key text:all";

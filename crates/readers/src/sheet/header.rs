@@ -1,12 +1,11 @@
 //! Finds the separator and the header of a CSV file, and what each column holds.
 
+use spillgate_text::{note, printable};
 use spillgate_toml::nearest;
 
 use super::args::SheetArgs;
 use super::decode::LineError;
 use super::rows::Rows;
-use spillgate_text::note;
-use spillgate_text::printable;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header is sought in so many rows.

@@ -2,6 +2,7 @@
 
 use csv::StringRecord;
 use spillgate_core::limit::KEY_BYTES_MAX;
+use spillgate_text::printable;
 
 use super::args::SheetArgs;
 use super::cells;
@@ -9,7 +10,6 @@ use super::dates::{DateOrders, Time};
 use super::decode::LineError;
 use super::header::{self, Column, Layout};
 use super::rows::Rows;
-use spillgate_text::printable;
 
 /// What all rows of a file have in common.
 struct Format {

@@ -16,6 +16,7 @@ use spillgate_core::decision::{Check, Decision};
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::EnvoyHeaders;
+use spillgate_recording::Action;
 
 use self::find::{MatchedDescriptor, MatchedRule, find};
 use self::grpc::{Code, Failure, of_problem};
@@ -29,7 +30,6 @@ use super::request::{CHECKS_MAX, Mode};
 use super::server::rights::Rights;
 use super::unavailable::{Fallback, unavailable};
 use crate::api::gate::Operation;
-use spillgate_recording::Action;
 
 /// Decides a request with all its descriptors. If one of them denies it, the others are not charged.
 pub async fn should_rate_limit(

@@ -4,11 +4,10 @@ use serde_json::{Map, Value, json};
 use spillgate_core::internals::records::{Kind, Record};
 use spillgate_core::limit::Origin;
 use spillgate_core::time::Now;
-
-use crate::api::Api;
-use crate::api::network_bans;
-use crate::events::{Cause, Event, Occurrence};
 use spillgate_responses::{Ban, UsageRow};
+
+use crate::api::{Api, network_bans};
+use crate::events::{Cause, Event, Occurrence};
 
 impl Api {
     /// Makes the event, and logs it.

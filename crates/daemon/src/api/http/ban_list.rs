@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use spillgate_core::internals::records::{Kind as RecordKind, Subject};
 use spillgate_core::limit::Origin;
+use spillgate_responses::Ban;
 
 use crate::api::Api;
-use spillgate_responses::Ban;
 
 /// The kinds of bans, in the order of a list. A position in that list has the index of its kind.
 const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKind::NetworkBan];

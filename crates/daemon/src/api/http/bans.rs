@@ -11,6 +11,7 @@ use spillgate_core::internals::bans::{self, Author, BanError};
 use spillgate_core::internals::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::IpNet;
+use spillgate_responses::{Ban, BansPage, LiftedBan, Warning};
 use utoipa::ToSchema;
 
 use super::ban_list::{hide_secret_key, listed};
@@ -20,10 +21,8 @@ use super::{HandlerResult, Shared, audit, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
-use crate::api::{Api, render};
-use crate::api::{network_bans, unsent_names};
+use crate::api::{Api, network_bans, render, unsent_names};
 use crate::queries::Freshness;
-use spillgate_responses::{Ban, BansPage, LiftedBan, Warning};
 
 /// `ban delete` also lifts a ban that only a silent peer has, if that peer returns within a day.
 const SILENT_MILLIS_MAX: u64 = 86_400_000;

@@ -8,6 +8,7 @@ use spillgate_core::decision::{self, Decision, LimitRef};
 use spillgate_core::internals::bans::Author;
 use spillgate_core::lease::IdempotentRequest;
 use spillgate_core::limit::CAPACITY_MAX;
+use spillgate_responses::{self as responses, Refunded, Warning};
 
 use super::audit::Note;
 use super::idempotency::{Headers, idempotency_key, rejection, replayed_if};
@@ -21,7 +22,6 @@ use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::driver::Turn;
 use crate::queries::Freshness;
-use spillgate_responses::{self as responses, Refunded, Warning};
 
 /// The turn of a request, if it has an `idempotency_key`.
 async fn take_turn<'a>(

@@ -8,6 +8,7 @@ use spillgate_core::decision::Decision;
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
+use spillgate_responses as responses;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{HandlerResult, Shared};
@@ -22,7 +23,6 @@ use crate::api::server::body;
 use crate::api::server::cork::Eof;
 use crate::api::unavailable::Fallback;
 use crate::queries::Freshness;
-use spillgate_responses as responses;
 
 /// The decisions of a batch, in the order of its checks.
 #[derive(ToSchema)]

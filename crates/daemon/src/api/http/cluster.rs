@@ -1,10 +1,9 @@
 //! Makes the response to `GET /v1/cluster`.
 
 use spillgate_core::view::PeerState;
+use spillgate_responses::{Cluster, Health, Member, NodeState};
 
 use crate::control::{DeciderView, NodeView, Readiness};
-use spillgate_responses::Health;
-use spillgate_responses::{Cluster, Member, NodeState};
 
 /// This node, and its peers as it sees them.
 pub fn cluster(

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use spillgate_core::decision::Reason;
 use spillgate_core::node::Tally;
 use spillgate_core::time::Instant;
+use spillgate_responses as responses;
 
 use crate::telemetry::history::{ByLimit, INTERVAL, Interval, Rates};
-use spillgate_responses as responses;
 
 /// The keys of a limit in this node's table.
 pub struct Keys {

@@ -11,17 +11,15 @@ use spillgate_core::internals::key::masked;
 use spillgate_core::limit::{Origin, parse_instant};
 use spillgate_core::rate::parse_duration;
 use spillgate_gateways::without_credential;
+use spillgate_responses::{ChangeRow, Changes, Denials, InlineLimit, InlineLimits, schemas};
 use utoipa::IntoParams;
 
 use super::{HandlerResult, Shared, parameters};
-use crate::api::network_bans;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{checked_key, invalid, shorten};
-use crate::api::{Api, render};
+use crate::api::{Api, network_bans, render};
 use crate::journal::{Found, NETWORK_BANNED, Search, Span};
 use crate::queries::{Freshness, Query};
-use spillgate_responses::schemas;
-use spillgate_responses::{ChangeRow, Changes, Denials, InlineLimit, InlineLimits};
 
 const ROWS_MAX: usize = 1000;
 const CHANGES_DEFAULT: usize = 20;

@@ -16,6 +16,7 @@ use spillgate_core::internals::key_changes::{self, KeyChange, KeysError, Prepare
 use spillgate_core::internals::records::{self, Kind as RecordKind, Record, Setting, Source, Subject};
 use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Limit, Limits, format_instant, parse_instant};
 use spillgate_core::rate::Rate;
+use spillgate_responses::{self as responses, KeysPage, KeysSet, Warning, schemas};
 use utoipa::ToSchema;
 use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
@@ -28,8 +29,6 @@ use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::Rights;
 use crate::api::{Api, render};
-use spillgate_responses::schemas;
-use spillgate_responses::{self as responses, KeysPage, KeysSet, Warning};
 
 const EXAMPLE: &str = r#"{"plan":"gold"}"#;
 

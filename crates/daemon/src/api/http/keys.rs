@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::Uri;
+use spillgate_responses::{Key, RecentUse, Top};
 
 use super::parameters::{self, KeyQuery, PathResult, TopQuery};
 use super::{HandlerResult, Shared, run_blocking, view};
 use crate::api::render;
 use crate::journal::ClientCounts;
 use crate::queries::{Freshness, Query};
-use spillgate_responses::{Key, RecentUse, Top};
 
 /// Returns the state of a key on this node. While Redis decides, the usage is the one in Redis.
 #[utoipa::path(get, path = "/v1/keys/{limit}/{*key}", params(KeyQuery),

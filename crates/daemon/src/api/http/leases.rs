@@ -8,6 +8,7 @@ use serde::Deserialize;
 use spillgate_core::decision::{self, Check, CheckError};
 use spillgate_core::lease::{Change, LeaseError, LeaseId, LeaseRequest, LeaseView};
 use spillgate_core::time::Nanos;
+use spillgate_responses::{Decision, Lease, Leases, schemas};
 use utoipa::{IntoParams, ToSchema};
 
 use super::idempotency::{Headers, idempotency_key, rejection, replayed_if};
@@ -21,8 +22,6 @@ use crate::api::render::{self, Decided};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
-use spillgate_responses::schemas;
-use spillgate_responses::{Decision, Lease, Leases};
 
 /// The default and the largest number of leases in a listing.
 const LISTED_DEFAULT: usize = 1000;

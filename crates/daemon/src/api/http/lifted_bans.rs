@@ -13,14 +13,13 @@ use spillgate_core::internals::key::masked;
 use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{IpNet, canonical_network, is_used_up, network_in, without_credential};
+use spillgate_responses::{Ban, LiftedBan};
 use utoipa::IntoParams;
 
 use super::{HandlerResult, ban_list, run_blocking};
-use crate::api::network_bans;
 use crate::api::problem::{Kind, Problem};
-use crate::api::{Api, render};
+use crate::api::{Api, network_bans, render};
 use crate::queries::Freshness;
-use spillgate_responses::{Ban, LiftedBan};
 
 /// The most bans in a response.
 const BANS_SHOWN: usize = 10;

@@ -9,16 +9,15 @@ use axum::http::{Request, Response, Uri};
 use serde_json::Value;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::Limit;
+use spillgate_responses::{self as responses, DeletedLimit, SetLimit, Warning};
 
 use self::fields::{names_history, parse, read};
 use super::parameters::{self, ByQuery, PathResult};
 use super::{HandlerResult, Shared, run_blocking, view};
-use crate::api::Api;
 use crate::api::problem::{Kind, Problem};
-use crate::api::render;
 use crate::api::server::body;
 use crate::api::server::rights::Rights;
-use spillgate_responses::{self as responses, DeletedLimit, SetLimit, Warning};
+use crate::api::{Api, render};
 
 /// Lists the limits in force.
 #[utoipa::path(get, path = "/v1/limits", responses((status = 200, body = responses::Limits), (status = 503)))]

@@ -5,13 +5,13 @@
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
+use spillgate_config::json_schema;
 use spillgate_gateways::STATUSES;
+use spillgate_responses::Problem;
 use utoipa::OpenApi;
 
 use super::{allow, usage};
 use crate::api::server::rights::{Need, need};
-use spillgate_config::json_schema;
-use spillgate_responses::Problem;
 
 /// The responses that leave out all fields without a value.
 const SPARSE: [&str; 7] =

@@ -5,13 +5,13 @@ use axum::extract::{Path, Query};
 use axum::http::Uri;
 use serde::Deserialize;
 use spillgate_core::internals::records::AUTHOR_BYTES_MAX;
+use spillgate_responses::schemas;
 use utoipa::IntoParams;
 
 use super::view::{Order, TOP_MAX};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{checked_key, shorten};
 use crate::telemetry::history::INTERVALS_MAX;
-use spillgate_responses::schemas;
 
 /// The end of the path of a top-up.
 const EXTRA: &str = "/extra";

@@ -7,6 +7,8 @@ use axum::extract::State;
 use axum::http::Request;
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
+use spillgate_recording::{Poll, RECORDINGS_MAX, RecordedRule};
+use spillgate_responses::Recording;
 use utoipa::ToSchema;
 
 use super::{HandlerResult, Shared, run_blocking};
@@ -15,8 +17,6 @@ use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
 use crate::queries::{Freshness, Query};
-use spillgate_recording::{Poll, RECORDINGS_MAX, RecordedRule};
-use spillgate_responses::Recording;
 
 /// A poll of a recording.
 #[derive(Deserialize, ToSchema)]

@@ -6,6 +6,7 @@ use axum::http::{Request, Uri};
 use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::key::masked;
+use spillgate_responses::{Ban, LiftedBan};
 use utoipa::IntoParams;
 
 use super::audit::Note;
@@ -18,7 +19,6 @@ use crate::api::request::{invalid, shorten};
 use crate::api::server::body;
 use crate::api::{Api, render};
 use crate::queries::{self, Freshness};
-use spillgate_responses::{Ban, LiftedBan};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

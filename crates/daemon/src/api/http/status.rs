@@ -9,7 +9,9 @@ use axum::http::{HeaderValue, Response, Uri};
 use axum::response::IntoResponse as _;
 use serde::Serialize;
 use serde_json::json;
+use spillgate_diagnosis::{self as diagnosis, Facts, Findings};
 use spillgate_gateways::GatewayRule;
+use spillgate_responses::{Cluster, History};
 use utoipa::ToSchema;
 
 use super::{HandlerResult, Shared, cluster, history, parameters, run_blocking, view};
@@ -19,8 +21,6 @@ use crate::control::Readiness;
 use crate::queries::{Freshness, Query};
 use crate::telemetry::history::INTERVALS_MAX;
 use crate::telemetry::metrics::findings;
-use spillgate_diagnosis::{self as diagnosis, Facts, Findings};
-use spillgate_responses::{Cluster, History};
 
 /// Returns this node and its peers.
 #[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster",

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::records::{Record, Source};
 use spillgate_core::limit::format_instant;
+use spillgate_responses::{Switched, Warning};
 use utoipa::ToSchema;
 
 use super::parameters::{self, ByQuery, PathResult};
@@ -18,7 +19,6 @@ use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
 use crate::queries::Freshness;
-use spillgate_responses::{Switched, Warning};
 
 /// For how long a limit is switched off.
 #[derive(Deserialize, ToSchema)]

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use spillgate_core::internals::records::Source;
 use spillgate_core::limit::CAPACITY_MAX;
 use spillgate_core::metering::{Import, USAGE_MAX, UsageError};
+use spillgate_responses::{UsagePeriods, UsageRaised, UsageRow, schemas};
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
@@ -20,8 +21,6 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, checked_key, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
-use spillgate_responses::schemas;
-use spillgate_responses::{UsagePeriods, UsageRaised, UsageRow};
 
 /// How long an import waits for a recount to end, and how often it looks.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,6 +11,7 @@ use spillgate_core::internals::wire::Loss;
 use spillgate_core::limit::parse_instant;
 use spillgate_core::metering::{Age, Row};
 use spillgate_core::time::Nanos;
+use spillgate_responses::{UsagePage, UsageRow, schemas};
 use utoipa::IntoParams;
 
 use super::parameters::{self, KEYS_MAX, PathResult, page_items};
@@ -19,8 +20,6 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{invalid, shorten};
 use crate::api::server::rights::Rights;
 use crate::api::{Api, render};
-use spillgate_responses::schemas;
-use spillgate_responses::{UsagePage, UsageRow};
 
 const PAGE_DEFAULT: usize = 1000;
 const PERIODS: [&str; 3] = ["current", "previous", "all"];

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use spillgate_core::limit::{Accuracy, Limit, Limits, OnPartition, Origin, Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
+use spillgate_responses::{self as responses, millis};
 
 use crate::api::Api;
 use crate::api::server::rights::{Need, Rights};
 use crate::control::ChangeView;
 use crate::driver::Crowd;
 use crate::journal::KeyName;
-use spillgate_responses::{self as responses, millis};
 
 /// Shows only the ends of the overrides' keys, if they are secret for a caller with these `rights`. A prefix names no
 /// key, and stays.
@@ -286,12 +286,13 @@ fn finite(value: f64) -> Option<f64> {
 #[cfg(test)]
 mod tests {
 
-    use super::*;
-    use serde::Serialize;
-    use serde_json::{Value, json};
     use spillgate_core::decision::Reason;
     use spillgate_core::limit::{Algorithm, OverrideSpec, Reserve, RuleSpec};
     use spillgate_core::view::ReplicaId;
+
+    use super::*;
+    use serde::Serialize;
+    use serde_json::{Value, json};
 
     fn value(of: &impl Serialize) -> Value {
         serde_json::to_value(of).unwrap()

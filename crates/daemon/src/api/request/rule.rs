@@ -6,11 +6,11 @@ use spillgate_core::limit::{
     Accuracy, Algorithm, Anchor, Ban, CAPACITY_MAX, COST_MAX, Origin, Rule, RuleSpec, SettingsError, TimeError,
 };
 use spillgate_core::rate::Rate;
+use spillgate_responses::schemas;
 use utoipa::ToSchema;
 
 use super::{Number, Object, ban_time, invalid, shorten};
 use crate::api::problem::Problem;
-use spillgate_responses::schemas;
 
 /// A limit that a request defines, so that it need not be configured.
 #[derive(serde::Deserialize, ToSchema)]

@@ -7,12 +7,12 @@ use spillgate_core::internals::bans::Author;
 use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::{KEY_BYTES_MAX, Origin};
 use spillgate_gateways::IpNet;
+use spillgate_responses::Warning;
 
 use crate::api::request::any_rule;
 use crate::api::{Api, network_bans};
 use crate::driver::Driver;
 use crate::journal::Journal;
-use spillgate_responses::Warning;
 
 const ONLY_RULES: &str = "only rules for gateways deny a network, and any other key must have exactly this text";
 const TOO_WIDE: &str = "this bans only the key with exactly this text: a banned network is at most a /8, or a /16 in IPv6; \

@@ -5,11 +5,11 @@ mod bans;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::Origin;
 use spillgate_core::view::{PeerState, PeerView};
+use spillgate_responses::Warning;
 
 pub use self::bans::unsent_names;
 use crate::api::Api;
 use crate::queries::Freshness;
-use spillgate_responses::Warning;
 
 impl Api {
     /// Warns if a new record stays at this node.

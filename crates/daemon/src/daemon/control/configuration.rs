@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use spillgate_config::{NEEDS_CLUSTER, NOTIFY_NEEDS_CLUSTER, limit_of_json, unshared_by_memcached};
 use spillgate_gateways::Gateways;
 
 use super::DaemonControl;
 use crate::control::{ChangeView, Configuration};
 use crate::daemon::store::Store;
-use spillgate_config::{NEEDS_CLUSTER, NOTIFY_NEEDS_CLUSTER, limit_of_json, unshared_by_memcached};
 
 impl Configuration for DaemonControl {
     fn reload(&self) -> Result<String, String> {

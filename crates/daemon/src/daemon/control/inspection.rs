@@ -12,6 +12,8 @@ use spillgate_core::limit::OnPartition;
 use spillgate_core::node::Tally;
 use spillgate_core::view::{PeerState, ReplicaId};
 use spillgate_gateways::Gateways;
+use spillgate_responses as responses;
+use spillgate_responses::{Health, Member};
 
 use super::DaemonControl;
 use crate::control::{Configuration as _, DeciderView, Inspection, Lifecycle as _, NodeView, Readiness};
@@ -22,8 +24,6 @@ use crate::driver::Counts;
 use crate::secret_keys::shown_names;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::Sample;
-use spillgate_responses as responses;
-use spillgate_responses::{Health, Member};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

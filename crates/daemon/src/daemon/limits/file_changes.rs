@@ -3,12 +3,12 @@
 //! While a caller's limit is in force, each node records which configured rate it replaces. A node that gets another rate
 //! deletes the caller's limit for the cluster.
 
+use spillgate_config::limit_difference;
 use spillgate_core::internals::records::{LimitChange, Source};
 use spillgate_core::limit::Limit;
+use spillgate_responses::ChangeRow;
 
 use super::{LiveLimits, State};
-use spillgate_config::limit_difference;
-use spillgate_responses::ChangeRow;
 
 /// What a configuration says about the rate and the burst of a limit. The text is the key of a record, so it is never empty.
 pub(super) fn rate_of(limit: Option<&Limit>) -> String {

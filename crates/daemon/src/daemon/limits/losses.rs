@@ -2,13 +2,13 @@
 //!
 //! Only the node that gets a change asks. What its peers send, and what it has stored, always applies.
 
+use spillgate_config::retention;
 use spillgate_core::internals::records::{Kind, Record, Subject};
 use spillgate_core::limit::{KeySettings, Limit, Limits};
 use spillgate_core::rate::Rate;
+use spillgate_text::keys_have;
 
 use super::{Keeping, LiveLimits};
-use spillgate_config::retention;
-use spillgate_text::keys_have;
 
 impl LiveLimits {
     /// Checks a limit that a caller sets. With `names_history`, it may keep rows for a shorter time.

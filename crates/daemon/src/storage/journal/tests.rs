@@ -3,13 +3,13 @@ use std::fs;
 
 use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
+use spillgate_responses::ChangeRow;
 use tempfile::TempDir;
 
 use super::*;
 use crate::journal::tests::{at, deny, find};
 use crate::journal::{Search, Span};
 use crate::storage::log::Log;
-use spillgate_responses::ChangeRow;
 
 const WEEK: u64 = 7 * 86_400;
 

@@ -5,11 +5,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use spillgate_config::limit_of_change;
 use spillgate_core::internals::records::{LimitChange, Record};
 
 use crate::storage::aside::{UNUSABLE, path_aside};
 use crate::storage::unusable::{Cause, Needed, UnusableFile};
-use spillgate_config::limit_of_change;
 
 /// The file's name in the data directory.
 pub(in crate::storage) const LIMITS_FILE: &str = "spillgate.limits";

@@ -12,9 +12,9 @@ use std::fmt::Write as _;
 
 use metrics::{Histogram, describe_gauge, describe_histogram, gauge, histogram, with_local_recorder};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use spillgate_diagnosis::Check;
 
 use crate::driver::Durations;
-use spillgate_diagnosis::Check;
 
 pub use self::sample::{DiskSample, Sample, Written};
 

@@ -4,9 +4,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use metrics::{Label, counter, describe_counter, describe_gauge, gauge};
 use spillgate_core::view::PeerState;
+use spillgate_responses::{MemcachedServer, ServerState, WebhookHealth};
 
 use super::sample::Written;
-use spillgate_responses::{MemcachedServer, ServerState, WebhookHealth};
 
 use super::Sample;
 

@@ -8,10 +8,10 @@ use spillgate_core::lease::LeaseTally;
 use spillgate_core::node::{ProvisionalTally, Tally};
 use spillgate_core::view::PeerView;
 use spillgate_gateways::{Gateways, RuleCounts};
+use spillgate_responses::{InlineLimit, MemcachedServer, WebhookHealth};
 
 use crate::driver::{Crowd, Durations};
 use crate::redis;
-use spillgate_responses::{InlineLimit, MemcachedServer, WebhookHealth};
 
 /// The values that are read from the daemon for each scrape.
 #[derive(Debug)]

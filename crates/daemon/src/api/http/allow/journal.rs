@@ -3,11 +3,11 @@
 use spillgate_core::decision::Decision;
 use spillgate_core::limit::{Limit, Origin};
 use spillgate_gateways::{Part, Prefixes, UNKNOWN_ADDRESS, start_of_path};
+use spillgate_recording::Action;
 
 use super::visit::Visit;
 use crate::api::request::CheckRequest;
 use crate::journal::{ClientRequest, Denial, NETWORK_BANNED, name_of_rule};
-use spillgate_recording::Action;
 
 impl Visit<'_> {
     pub(super) fn record_decisions(&self, wanted: &[CheckRequest<'_>], decisions: &[Decision]) {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use spillgate_core::decision::{Check, Decision, Reason};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Effect, Statuses, is_used_up};
+use spillgate_recording::Action;
 use tokio::time::{Instant, sleep};
 
 use super::visit::{Undecided, Visit};
@@ -18,7 +19,6 @@ use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
 use crate::api::server::cork::Eof;
 use crate::api::unavailable::{Fallback, unavailable};
-use spillgate_recording::Action;
 
 /// In a response, the statuses that the gateway must report.
 const REPORT: HeaderName = HeaderName::from_static("spillgate-report");

@@ -4,9 +4,9 @@ use axum::http::Method;
 use serde_json::json;
 use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::format_instant;
+use spillgate_responses::KeySettings;
 
 use crate::api::Api;
-use spillgate_responses::KeySettings;
 
 /// A route that is logged although an application may use it.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -13,20 +13,19 @@ use axum::extract::{MatchedPath, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
+use spillgate_config::limit_difference;
 use spillgate_core::decision::Refunded;
 use spillgate_core::limit::{Limits, Origin};
+use spillgate_responses::ChangeRow;
 
 use self::action::Action;
 pub use self::action::ApplicationRoute;
 pub use self::note::Note;
 use self::note::Subject;
 use super::parameters::{self, strip_top_up};
-use crate::api::Api;
-use crate::api::network_bans;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::{Credential, Need, Rights};
-use spillgate_config::limit_difference;
-use spillgate_responses::ChangeRow;
+use crate::api::{Api, network_bans};
 
 /// The router does not know this route, see [`strip_top_up`].
 const TOP_UP: &str = "/v1/usage/{name}/{key}/extra";

@@ -1,15 +1,15 @@
 //! Compares new settings of a key with those that it has. Rejects a loss of a plan or of rows, and warns of lesser slips.
 
+use spillgate_config::retention;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::internals::key_changes::KeyChange;
 use spillgate_core::limit::{KeySettings, Limit, format_instant};
+use spillgate_responses::Warning;
 
 use super::patch::{Known, has_rate};
 use crate::api::Api;
 use crate::api::problem::Problem;
 use crate::api::request::invalid;
-use spillgate_config::retention;
-use spillgate_responses::Warning;
 
 /// Rejects a plan or a rate that would cost the key its rows, or the plan that it has.
 ///

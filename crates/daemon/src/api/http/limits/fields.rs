@@ -6,9 +6,9 @@ use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use spillgate_core::limit::{CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, Limit};
+use spillgate_responses as responses;
 
 use crate::api::problem::{Kind, Problem};
-use spillgate_responses as responses;
 
 /// Fields that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
 /// back what it got.
@@ -176,11 +176,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use serde_json::json;
+    use spillgate_config::{Config, Overrides, limit_of_json};
     use spillgate_core::limit::{Limits, OnPartition};
 
     use super::*;
     use crate::api::http::view;
-    use spillgate_config::{Config, Overrides, limit_of_json};
 
     fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
         super::read(name, parse(body)?, None)

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
+use spillgate_responses::{Health, Member};
 
 use super::daemon::control::{
     ChangeView, Configuration, DeciderView, Inspection, Lifecycle, NodeView, Readiness, RequestObserver,
 };
 use super::daemon::driver::Counts;
 use super::daemon::telemetry::history::History;
-use spillgate_responses::{Health, Member};
 
 /// A daemon whose readiness never changes. Its limits are fixed, it has no disk, and it records nothing.
 pub struct FixedControl {
