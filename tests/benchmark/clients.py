@@ -11,7 +11,7 @@ from page import ROOT, number, table
 
 # The clients are built in a copy, so that the build adds nothing to the repository.
 WORK = ROOT / "target/bench/clients"
-REDIS_PY = "8.1.0"
+REDIS_PY = "8.2.1"
 
 
 def build_node() -> Path:
