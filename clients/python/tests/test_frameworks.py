@@ -1,5 +1,6 @@
 """Tests with the real frameworks. Each app allows 3 requests a year for each X-Api-Key."""
 
+import hashlib
 import json
 import os
 import subprocess
@@ -219,7 +220,9 @@ def test_django_obeys_an_operator_at_any_node(nodes, django_client):
     django_client(nodes[0].url)
     from rest_framework.test import APIClient
 
-    operate(nodes, lambda: APIClient().get("/wide", REMOTE_ADDR="192.0.2.77").status_code == 200, "192.0.2.77")
+    # the framework puts the address's hash into the key
+    address_hash = hashlib.sha256(b"192.0.2.77").hexdigest()
+    operate(nodes, lambda: APIClient().get("/wide", REMOTE_ADDR="192.0.2.77").status_code == 200, address_hash)
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
