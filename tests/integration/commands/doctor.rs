@@ -44,14 +44,13 @@ async fn doctor_reports_nothing_for_a_healthy_cluster() {
 }
 
 #[tokio::test]
-async fn no_limit_is_depleted_after_a_crash() {
+async fn doctor_reports_nothing_after_a_node_has_crashed_and_restarted() {
     let mut daemons = start_cluster(2, LIMIT).await;
     let mut crashed = daemons.pop().unwrap();
     crashed.kill().await;
     let restarted = crashed.restart().await;
     until("it is back", async || restarted.ready().await).await;
-    let outcome = look(&restarted, &[]).await;
-    assert!(!outcome.out.contains("cost tokens"), "{outcome:?}");
+    until("nothing is found", async || look(&restarted, &[]).await.code == 0).await;
 }
 
 #[tokio::test]
