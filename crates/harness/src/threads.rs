@@ -5,7 +5,7 @@
 
 const VARIABLE: &str = "RUST_TEST_THREADS";
 /// More than this would starve the daemons on a slow machine with two cores.
-const EXTRA_THREADS: usize = 2;
+const EXTRA_THREADS: usize = 4;
 
 /// Runs before `main` in each test binary that uses this crate. The variable and `--test-threads` still take precedence.
 #[ctor::ctor(unsafe)]
