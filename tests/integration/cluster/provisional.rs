@@ -249,7 +249,7 @@ async fn a_damaged_file_of_grants_is_kept_and_fails_the_export_at_each_node() {
 
     let aside = outage.file().with_extension("provisional.unusable");
     let (daemons, _relay) = outage.end().await;
-    assert!(aside.exists());
+    until("the damaged file is kept", async || aside.exists()).await;
     all_report(&daemons, &[Fact::get("/v1/usage/quota", json!({"forgotten_tokens": 1}))], "after the join").await;
     daemons[2].command("usage export quota --period current").await.assert_fails(2, &["provisional grants"]);
 }
