@@ -5,7 +5,7 @@ use spillgate_harness::daemon::{Setup, start_cluster_with, until};
 #[tokio::test]
 async fn recounts_pieces_and_the_cause_of_a_members_end_are_logged() {
     let setup = Setup {
-        variables: vec![("SPILLGATE_LOG".to_owned(), "info,spillgate_daemon::driver=trace".to_owned())],
+        variables: vec![("SPILLGATE_LOG".to_owned(), "info,spillgate::driver=trace".to_owned())],
         cluster: "forget_after = '5s'".to_owned(),
         ..Setup::single("[[limit]]\nname = 'api'\nrate = '100/d'\naccuracy = 'strict'")
     };

@@ -5,9 +5,12 @@ use spillgate_core::internals::events::{EndCause, Event, Transfer};
 use spillgate_core::internals::membership::process_of;
 use spillgate_core::view::ReplicaId;
 
+/// The manual names this target for `SPILLGATE_LOG`.
+const TARGET: &str = "spillgate::driver";
+
 pub(super) fn log(event: Event) {
     match event {
-        Event::Recount { step, number, members } => tracing::debug!(step, number, members, "recount"),
+        Event::Recount { step, number, members } => tracing::debug!(target: TARGET, step, number, members, "recount"),
         Event::Ended(run, cause) => log_end(&ReplicaId { node: run.node, incarnation: process_of(run.number) }, cause),
         Event::Lent(piece) => log_piece("lent a piece", &piece),
         Event::Borrowed(piece) => log_piece("borrowed a piece", &piece),
@@ -36,6 +39,7 @@ fn log_end(peer: &ReplicaId, cause: EndCause) {
 /// The key may be a secret, so the line has only a part of its hash.
 fn log_piece(message: &str, piece: &Transfer) {
     tracing::trace!(
+        target: TARGET,
         peer = %piece.peer,
         limit = piece.rule.limit(),
         key_hash = %format_args!("{:08x}", piece.key.0 as u32),
