@@ -1,10 +1,10 @@
 //! The recorder, with a node that has no peers.
 
-use spillgate_config::parse_limits;
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::gossip::Pace;
-use spillgate_core::limit::Limits;
+use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig};
+use spillgate_core::rate::Rate;
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
@@ -14,7 +14,8 @@ use super::*;
 const NOW: Now = Now::at(Nanos::SECOND);
 
 fn node() -> Node {
-    let limits = Limits::new(parse_limits("api=unlimited").unwrap().limits).unwrap();
+    let spec = RuleSpec::new(Algorithm::TokenBucket, Rate::UNLIMITED);
+    let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
     let config = NodeConfig {
         replica: ReplicaId { node: "a".into(), incarnation: 1 },
         hash_key: [7; 16],
