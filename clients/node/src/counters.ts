@@ -34,7 +34,8 @@ export interface Count {
 
 /**
  * The counters that all stores use. Their methods throw while no daemon responds, except under `local`. `decide` applies `unavailable`.
- * The daemon knows the names of the stores' further counters, so that an operator's commands reach them: see `src/api/incidents/stores.rs`.
+ * The daemon knows the names of the stores' further counters, so that an operator's commands reach them:
+ * see `crates/daemon/src/api/framework_stores.rs`.
  */
 export class Counters {
   readonly #client: Client;

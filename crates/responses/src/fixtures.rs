@@ -25,7 +25,7 @@ pub fn cluster(given: Value) -> Value {
 /// Completes a list of [`Limit`]s.
 pub fn limits(given: Value) -> Value {
     let mut limits = complete::<Limit>(given);
-    for limit in limits.as_array_mut().unwrap() {
+    for limit in limits.as_array_mut().into_iter().flatten() {
         fill::<Override>(limit, "/overrides");
     }
     limits

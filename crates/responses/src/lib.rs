@@ -2,7 +2,7 @@
 //! document is derived from them.
 //!
 //! A command also talks to daemons of the last release and of later ones. So it ignores fields that it doesn't know, and
-//! a state keeps an unknown word. A field that the last release lacks needs a `serde(default)` until the next one.
+//! a state keeps an unknown word. A field that the last release lacks needs a `serde(default)` until the next release.
 #![allow(missing_docs)] // the comments become the OpenAPI document, which needs none that repeats a name
 
 mod checks;
