@@ -95,8 +95,8 @@ impl Keeper {
     /// Masks the keys in the journal that have become secret.
     pub fn mask_journal(&self) {
         let secret = self.secret_keys.secret_limits();
-        self.journal
-            .mask(secret.iter().map(|limit| (limit.clone(), self.secret_keys.shows_addresses(limit))).collect());
+        let with_addresses = secret.iter().map(|limit| (limit.clone(), self.secret_keys.shows_addresses(limit)));
+        self.journal.mask(with_addresses.collect());
     }
 
     /// Lists and logs the automatic bans since the last call.

@@ -42,15 +42,15 @@ async fn find_by_handle(api: &Api, limit: &str, text: &str) -> Result<String, Pr
     let query = queries::Query::Key { limit: limit.to_owned(), handle };
     let (found, coverage) = api.queries.ask_all::<Option<String>>(&query, Freshness::Now).await;
     found.into_iter().flatten().find(|key| api.keeper.handle(limit, key) == handle).ok_or_else(|| {
-            let missing = match coverage.missing.join(", ") {
-                nodes if nodes.is_empty() => nodes,
-                nodes => format!("; these nodes did not respond: {nodes}"),
-            };
-            invalid(format!(
-                "no node has a key of limit {:?} with this handle; a key is forgotten when it has all its tokens again, and after a restart until its next request{missing}",
-                shorten(limit)
-            ))
-        })
+        let missing = match coverage.missing.join(", ") {
+            nodes if nodes.is_empty() => nodes,
+            nodes => format!("; these nodes did not respond: {nodes}"),
+        };
+        invalid(format!(
+            "no node has a key of limit {:?} with this handle; a key is forgotten when it has all its tokens again, and after a restart until its next request{missing}",
+            shorten(limit)
+        ))
+    })
 }
 
 /// Bans a secret key on all nodes, without revealing it.
