@@ -370,6 +370,17 @@ async fn the_cluster_route_describes_the_node_and_its_peers() {
 }
 
 #[tokio::test]
+async fn the_openapi_document_describes_the_package_that_users_install() {
+    let daemon = start().await;
+    let info = daemon.get("/openapi.json").await["info"].take();
+
+    assert_eq!(info["title"], env!("CARGO_PKG_NAME"));
+    assert_eq!(info["description"], env!("CARGO_PKG_DESCRIPTION"));
+    assert_eq!(info["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(info["license"]["name"], env!("CARGO_PKG_LICENSE"));
+}
+
+#[tokio::test]
 async fn healthz_and_readyz_succeed_on_a_single_node() {
     let daemon = start().await;
     assert_eq!(daemon.get_raw("/healthz").await.text(), r#"{"status":"ok"}"#);

@@ -61,7 +61,15 @@ const OPTIONAL: [(&str, &str); 39] = [
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
-#[openapi(paths(allow::allow, allow::report), components(schemas(Problem)))]
+#[openapi(
+    // by default, these would be the name and the description of this crate
+    info(
+        title = "spillgate",
+        description = "A distributed rate limiter: local token buckets, gossiped PN-counters, one limit, no central store"
+    ),
+    paths(allow::allow, allow::report),
+    components(schemas(Problem))
+)]
 struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.
