@@ -57,7 +57,9 @@ fn fill<T: Default + Serialize>(response: &mut Value, pointer: &str) {
 }
 
 fn add_missing(given: &mut Value, defaults: &Value) {
-    let (Some(fields), Some(defaults)) = (given.as_object_mut(), defaults.as_object()) else { return };
+    let Some(fields) = given.as_object_mut() else { return };
+    let Some(defaults) = defaults.as_object() else { return };
+
     for (name, default) in defaults {
         add_missing(fields.entry(name.as_str()).or_insert_with(|| default.clone()), default);
     }
