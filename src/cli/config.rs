@@ -3,24 +3,28 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use serde_json::json;
 use spillgate_config::{Config, Overrides, json_schema, read_ratelimit_file};
+use spillgate_daemon::api::limit_definitions;
 use spillgate_daemon::daemon::{check_tokens, check_webhooks};
 use spillgate_gateways::ratelimit::Import;
 use spillgate_text::note;
 
-use super::Exit;
 use super::explain::{ExplainArgs, explain};
+use super::{ClientArgs, CredentialArgs, Exit};
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
   spillgate config check /etc/spillgate/spillgate.toml && systemctl reload spillgate
   spillgate config check --strict --no-secrets spillgate.toml    in CI
+  spillgate config check spillgate.toml --addr 127.0.0.1:8470     before a deployment
 
 Every problem is shown with its line. Files that the configuration names must be readable.
-Exits with 0 if the file is valid, and with 2 if not. With --strict, it exits with 1 if there is a warning.";
+Exits with 0 if the file is valid, and with 2 if not, or if the cluster at --addr would reject it. With --strict, it exits with 1 if there is a warning.";
 const EXPLAIN_EXAMPLES: &str = "\
 Examples:
   spillgate config explain spillgate.toml https://shop.example/login -X POST --address 2001:db8::7 -H 'x-user: ann'
@@ -62,6 +66,12 @@ pub enum ConfigCommand {
         /// Don't read the files with secrets, access tokens and certificates.
         #[arg(long)]
         no_secrets: bool,
+        /// Also ask the node at this address whether its cluster would reject the limits, for example for a plan in use.
+        #[arg(long, value_name = "URL")]
+        addr: Option<String>,
+        /// The token and the certificates for --addr.
+        #[command(flatten)]
+        credentials: CredentialArgs,
     },
     /// Show which entries of the rules count a request, under which keys, and why the others don't.
     #[command(after_help = EXPLAIN_EXAMPLES)]
@@ -81,12 +91,18 @@ pub enum ConfigCommand {
 pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     let mut exit = Exit::Ok;
     let text = match &args.command {
-        ConfigCommand::Check { file, strict, no_secrets } => {
+        ConfigCommand::Check { file, strict, no_secrets, addr, credentials } => {
             let read = if *no_secrets { Config::load } else { Config::check };
             let config = read(Some(file), &Overrides::default())?;
             if !*no_secrets {
                 check_tokens(&config)?;
                 check_webhooks(&config)?;
+            }
+            if addr.is_some() {
+                ask_cluster(
+                    &config,
+                    &ClientArgs { addr: addr.clone(), credentials: credentials.clone(), json: false },
+                )?;
             }
 
             if *strict && !config.warnings_of_check().is_empty() {
@@ -111,6 +127,12 @@ pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exi
     Ok(exit)
 }
 
+/// Fails if the cluster of a `node` would reject the limits of `config`.
+fn ask_cluster(config: &Config, node: &ClientArgs) -> anyhow::Result<Exit> {
+    let body = json!(limit_definitions(&config.limits));
+    node.ask(async |client, _| client.post("/v1/config/check", &body, Duration::from_secs(10)).await.map(|_| Exit::Ok))
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -119,7 +141,9 @@ mod tests {
 
     fn check(file: PathBuf) -> anyhow::Result<String> {
         let mut out = Vec::new();
-        let args = ConfigArgs { command: ConfigCommand::Check { file, strict: false, no_secrets: false } };
+        let credentials = CredentialArgs::default();
+        let command = ConfigCommand::Check { file, strict: false, no_secrets: false, addr: None, credentials };
+        let args = ConfigArgs { command };
         assert_eq!(run(&args, &mut out)?, Exit::Ok);
         Ok(String::from_utf8(out)?)
     }

@@ -6,6 +6,7 @@ pub mod client;
 mod completions;
 mod config;
 mod credentials;
+mod customer;
 mod default_address;
 pub mod demo;
 mod doctor;
@@ -47,6 +48,7 @@ pub use check::args::{ChargeArgs, CheckArgs, ClientArgs, PeekArgs, RefundArgs, R
 pub use completions::CompletionsArgs;
 pub use config::{ConfigArgs, ConfigCommand};
 pub use credentials::CredentialArgs;
+pub use customer::{CustomerArgs, CustomerCommand};
 pub use demo::args::{AccuracyName, DemoArgs};
 pub use doctor::args::DoctorArgs;
 pub use journal::{ChangesArgs, DenialsArgs};
@@ -111,6 +113,8 @@ pub enum Command {
     Lease(LeaseArgs),
     /// Set, delete or switch off a limit on all nodes while they run.
     Limit(LimitArgs),
+    /// Give a customer one plan under all limits, now or later, or show what it has left.
+    Customer(CustomerArgs),
     /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
     Key(KeyArgs),
     /// List, export or import what keys have used under a metered limit, or give a key a top-up.
@@ -165,6 +169,7 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Limit(args) => limit::args::run(&args),
         Command::Run(args) => run::run(&args),
         Command::Lease(args) => lease::run(&args),
+        Command::Customer(args) => customer::run(&args),
         Command::Key(args) => key::run(&args),
         Command::Usage(args) => usage::run(&args),
         Command::Ban(args) => ban::run(&args),

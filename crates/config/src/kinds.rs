@@ -92,6 +92,9 @@ pub(super) enum Kind {
     Tables(&'static [Key]),
 }
 
+/// The highest threshold.
+pub const PERCENT_MAX: u64 = 10_000;
+
 impl Kind {
     /// Describes the allowed values. The text follows "must be".
     pub fn expected(self) -> String {
@@ -129,7 +132,7 @@ impl Kind {
                 "a list of statuses from 100 to 599 like [401, 403], or of \"4xx\" and \"5xx\"".to_owned()
             }
             Self::Networks => "a list of addresses and networks like [\"192.0.2.7\", \"10.0.0.0/8\"]".to_owned(),
-            Self::Percents => "a list of percentages from 1 to 100 like [80, 100]".to_owned(),
+            Self::Percents => format!("a list of percentages from 1 to {PERCENT_MAX} like [80, 100]"),
             Self::Choices(words) => format!("a list whose items are {}", one_of(words)),
             Self::Table(_) => "a table".to_owned(),
             Self::Tables(_) => "an array of tables, its header in double brackets".to_owned(),

@@ -3,6 +3,7 @@
 
 mod addressing;
 mod bans;
+mod billing;
 mod capital_m;
 mod cluster;
 mod conditions;

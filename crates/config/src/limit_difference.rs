@@ -41,6 +41,10 @@ fn details(limit: &Limit, is_secret: bool) -> BTreeSet<String> {
     details.extend(limit.protects_usage().then(|| "protect_usage".to_owned()));
     details.extend(limit.notify_at().unwrap_or_default().iter().map(|percent| format!("notify_at {percent}")));
     details.extend(limit.rule().is_metered().then(|| format!("history {}", limit.rule().history())));
+    details.extend(spec.included.map(|tokens| format!("included {tokens}")));
+    details.extend(
+        limit.plans().filter_map(|(name, rule)| Some(format!("plan {name} included {}", rule.spec().included?))),
+    );
     details.extend(spec.confirm_wait.map(|time| format!("confirm_wait {time}")));
     details.extend(spec.max_delay.map(|time| format!("max_delay {time}")));
     details.extend(limit.plans().map(|(name, rule)| format!("plan {name} burst {}", rule.capacity())));

@@ -10,9 +10,10 @@ use spillgate_core::limit::{
 use spillgate_core::rate::Rate;
 use spillgate_gateways::ratelimit::Domains;
 use spillgate_responses::Warning;
-use spillgate_toml::{Place, Problem, may_be_secret, values};
+use spillgate_toml::{Place, Problem, may_be_secret};
 
 use super::bans::read_ban;
+use super::billing;
 use super::flagged_limit::Flag;
 use super::keys::known;
 use super::kinds::Kind;
@@ -140,7 +141,7 @@ fn read_limit(
     let plan_sections = section.tables("plan", "name");
     let plans: Vec<_> = plan_sections.iter().map(|s| read_plan(s, rate_of(s))).collect();
     let protects_usage = section.flag("protect_usage").is_some_and(|flag| flag.value);
-    let notify_at = read_notify_at(section);
+    let notify_at = billing::read_notify_at(section);
 
     let name = name?.value;
     let spec = spec?;
@@ -161,24 +162,20 @@ fn read_limit(
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
     let limit = Limit::new(name, spec, &overrides).ok()?;
-    if notify_at.as_ref().is_some_and(|all| !all.is_empty()) && !limit.rule().is_metered() {
-        let text = "notify_at needs a metered limit: a rate like \"1000/month\", or a fixed-window with a history";
-        section.report(section.place(known!("notify_at")), text);
-    }
-
     let limit = limit.with_protected_usage(protects_usage).with_notify_at(notify_at.as_deref());
     let mut limit = limit.with_ban_growth(ban_growth.flatten());
     for (section, plan) in plan_sections.iter().zip(&plans) {
-        if let Some(Err(error)) = plan.as_ref().map(|plan| limit.add_plan(plan)) {
+        let Some(plan) = plan else { continue };
+        if let Err(error) = limit.add_plan(plan) {
             section.report(section.place(key_at_fault(&error)), &error.to_string());
+        } else if let Some(rule) = limit.find_plan(&plan.name) {
+            billing::check_included(section, rule);
         }
     }
-    Some(limit)
-}
 
-fn read_notify_at(section: &Section<'_>) -> Option<Vec<u8>> {
-    let percent = |item| u8::try_from(values::count(item, 1..=100)?).ok();
-    Some(section.list("notify_at", "a whole percentage from 1 to 100, like 80", percent)?.value)
+    billing::check_included(section, limit.rule());
+    billing::check_thresholds(section, &limit);
+    Some(limit)
 }
 
 fn read_rule(section: &Section<'_>, ban: Option<Ban>, flag: Option<Flag<'_>>) -> Option<RuleSpec> {
@@ -196,6 +193,7 @@ fn read_rule(section: &Section<'_>, ban: Option<Ban>, flag: Option<Flag<'_>>) ->
     let anchor = read_anchor(section, algorithm);
     let burst = section.count("burst");
     let history = section.count("history");
+    let included = section.count("included");
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
     let on_partition = word(section, "on_partition", OnPartition::ALL, OnPartition::as_str);
@@ -207,6 +205,7 @@ fn read_rule(section: &Section<'_>, ban: Option<Ban>, flag: Option<Flag<'_>>) ->
     spec.lease_ttl = lease_ttl.map_or(spec.lease_ttl, |t| t.value);
     spec.burst = burst.map(|b| b.value);
     spec.history = history.and_then(|periods| u8::try_from(periods.value).ok());
+    spec.included = included.map(|tokens| tokens.value);
     spec.accuracy = accuracy;
     spec.confirm_wait = confirm_wait.map(|t| t.value);
     if let Some(choice) = on_partition {
@@ -309,7 +308,8 @@ fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>, rate: Option
 fn read_plan(section: &Section<'_>, rate: Option<Rate>) -> Option<PlanSpec> {
     let name = section.text("name");
     let burst = section.count("burst");
-    Some(PlanSpec { name: name?.value.to_owned(), rate, burst: burst.map(|b| b.value) })
+    let included = section.count("included").map(|tokens| tokens.value);
+    Some(PlanSpec { name: name?.value.to_owned(), rate, burst: burst.map(|b| b.value), included })
 }
 
 /// Returns the key whose value the core rejected.

@@ -105,7 +105,9 @@ fn value(kind: Kind) -> Value {
         Kind::Networks => {
             json!({"type": "array", "items": {"type": "string", "pattern": r"^[0-9A-Fa-f.:\[\] ]+(/[0-9 ]+)?$"}})
         }
-        Kind::Percents => json!({"type": "array", "items": value(Kind::Count { least: 1, most: 100 })}),
+        Kind::Percents => {
+            json!({"type": "array", "items": value(Kind::Count { least: 1, most: super::kinds::PERCENT_MAX })})
+        }
         Kind::Choices(words) => json!({"type": "array", "items": value(Kind::Choice(words)), "minItems": 1}),
         Kind::Table(_) | Kind::Tables(_) => json!({}),
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use spillgate_cluster::Cluster;
+use spillgate_core::limit::Limits;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways};
 use spillgate_responses::{Health, Member, MemcachedServer, Redis};
@@ -188,6 +189,15 @@ pub trait Configuration {
     /// Waits until all changes to limits, settings and bans are on this node's disk, unless the disk hangs. Returns
     /// whether they are.
     fn save_records(&self) -> bool;
+
+    /// Waits until the metered usage so far is on this node's disk, unless the disk hangs.
+    fn save_usage(&self);
+
+    /// Checks the limits of a configuration file against what the cluster has, and changes nothing.
+    ///
+    /// # Errors
+    /// Why a reload would be rejected, or which plan in use a node that starts with these limits would lack.
+    fn check_limits(&self, limits: &Limits) -> Result<(), String>;
 }
 
 /// Records what requests reveal, for metrics and diagnosis.

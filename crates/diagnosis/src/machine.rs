@@ -1,7 +1,7 @@
 //! Checks of the node itself and of its machine.
 
 use spillgate_responses::{
-    CertificateHealth, Cluster, Health, Limits, MemcachedServer, NodeState, Orphans, Redis, ServerState,
+    CertificateHealth, Cluster, Health, Limits, MemcachedServer, MixedPlans, NodeState, Orphans, Redis, ServerState,
 };
 use spillgate_text::{format_millis, printable};
 use spillgate_toml::nearest;
@@ -29,7 +29,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     checks.push(names(health, &Vec::from_iter(facts.limits.limits.iter().map(|limit| limit.name.as_str()))));
     checks.push(super::gateways::check(health));
     checks.push(redis_clients(&health.unsupported_commands));
-    checks.push(customers(&health.orphans));
+    checks.push(customers(health));
     checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
     checks.extend(certificate("API certificate", health.api_certificate, "[http.tls]", "clients"));
     checks.extend(health.packets_dropped.map(|dropped| packets(dropped, health)));
@@ -207,8 +207,24 @@ pub(super) fn redis_clients(commands: &[String]) -> Check {
     Check::new("Redis clients", "none has sent a command for a general Redis", finding)
 }
 
-fn customers(orphans: &[Orphans]) -> Check {
-    Check::new("plans", "the limits and plans of all keys exist", orphans.iter().map(orphaned_keys))
+fn customers(health: &Health) -> Check {
+    let findings = health.orphans.iter().map(orphaned_keys).chain(health.mixed_plans.iter().map(mixed_plans));
+    Check::new("plans", "the limits and plans of all keys exist", findings)
+}
+
+fn mixed_plans(MixedPlans { limits, keys, examples }: &MixedPlans) -> Finding {
+    let list = |names: &[String], separator| Vec::from_iter(names.iter().map(|name| printable(name))).join(separator);
+    let have = spillgate_text::keys_have(*keys);
+
+    Finding::new(
+        format!(
+            "{have} different plans under the limits {}, for example {}",
+            list(limits, " and "),
+            list(examples, ", ")
+        ),
+        "`spillgate customer show KEY` shows the plans, and `spillgate customer set KEY --plan NAME` sets one under all \
+         limits.",
+    )
 }
 
 fn orphaned_keys(orphans: &Orphans) -> Finding {

@@ -109,6 +109,9 @@ pub struct Health {
     pub missing_rule_limits: Vec<String>,
     /// Limits and plans that keys have, but that don't exist.
     pub orphans: Vec<Orphans>,
+    /// Keys whose plans differ between limits that share those plans. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mixed_plans: Vec<crate::MixedPlans>,
     /// What may let all requests pass, or deny all. It is absent if there is nothing.
     #[serde(default, skip_serializing_if = "Enforcement::is_fine")]
     pub enforcement: Enforcement,

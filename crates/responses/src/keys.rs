@@ -1,9 +1,9 @@
-//! The responses about keys: their state, their settings and their bans.
+//! The responses about keys: their state and their bans.
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::internals::bans::Author;
-use spillgate_core::internals::records::{self, Kind, Record, Records, Subject};
-use spillgate_core::limit::{self, format_instant};
+use spillgate_core::internals::records::{Kind, Record, Records, Subject};
+use spillgate_core::limit::format_instant;
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Now;
 use utoipa::ToSchema;
@@ -187,76 +187,6 @@ const fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-/// The settings of a key. What is not set is absent.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct KeySettings {
-    /// The key.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(required)]
-    pub key: String,
-    /// One of the limit's plans.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plan: Option<String>,
-    /// A rate of the key's own, like `500/s`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rate: Option<String>,
-    /// The tokens in the key's full bucket.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub burst: Option<u64>,
-    /// How many tokens the key's leases may hold at once.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub concurrency: Option<u64>,
-    /// The time zone of the key's calendar.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timezone: Option<String>,
-    /// The start of any one of the key's periods, in local time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub starts: Option<String>,
-    /// When all settings of the key end, in RFC 3339.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expires_at: Option<String>,
-    /// After a change, whether it is saved on this node's disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub persistent: Option<bool>,
-    /// Effects of the change that may not be intended. It is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
-}
-
-impl KeySettings {
-    /// The names of the settings: in JSON, as columns, and in the order of an export.
-    pub const NAMES: [&str; 7] = ["plan", "rate", "burst", "concurrency", "timezone", "starts", "expires_at"];
-}
-
-/// A page of the keys that have settings.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct KeysPage {
-    /// The settings of each key.
-    pub keys: Vec<KeySettings>,
-    /// Send this as `after` to get the next page. `null` on the last page.
-    pub next: Option<String>,
-}
-
-/// The result of setting many keys.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct KeysSet {
-    /// How many keys get settings.
-    pub set: usize,
-    /// How many of the keys had no settings before.
-    pub new: usize,
-    /// For how many more keys the node has room.
-    pub room: usize,
-    /// Whether the settings are saved on this node's disk. It is absent after a dry run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub persistent: Option<bool>,
-    /// With `remove_empty`: how many keys lose settings, because their items have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub removed: Option<usize>,
-    /// Effects of the change that may not be intended. It is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
-}
-
 /// A key that all nodes deny.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Ban {
@@ -333,22 +263,5 @@ impl Ban {
             step: last_step.filter(|last| last.ends > now.wall_millis()).map(|last| last.step),
             ..Self::default()
         })
-    }
-}
-
-impl KeySettings {
-    /// The settings of `key` that a record's `value` has.
-    pub fn new(key: &str, value: &records::Value) -> Self {
-        let limit::KeySettings { plan, rate, burst, timezone, starts } =
-            limit::KeySettings::decode(&value.content).unwrap_or_default();
-        let expires_at = value.ends.map(format_instant);
-        let concurrency = rate.as_deref().and_then(|rate| rate.parse::<Rate>().ok()?.concurrency());
-        let rate = if concurrency.is_none() { rate } else { None };
-        Self { key: key.to_owned(), plan, rate, burst, concurrency, timezone, starts, expires_at, ..Self::default() }
-    }
-
-    /// The settings in `record`.
-    pub fn of(record: &Record) -> Option<Self> {
-        Some(Self::new(record.subject()?.key, &record.value().ok()?))
     }
 }

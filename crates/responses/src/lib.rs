@@ -7,6 +7,7 @@
 
 mod checks;
 mod cluster;
+mod customers;
 #[cfg(feature = "fixtures")]
 pub mod fixtures;
 mod health;
@@ -16,6 +17,7 @@ mod keys;
 mod limits;
 mod recording;
 pub mod schemas;
+mod settings;
 mod states;
 mod usage;
 mod warnings;
@@ -24,6 +26,7 @@ use spillgate_core::time::Nanos;
 
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, MemcachedServer, Redis};
+pub use customers::{Customer, CustomerLimit, MixedPlans};
 pub use health::{
     CertificateHealth, Enforcement, Health, HiddenUsage, HidingLimit, Hold, LinkHealth, RuleEntry, RuleTypo,
     SeedHealth, SharedAddress, WebhookHealth,
@@ -33,13 +36,12 @@ pub use journal::{
     BusyClient, ChangeRow, Changes, Coverage, CoveredNode, DenialRow, Denials, DeniedKey, InlineLimit, InlineLimits,
     only_in,
 };
-pub use keys::{
-    Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, LiftedBan, NodeUse, RecentUse, Replica, Top, TopKey,
-};
+pub use keys::{Ban, BansPage, Key, LiftedBan, NodeUse, RecentUse, Replica, Top, TopKey};
 pub use limits::{BanRule, DeletedLimit, Limit, Limits, OffLimit, Override, Plan, Rate, SetLimit, Switched};
 pub use recording::Recording;
+pub use settings::{KeySettings, KeysPage, KeysSet, ScheduledChange};
 pub use states::{NodeState, SeedState, ServerState};
-pub use usage::{UsagePage, UsagePeriods, UsageRaised, UsageRow};
+pub use usage::{PlanUsage, UsagePage, UsagePeriods, UsageRaised, UsageRow};
 pub use warnings::{Orphans, Warning};
 
 /// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.

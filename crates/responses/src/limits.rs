@@ -58,10 +58,13 @@ pub struct Limit {
     /// Whether resets and refunds need an administrator's access token. It is absent unless the limit sets `protect_usage`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protect_usage: Option<bool>,
-    /// The percentages of a key's capacity at which its usage causes an event. It is absent unless the limit sets them.
+    /// The percentages of a key's included tokens at which its usage causes an event. It is absent unless the limit sets them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<u32>>)]
-    pub notify_at: Option<Vec<u8>>,
+    pub notify_at: Option<Vec<u16>>,
+    /// The tokens of a period that the price covers. It is absent unless the limit sets `included`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub included: Option<u64>,
     /// The longest delay that a leaky bucket asks for. `null` if the limit sets none.
     pub max_delay_ms: Option<u64>,
     /// How long a lease lasts unless it is renewed.
@@ -124,6 +127,9 @@ pub struct Override {
 pub struct Plan {
     /// The plan's name.
     pub name: String,
+    /// The tokens of a period that the plan's price covers. It is absent unless the plan has `included`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub included: Option<u64>,
     #[serde(flatten)]
     pub rate: Rate,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::limit::format_instant;
-use spillgate_core::metering::Row;
+use spillgate_core::metering::{self, Row};
 use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 
@@ -28,6 +28,27 @@ pub struct UsageRow {
     /// Whether the usage can't change any more. That is so once the period has ended, every node has sent its counts
     /// for it, and none of its leases is held.
     pub r#final: bool,
+    /// The tokens that are no overage: those that the plan includes, and the top-up. After a downgrade, it is at least what
+    /// the earlier plan has covered. `null` if they are unlimited.
+    pub included: Option<u64>,
+    /// The used tokens beyond `included`.
+    #[schema(nullable = false)]
+    pub overage: Option<u64>,
+    /// What the key has used under each stored plan, the oldest first. The parts add up to `used`. The list is empty if only
+    /// the key's requests have named its plans.
+    #[serde(default)]
+    pub plans: Vec<PlanUsage>,
+}
+
+/// What a key has used in one period while it had one plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlanUsage {
+    /// The plan in the key's settings. `null` while they had none.
+    pub plan: Option<String>,
+    /// When the key got the plan, in RFC 3339. The first part has the start of the period.
+    pub from: String,
+    /// The tokens.
+    pub used: u64,
 }
 
 /// A page of the usage under a limit.
@@ -59,9 +80,9 @@ pub struct UsagePeriods {
 /// The result of importing the usage of many keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct UsageRaised {
-    /// How many keys had less usage before.
+    /// How many keys have more usage now.
     pub raised: usize,
-    /// How many keys had at least that usage already.
+    /// How many keys had at least that usage already. With `add`, how many had nothing to add, or had got it before.
     pub unchanged: usize,
 }
 
@@ -74,8 +95,15 @@ impl UsageRow {
     /// Like [`Self::new`], for many rows. `times` keeps the texts of the wall-clock times, which most rows share.
     pub fn with_times(key: String, row: &Row, times: &mut BTreeMap<u64, String>) -> Self {
         let Row { used, capacity, extra, is_final, period, .. } = *row;
-        let text_of = |wall| times.entry(wall).or_insert_with(|| format_instant(Nanos(wall).as_millis_ceil())).clone();
-        let [starts_at, ends_at] = [period.starts, period.ends].map(text_of);
+        let mut text_of =
+            |wall| times.entry(wall).or_insert_with(|| format_instant(Nanos(wall).as_millis_ceil())).clone();
+        let [starts_at, ends_at] = [period.starts, period.ends].map(&mut text_of);
+        let part = |part: &metering::PlanUsage| PlanUsage {
+            plan: part.plan.as_deref().map(str::to_owned),
+            from: text_of(part.from),
+            used: part.used,
+        };
+
         Self {
             key,
             plan: row.plan.as_deref().map(str::to_owned),
@@ -85,6 +113,9 @@ impl UsageRow {
             capacity,
             extra,
             r#final: is_final,
+            included: row.included(),
+            overage: Some(row.overage()),
+            plans: row.parts.iter().map(part).collect(),
         }
     }
 }

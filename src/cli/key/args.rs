@@ -8,14 +8,15 @@ use spillgate_core::rate::parse_tokens;
 use spillgate_core::time::Nanos;
 use spillgate_readers::sheet::SheetArgs;
 
-use super::settings::SETTINGS;
+use super::SETTINGS;
 use crate::cli::paging::PageArgs;
 use crate::cli::{ClientArgs, duration, key_argument};
 
 const EXAMPLES: &str = "\
 Examples:
   spillgate key set api acme --plan gold       all nodes apply it within a second
-  spillgate key set api acme --rate 500/s --for 14d
+  spillgate key set api acme --rate 500/s --for 14d    then it has its plan again
+  spillgate key set monthly acme --plan free --from period-end
   spillgate key get api acme                   exits with 1 if the key has no settings
   spillgate key import api customers.csv       a header like key,plan and a row for each key
   spillgate key import api billing.csv --key-column 'Customer ID' --only-known-columns
@@ -66,36 +67,49 @@ pub struct OneKey {
 #[command(override_usage = "spillgate key set [OPTIONS] <LIMIT> <KEY>")]
 #[command(group = ArgGroup::new("settings").args(SETTINGS).args(["length", "unset"]).required(true).multiple(true))]
 pub struct SetArgs {
-    /// One of the limit's plans. Replaces the key's own rate, burst and concurrency, and ends its expiry.
+    /// One of the limit's plans. Replaces the key's own rate, burst and concurrency. Ends its expiry and its scheduled
+    /// change, as --rate and --concurrency do.
     #[arg(long, value_name = "NAME")]
     pub plan: Option<String>,
-    /// Tokens per period, like 100/s. Replaces the key's plan and burst, and ends its expiry.
+    /// Tokens per period, like 100/s. Replaces the key's plan and burst.
     #[arg(long)]
     pub rate: Option<String>,
     /// Capacity of a full bucket.
     #[arg(long, value_name = "TOKENS", value_parser = tokens)]
     pub burst: Option<u64>,
-    /// Tokens that may be held at once, under a limit on concurrency. Replaces the key's plan, and ends its expiry.
+    /// Tokens that may be held at once, under a limit on concurrency. Replaces the key's plan.
     #[arg(long, value_name = "TOKENS", value_parser = tokens)]
     pub concurrency: Option<u64>,
+    /// The calendar, and the time of the change.
+    #[command(flatten)]
+    pub times: TimeArgs,
+    /// A setting to remove, or the scheduled change. May be repeated.
+    #[arg(long, value_name = "SETTING", value_parser = PossibleValuesParser::new(SETTINGS.into_iter().chain(["scheduled"])))]
+    pub unset: Vec<String>,
+    /// The key.
+    #[command(flatten)]
+    pub which: OneKey,
+}
+
+/// The calendar of a key, and the time of its change.
+#[derive(Args, Clone, Debug)]
+pub struct TimeArgs {
     /// Time zone of the key's calendar, like Europe/Berlin.
     #[arg(long, value_name = "ZONE")]
     pub timezone: Option<String>,
-    /// Any start of one of the key's periods, in local time, like 2026-01-31.
+    /// Any start of one of the key's periods, in local time, like 2026-01-31. With `now`, the running period ends.
     #[arg(long, value_name = "TIME")]
     pub starts: Option<String>,
-    /// When all settings of the key end, like 2030-01-31T00:00:00Z.
+    /// With a plan or a rate, when its trial ends and the former one returns. Alone, when all settings of the key end. Like
+    /// 2030-01-31T00:00:00Z.
     #[arg(long, value_name = "TIME")]
     pub expires_at: Option<String>,
     /// Like --expires-at, but from now, like 2h or 14d.
     #[arg(long = "for", value_name = "TIME", value_parser = duration, conflicts_with = "expires_at")]
     pub length: Option<Nanos>,
-    /// A setting to remove. May be repeated.
-    #[arg(long, value_name = "SETTING", value_parser = PossibleValuesParser::new(SETTINGS))]
-    pub unset: Vec<String>,
-    /// The key.
-    #[command(flatten)]
-    pub which: OneKey,
+    /// When the plan or the rate takes effect: period-end, or a time like 2030-01-31T00:00:00Z [default: at once].
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["expires_at", "length"])]
+    pub from: Option<String>,
 }
 
 /// Arguments of `spillgate key list`.

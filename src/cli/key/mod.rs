@@ -2,8 +2,7 @@
 
 pub(super) mod args;
 mod export;
-mod import;
-mod settings;
+pub(super) mod import;
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,14 +13,17 @@ use spillgate_core::time::Nanos;
 use spillgate_responses::{KeySettings, KeysPage, Warning};
 use spillgate_text::{escaped, printable};
 
-use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
-use self::settings::SETTINGS;
+use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs, TimeArgs};
 use crate::cli::client::{Client, ClientError, parse, with_user};
 use crate::cli::exit::Exit;
 use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::{PAGE_MAX, PageArgs, escape, more};
 use crate::cli::reach::{warn_if_other_key, warn_if_unshared};
 use crate::cli::terminal_text::table;
+
+const SETTINGS: [&str; 7] = KeySettings::NAMES;
+/// How much longer than usual the daemon may take to end a key's running period.
+const PERIOD_END_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -51,10 +53,12 @@ async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, 
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let path = with_user(&path(&args.which));
-    let response = client.ask(Method::PATCH, &path, json!(patch(args)).to_string().into(), Duration::ZERO).await?;
+    let SetArgs { plan, rate, burst, concurrency, times, unset, .. } = args.clone();
+    let given = KeySettings { plan, rate, burst, concurrency, ..KeySettings::default() };
+    let response = patch(client, &path(&args.which), given, times, unset).await?;
+
     let settings: KeySettings = parse::<Option<_>>(&response)?.unwrap_or_default();
-    if settings::values(&settings, printable).iter().all(Option::is_none) {
+    if settings.describe().is_empty() {
         warn(&settings.warnings);
         return print_deleted(&args.which, output);
     }
@@ -64,14 +68,21 @@ async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result
     Ok(Exit::Ok)
 }
 
-/// The settings that the flags set, and `null` for those that they remove.
-fn patch(args: &SetArgs) -> Map<String, Value> {
-    let SetArgs { plan, rate, burst, concurrency, timezone, starts, expires_at, unset, .. } = args.clone();
-    let expires_at = expires_at.or_else(|| args.length.map(from_now));
-    let set =
-        json!(KeySettings { plan, rate, burst, concurrency, timezone, starts, expires_at, ..KeySettings::default() });
-    let removed = unset.into_iter().map(|name| (name, Value::Null));
-    removed.chain(set.as_object().cloned().unwrap_or_default()).collect()
+/// Sends the `given` settings and `times` to `path`, and `null` for the settings to `unset`.
+pub(super) async fn patch(
+    client: &Client,
+    path: &str,
+    given: KeySettings,
+    TimeArgs { timezone, starts, expires_at, length, from }: TimeArgs,
+    unset: Vec<String>,
+) -> Result<Value, ClientError> {
+    let expires_at = expires_at.or_else(|| length.map(from_now));
+    let set = json!(KeySettings { timezone, starts, expires_at, ..given });
+
+    let mut body = Map::from_iter(unset.into_iter().map(|name| (name, Value::Null)));
+    body.extend(set.as_object().cloned().unwrap_or_default());
+    body.extend(from.map(|from| ("from".to_owned(), from.into())));
+    client.ask(Method::PATCH, &with_user(path), json!(body).to_string().into(), PERIOD_END_WAIT).await
 }
 
 fn from_now(length: Nanos) -> String {
@@ -112,7 +123,11 @@ async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> Resu
 }
 
 /// Passes the settings of all keys of `limit` to `each`.
-async fn each_key(client: &Client, limit: &str, mut each: impl FnMut(KeySettings)) -> Result<(), ClientError> {
+pub(super) async fn each_key(
+    client: &Client,
+    limit: &str,
+    mut each: impl FnMut(KeySettings),
+) -> Result<(), ClientError> {
     let mut wanted = PageArgs { n: PAGE_MAX.into(), after: None };
     loop {
         let page: KeysPage = client.read(&format!("/v1/limits/{}/keys?{}", escape(limit), wanted.query())).await?;
@@ -124,18 +139,21 @@ async fn each_key(client: &Client, limit: &str, mut each: impl FnMut(KeySettings
 }
 
 fn settings_text(settings: &KeySettings) -> String {
-    let all = SETTINGS.into_iter().zip(settings::values(settings, printable));
-    let set: Vec<_> = all.filter_map(|(name, value)| Some(format!("{name} {}", value?))).collect();
-    format!("{}: {}", printable(&settings.key), set.join(", "))
+    format!("{}: {}", printable(&settings.key), escaped(&settings.describe()))
 }
 
 /// A table with a column for each setting that any of the keys has.
 fn keys_text(keys: &[KeySettings]) -> String {
-    let values: Vec<_> = keys.iter().map(|key| settings::values(key, printable)).collect();
-    let columns: Vec<usize> = (0..SETTINGS.len()).filter(|i| values.iter().any(|key| key[*i].is_some())).collect();
-    let names: Vec<String> = columns.iter().map(|i| SETTINGS[*i].to_uppercase()).collect();
-    let header: Vec<&str> = ["KEY"].into_iter().chain(names.iter().map(String::as_str)).collect();
-    let row = |(key, values): (&KeySettings, &[Option<String>; 7])| {
+    let values_of = |key: &KeySettings| {
+        let settings = key.values().map(|value| value.as_deref().map(printable));
+        Vec::from_iter(settings.into_iter().chain([key.scheduled.as_ref().map(|change| escaped(&change.describe()))]))
+    };
+    let values: Vec<_> = keys.iter().map(values_of).collect();
+
+    let names = Vec::from_iter(SETTINGS.into_iter().chain(["scheduled"]).map(str::to_uppercase));
+    let columns: Vec<usize> = (0..names.len()).filter(|i| values.iter().any(|key| key[*i].is_some())).collect();
+    let header: Vec<&str> = ["KEY"].into_iter().chain(columns.iter().map(|i| names[*i].as_str())).collect();
+    let row = |(key, values): (&KeySettings, &Vec<Option<String>>)| {
         let cells = columns.iter().map(|i| values[*i].clone().unwrap_or_else(|| "-".to_owned()));
         [printable(&key.key)].into_iter().chain(cells).collect()
     };

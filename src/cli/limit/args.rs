@@ -78,6 +78,9 @@ pub struct SetArgs {
     /// [default: unchanged].
     #[arg(long, value_name = "PERIODS")]
     pub history: Option<u64>,
+    /// The tokens of a period that the price covers, under a metered limit [default: unchanged].
+    #[arg(long, value_name = "TOKENS", value_parser = crate::cli::key::args::tokens)]
+    pub included: Option<u64>,
     /// Who changes the limit, and on which node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -107,7 +110,8 @@ pub struct CommonArgs {
 pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
     match &args.command {
         LimitCommand::Set(args) => {
-            let SetArgs { name, rate, concurrency, burst, accuracy, algorithm, on_partition, history, common } = args;
+            let SetArgs { name, rate, concurrency, burst, accuracy, algorithm, on_partition, common, .. } = args;
+            let SetArgs { history, included, .. } = *args;
             let rate = concurrency.map(|tokens| format!("{tokens} at once")).or(rate.clone()).unwrap_or_default();
             let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
             anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
@@ -116,7 +120,7 @@ pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
             let algorithm = algorithm.as_deref();
             let on_partition = on_partition.map(OnPartition::as_str);
             let burst = burst.as_deref().or(said);
-            let change = super::LimitChange { name, rate, burst, accuracy, algorithm, on_partition, history: *history };
+            let change = super::LimitChange { name, rate, burst, accuracy, algorithm, on_partition, history, included };
             common
                 .client
                 .ask(async |client, output| super::set_limit(client, change, common.by.as_deref(), output).await)

@@ -32,6 +32,8 @@ pub struct LimitChange<'a> {
     pub on_partition: Option<&'a str>,
     /// The new `history`; `None` keeps the current one.
     pub history: Option<u64>,
+    /// The new `included`; `None` keeps the current one.
+    pub included: Option<u64>,
 }
 
 /// Sets a limit on all nodes. Settings that `change` does not contain stay as they are. Exits with 0.
@@ -169,8 +171,9 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         limit.insert("history".to_owned(), history.into());
         // with this field, the daemon takes an unchanged history for one that was only sent back
         limit.remove("source");
-        // only a metered limit has thresholds
-        limit.retain(|field, _| history > 0 || field != "notify_at");
+        if history == 0 {
+            drop_billing(&mut limit);
+        }
     }
 
     let calendar = Algorithm::CalendarWindow.as_str();
@@ -180,7 +183,9 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         limit.insert("algorithm".to_owned(), algorithm.into());
         // a window has no burst of its own: its capacity is that of the rate
         let windowed = Algorithm::ALL.iter().any(|known| known.as_str() == algorithm && known.windowed());
-        limit.retain(|field, _| windowed || field != "notify_at");
+        if !windowed {
+            drop_billing(&mut limit);
+        }
         for list in ["overrides", "plans"] {
             if windowed && let Some(all) = limit.get_mut(list).and_then(Value::as_array_mut) {
                 for one in all {
@@ -190,7 +195,16 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         }
     }
 
+    limit.extend(change.included.map(|tokens| ("included".to_owned(), tokens.into())));
     json!(limit)
+}
+
+/// Removes the settings that only a metered limit can have.
+fn drop_billing(limit: &mut Map<String, Value>) {
+    limit.retain(|field, _| !["notify_at", "included"].contains(&field.as_str()));
+
+    let plans = limit.get_mut("plans").and_then(Value::as_array_mut).into_iter().flatten();
+    plans.filter_map(Value::as_object_mut).for_each(|plan| plan.retain(|field, _| field != "included"));
 }
 
 fn set_text(response: &SetLimit, is_new: bool) -> String {

@@ -64,6 +64,22 @@ impl<Name: Eq + Hash> Batches<Name> {
         self.rows.len()
     }
 
+    /// Sorts the rows by their text, and returns a hash of all. Neither depends on the order of the file. No row may follow.
+    pub fn sort_and_hash(&mut self) -> u128 {
+        let unsorted = std::mem::take(&mut self.json);
+        self.rows.sort_by_key(|(_, bytes)| &unsorted[bytes.clone()]);
+        self.places.clear();
+
+        for (_, bytes) in &mut self.rows {
+            let start = self.json.len();
+            self.json.extend(&unsorted[bytes.clone()]);
+            *bytes = start..self.json.len();
+            self.json.push(b',');
+        }
+        let hash = ring::digest::digest(&ring::digest::SHA256, &self.json);
+        u128::from_be_bytes(*hash.as_ref().first_chunk().expect("the hash has 32 bytes"))
+    }
+
     pub fn each(&self) -> impl Iterator<Item = Batch<'_>> {
         let mut rest = self.rows.as_slice();
         std::iter::from_fn(move || {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use spillgate_readers::sheet::Time;
 
 use crate::cli::ClientArgs;
-use crate::cli::key::args::{ImportArgs, OneKey, tokens};
+use crate::cli::key::args::{self as key, OneKey, tokens};
 use crate::cli::paging::PageArgs;
 
 const EXAMPLES: &str = "\
@@ -15,6 +15,7 @@ Examples:
   spillgate usage get monthly acme                  the running period and earlier ones
   spillgate usage export monthly invoices.csv --period previous
   spillgate usage import monthly counts.csv         a header like key,used and a row for each key
+  spillgate usage import monthly redis.csv --add    adds the numbers, once
   spillgate usage extra monthly acme 10000          until the end of the running period";
 
 /// Arguments of `spillgate usage`.
@@ -35,7 +36,7 @@ pub enum UsageCommand {
     Get(OneKey),
     /// Write the usage of all keys as CSV. It fails if usage is missing, or if an ended period is not final.
     Export(ExportArgs),
-    /// Raise the usage of the running period to the numbers in a CSV file. It is safe to repeat.
+    /// Raise the usage of the running period to the numbers in a CSV file, or add them. It is safe to repeat.
     Import(ImportArgs),
     /// Give a key more tokens until its running period ends, in place of an earlier top-up.
     Extra(ExtraArgs),
@@ -50,7 +51,7 @@ pub struct Selection {
     /// --ended-before].
     #[arg(long, value_parser = ["current", "previous", "all"], ignore_case = true)]
     pub period: Option<String>,
-    /// Only keys that have used at least this much of their capacity, like 80.
+    /// Only keys that have used at least this much of their included tokens, like 80.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub min_percent: Option<f64>,
     /// Only periods that ended after this time, like 2026-03-01 in the limit's time zone or 2026-03-01T00:00:00Z.
@@ -87,12 +88,27 @@ pub struct ExportArgs {
     pub selection: Selection,
     /// The file to write [default: standard output].
     pub file: Option<PathBuf>,
-    /// Write the rows that the node has, even if usage is missing or not final.
+    /// Write the rows that the node has, even if usage is missing, has expired or is not final.
     #[arg(long)]
     pub allow_incomplete: bool,
+    /// Write one line for each plan that a key has had in a period, with the time from which it had the plan.
+    #[arg(long)]
+    pub by_plan: bool,
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate usage import`.
+#[derive(Args, Clone, Debug)]
+#[group(skip)]
+pub struct ImportArgs {
+    /// The limit and the file.
+    #[command(flatten)]
+    pub file: key::ImportArgs,
+    /// Add the numbers to the usage. A file with the same rows is added only once, at whichever node.
+    #[arg(long)]
+    pub add: bool,
 }
 
 /// Arguments of `spillgate usage extra`.

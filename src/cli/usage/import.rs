@@ -1,4 +1,5 @@
-//! `spillgate usage import`: reads and checks a whole file, and only then raises the usage of the running period.
+//! `spillgate usage import`: reads and checks a whole file, and only then raises the usage of the running period, or adds to
+//! it.
 
 use anyhow::anyhow;
 use futures_util::StreamExt as _;
@@ -10,6 +11,7 @@ use spillgate_readers::sheet::{Layout, Row};
 use spillgate_responses::{Limit, Plan, UsageRaised};
 use spillgate_text::{counted, note, printable};
 
+use super::args;
 use super::query::{key_path, now_millis, path};
 use crate::cli::client::{Client, ClientError, with_user};
 use crate::cli::exit::Exit;
@@ -17,9 +19,9 @@ use crate::cli::key::args::ImportArgs;
 use crate::cli::output::Output;
 use crate::cli::sheet::{Batches, Progress, plan_in, zone_of};
 
-/// All columns of an export. The values of `starts_at`, `capacity` and `final` follow from the limit, and are not read.
+/// All columns of an export. The values of those after `extra` follow from the limit, and are not read.
 const LAYOUT: Layout = Layout {
-    columns: &["used", "plan", "ends_at", "extra", "starts_at", "capacity", "final"],
+    columns: &["used", "plan", "ends_at", "extra", "starts_at", "capacity", "final", "included", "overage"],
     dates: &["ends_at"],
     required: Some("used"),
 };
@@ -46,7 +48,9 @@ struct Contents<'l> {
     ended: Option<(usize, usize)>,
 }
 
-pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
+pub(super) async fn run(client: &Client, args: &args::ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
+    let adds = args.add;
+    let args = &args.file;
     let path = path(&args.limit);
     let sheet = &args.sheet;
     // a limit that is not metered is reported before a large file is read
@@ -57,7 +61,7 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     }
 
     let limit = client.limit(&args.limit).await?;
-    let Contents { batches, top_ups, ended } = read(args, &limit)?;
+    let Contents { mut batches, top_ups, ended } = read(args, &limit, adds)?;
     let total = batches.len();
     let ended_rows = ended.map_or(0, |(_, rows)| rows);
     if let Some((line, rows)) = ended {
@@ -76,11 +80,15 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
         return Ok(Exit::Ok);
     }
 
+    // the name and the requests of an addition must not depend on how its file was saved
+    let name = if adds { format!(r#""add":"{:032x}","#, batches.sort_and_hash()) } else { String::new() };
+    let fields = format!(r#"{name}"usage":"#);
+
     let mut progress = Progress::new("rows imported", Some(total));
     let mut raised = 0;
     let mut unchanged = 0;
     for batch in batches.each() {
-        let result: UsageRaised = batch.post(client, &path, r#""usage":"#).await.map_err(|error| {
+        let result: UsageRaised = batch.post(client, &path, &fields).await.map_err(|error| {
             let cause = batch.error_text(&error, sheet);
             let done = progress.done();
             anyhow!("{cause}\nat least {done} of {total} rows were imported: it is safe to run the import again")
@@ -93,8 +101,13 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     set_top_ups(client, &args.limit, &top_ups).await?;
 
     let result = json!({ "raised": raised, "unchanged": unchanged, "top_ups": top_ups.len(), "ended": ended_rows, "dry_run": false });
-    let text =
-        format!("raised the usage of {}{top_ups_text}; {unchanged} had used as much already", counted(raised, "key"));
+    let keys = counted(raised, "key");
+    let text = match adds {
+        true => format!(
+            "added the usage of {keys}{top_ups_text}; {unchanged} had none, or had got it from this file before"
+        ),
+        false => format!("raised the usage of {keys}{top_ups_text}; {unchanged} had used as much already"),
+    };
     output.print_text(&result, &text)?;
     Ok(Exit::Ok)
 }
@@ -114,7 +127,8 @@ async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&s
     Ok(())
 }
 
-fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>> {
+/// Reads all rows. If the import `adds`, a repeated row may be meant to count twice, and is an error.
+fn read<'l>(args: &ImportArgs, limit: &'l Limit, adds: bool) -> anyhow::Result<Contents<'l>> {
     let zone = zone_of(None, limit).map_err(anyhow::Error::msg)?;
     let now = now_millis();
     let has_other_period = |plan: &Plan| period(&plan.rate.rate) != period(&limit.rate);
@@ -145,6 +159,9 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
         all.batches.push(row.line, (row.key.into(), counted_plan), &item).map_err(|first| {
             format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))
         })?;
+        if adds && all.batches.len() == before {
+            return Err(format!("the key {:?} has an earlier row: add its rows up to one", printable(row.key)));
+        }
         if let Some(extra) =
             tokens_in(row, "extra", CAPACITY_MAX)?.filter(|extra| *extra > 0 && all.batches.len() > before)
         {

@@ -23,7 +23,9 @@ pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
         UsageCommand::List(args) => args.client.ask(async |client, output| list(client, args, output).await),
         UsageCommand::Get(which) => which.client.ask(async |client, output| get(client, which, output).await),
         UsageCommand::Export(args) => args.client.ask(async |client, output| export::run(client, args, output).await),
-        UsageCommand::Import(args) => args.client.ask(async |client, output| import::run(client, args, output).await),
+        UsageCommand::Import(args) => {
+            args.file.client.ask(async |client, output| import::run(client, args, output).await)
+        }
         UsageCommand::Extra(args) => args.which.client.ask(async |client, output| extra(client, args, output).await),
     }
 }
@@ -31,7 +33,8 @@ pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
 async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
     let path = args.selection.path(client).await?;
     let sort = args.sort.to_lowercase();
-    let response = client.get(&format!("{path}&sort={sort}&{}", args.page.query())).await?;
+    let mut path = format!("{path}&sort={sort}");
+    let response = query::read_what_is_left(client, &mut path, &args.page).await?;
     let page: UsagePage = parse(&response)?;
     output.print_text(&response, &(rows_text(&page.usage) + &more(page.next.as_deref())))?;
     query::Gaps::default().with(&page).missing().iter().for_each(|gap| note(gap));
@@ -63,16 +66,24 @@ fn capacity(row: &UsageRow) -> String {
 }
 
 fn rows_text(rows: &[UsageRow]) -> String {
-    let header = ["KEY", "PLAN", "USED", "CAPACITY", "EXTRA", "PERCENT", "STARTS", "ENDS", "FINAL"];
+    let header = ["KEY", "PLAN", "USED", "CAPACITY", "EXTRA", "PERCENT", "STARTS", "ENDS", "FINAL", "OVERAGE"];
     table(&header, rows.iter().map(row_cells).collect())
 }
 
+/// The plan of a row. If it has had several, each with its tokens.
+fn plans_text(row: &UsageRow) -> String {
+    if row.plans.len() < 2 {
+        return printable_or_dash(row.plan.as_deref());
+    }
+    let parts = row.plans.iter().map(|part| format!("{}:{}", printable_or_dash(part.plan.as_deref()), part.used));
+    Vec::from_iter(parts).join(",")
+}
+
 fn row_cells(row: &UsageRow) -> Vec<String> {
-    let allowed = row.capacity.map(|capacity| u128::from(capacity) + u128::from(row.extra));
-    let percent = allowed.and_then(|allowed| (u128::from(row.used) * 100).checked_div(allowed));
+    let percent = row.included.and_then(|included| (u128::from(row.used) * 100).checked_div(included.into()));
     vec![
         printable(&row.key),
-        printable_or_dash(row.plan.as_deref()),
+        plans_text(row),
         row.used.to_string(),
         row.capacity.map_or_else(|| "unlimited".to_owned(), |capacity| capacity.to_string()),
         row.extra.to_string(),
@@ -80,5 +91,6 @@ fn row_cells(row: &UsageRow) -> Vec<String> {
         printable(&row.starts_at),
         printable(&row.ends_at),
         if row.r#final { "yes" } else { "no" }.to_owned(),
+        row.overage.map_or_else(|| "-".to_owned(), |overage| overage.to_string()),
     ]
 }

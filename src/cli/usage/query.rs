@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use serde::de::DeserializeOwned;
 use spillgate_core::limit::{Zone, format_instant};
 use spillgate_responses::UsagePage;
-use spillgate_text::note;
+use spillgate_text::{escaped, note};
 
 use super::args::Selection;
-use crate::cli::client::Client;
-use crate::cli::paging::escape;
+use crate::cli::client::{Client, ClientError};
+use crate::cli::paging::{PageArgs, escape};
 use crate::cli::sheet::zone_of;
 
 /// The path of the usage under a limit.
@@ -48,6 +49,27 @@ impl Selection {
         }
         Ok(path)
     }
+}
+
+/// Reads a `page` of the list at `path`. If rows of it have expired, says so, and changes `path` to ask for the others.
+pub(super) async fn read_what_is_left<T: DeserializeOwned>(
+    client: &Client,
+    path: &mut String,
+    page: &PageArgs,
+) -> Result<T, ClientError> {
+    let read = client.read(&format!("{path}&{}", page.query())).await;
+    let Some(cause) = read.as_ref().err().and_then(expired_rows) else { return read };
+
+    note(&cause);
+    path.push_str("&allow_expired=true");
+    client.read(&format!("{path}&{}", page.query())).await
+}
+
+/// If the `error` is that rows have expired, what it says without the advice for callers of the API.
+pub(super) fn expired_rows(error: &ClientError) -> Option<String> {
+    let ClientError::Rejected { kind, detail, .. } = error else { return None };
+    let (cause, _) = detail.rsplit_once("; ")?;
+    kind.ends_with("rows-expired").then(|| escaped(cause))
 }
 
 /// The milliseconds since the Unix epoch.

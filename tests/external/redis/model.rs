@@ -25,7 +25,7 @@ pub(super) fn node(name: &str) -> Node {
     let limit = |algorithm: Algorithm| {
         let mut limit =
             Limit::new(algorithm.as_str(), RuleSpec::new(algorithm, "100/h".parse().unwrap()), &[]).unwrap();
-        limit.add_plan(&PlanSpec { name: "long".into(), rate: "500/d".parse().ok(), burst: None }).unwrap();
+        limit.add_plan(&PlanSpec { name: "long".into(), rate: "500/d".parse().ok(), ..PlanSpec::default() }).unwrap();
         limit
     };
     let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };

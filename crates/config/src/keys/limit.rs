@@ -100,8 +100,14 @@ pub(super) static LIMIT: &[Key] = &[
     key(
         "notify_at",
         Kind::Percents,
-        "For a metered limit: when a key has used one of these percentages of its capacity, the node logs the event \
-         usage.threshold, and sends it to the webhooks. Default: none.",
+        "For a metered limit: when a key has used one of these percentages of its included tokens, the node logs the \
+         event usage.threshold, and sends it to the webhooks. A percentage above 100 needs included. Default: none.",
+    ),
+    key(
+        "included",
+        Kind::Count { least: 0, most: CAPACITY_MAX },
+        "For a metered limit: the tokens of a period that the price covers. Further ones are overage, up to the rate. A \
+         plan, an override or a key with its own rate does not inherit it. Default: all tokens of the rate.",
     ),
     key(
         "enforce",
@@ -187,6 +193,12 @@ static PLAN: &[Key] = &[
         Kind::Count { least: 1, most: CAPACITY_MAX },
         "Replaces the limit's burst. Default: the tokens of one period if the plan has a rate, otherwise the limit's \
          burst.",
+    ),
+    key(
+        "included",
+        Kind::Count { least: 0, most: CAPACITY_MAX },
+        "The tokens of a period that the plan's price covers. Default: all tokens of one period if the plan has a rate, \
+         otherwise the limit's included.",
     ),
 ];
 

@@ -19,7 +19,9 @@ impl Revision {
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this
     /// one.
-    pub const CURRENT: Self = Self(35);
+    pub const CURRENT: Self = Self(36);
+    /// The first revision with scheduled changes and with [included](crate::limit::RuleSpec::included) tokens.
+    pub const CUSTOMERS: Self = Self(36);
     /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
     const OLDEST: Self = Self(35);
 

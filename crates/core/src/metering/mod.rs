@@ -16,6 +16,7 @@
 //!   quota.
 //! - A *top-up* is extra tokens for one key in one period. An import raises a key's usage to what another system has
 //!   counted.
+//! - A *part* of a row is what the key has used under one of its stored plans. See `parts.rs`.
 //!
 //! # The way of a grant
 //!
@@ -32,12 +33,15 @@
 //! `crdt` defines *run*, *cell*, *update* and *base usage*.
 
 mod ended;
+mod parts;
 mod periods;
 
 use std::sync::Arc;
 
 pub(crate) use self::ended::Ended;
+pub use self::parts::PlanUsage;
 pub(crate) use self::periods::{Move, Numbered, Periods};
+use crate::crdt::lease_state::IdempotencyError;
 use crate::model::decision::CheckError;
 use crate::model::limit::{CAPACITY_MAX, Period, Rule};
 use crate::model::time::Nanos;
@@ -63,6 +67,12 @@ pub struct Row {
     pub capacity: Option<u64>,
     /// The tokens of the period's top-up.
     pub extra: u64,
+    /// The tokens that the price of the row's plan covers, without the top-up. `None` if they are unlimited.
+    pub included_by_plan: Option<u64>,
+    /// The tokens that earlier plans of the period have covered.
+    pub covered_before: u64,
+    /// What the key has used under each stored plan, the oldest first. It is empty if only requests have named its plans.
+    pub parts: Vec<PlanUsage>,
     /// Which of the key's periods this is.
     pub age: Age,
     /// Whether the row is ready to be billed: the period has ended, all members have reported their usage of it, and
@@ -76,7 +86,8 @@ pub enum Age {
     /// The running period, or another period that has not ended yet. The latter is a longer period that the key has
     /// left for a shorter one, or a future period that a wrong clock has shown.
     Current,
-    /// The period before the running one.
+    /// The period before the running one. For a period that is shorter than the limit's, one that has ended in the limit's
+    /// previous period.
     Previous,
     /// An earlier period.
     Earlier,
@@ -86,8 +97,42 @@ impl Row {
     /// A row that is not final.
     pub(crate) fn new(rule: &Rule, period: Period, used: u64, age: Age) -> Self {
         let capacity = (!rule.rate().is_unlimited()).then(|| rule.capacity() - rule.extra());
-        Self { plan: rule.plan().cloned(), period, used, capacity, extra: rule.extra(), age, is_final: false }
+        Self {
+            plan: rule.plan().cloned(),
+            period,
+            used,
+            capacity,
+            extra: rule.extra(),
+            included_by_plan: rule.included(),
+            covered_before: 0,
+            parts: Vec::new(),
+            age,
+            is_final: false,
+        }
     }
+
+    /// The tokens that are no overage, with those of the top-up. `None` if they are unlimited.
+    ///
+    /// A downgrade turns no token into overage that the plan before it has covered.
+    #[must_use]
+    pub fn included(&self) -> Option<u64> {
+        Some(self.included_by_plan?.max(self.covered_before).saturating_add(self.extra))
+    }
+
+    /// The used tokens beyond the [included](Self::included) ones.
+    #[must_use]
+    pub fn overage(&self) -> u64 {
+        self.included().map_or(0, |included| self.used.saturating_sub(included))
+    }
+}
+
+/// The rows of a limit that had usage, and are too old to be listed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExpiredRows {
+    /// The wall-clock time at which the latest of them has ended, or 0.
+    pub until: u64,
+    /// Whether some of them would be [`Age::Previous`], because their plans have shorter periods than the limit.
+    pub in_previous: bool,
 }
 
 /// A request that was denied because its key had too few tokens left in a period.
@@ -142,4 +187,13 @@ pub enum UsageError {
     /// The node is joining or recounting. The caller should retry soon.
     #[error("the node is joining its cluster, or the members are changing; try again in a moment")]
     Unavailable,
+    /// An import that adds usage was interrupted, and the nodes have forgotten how far it came.
+    #[error(
+        "an earlier run of this import was interrupted more than five minutes ago, and has added the usage of some of \
+         these keys; compare their usage with the file, and add the missing rows from a new file"
+    )]
+    Interrupted,
+    /// The node has no room to remember the keys of an import that adds usage.
+    #[error(transparent)]
+    Idempotency(#[from] IdempotencyError),
 }

@@ -28,7 +28,7 @@ impl Node {
     pub fn may_idle(&self) -> Option<Idle> {
         let mut cluster = self.lock();
         let short = cluster.peers.idle_for()?;
-        if !cluster.is_idle() {
+        if !cluster.is_idle() || self.due_changes.is_behind() {
             return None;
         }
         let sleep = SLEEP_MAX.min(Nanos(cluster.peers.pace().forget_after.0 / 8));

@@ -121,6 +121,13 @@ impl Node {
         self.lock().leases.original(id)
     }
 
+    /// Whether the node has room to remember the idempotency key of a check.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn has_room_for_check(&self) -> bool {
+        self.lock().leases.has_room_for_check()
+    }
+
     /// Sets how many idempotency keys the node has room for.
     #[doc(hidden)]
     pub fn set_max_idempotency_keys(&self, max: usize) {

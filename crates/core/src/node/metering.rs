@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use super::Node;
 use crate::crdt::lease_state::State;
-use crate::metering::{Age, Import, Numbered, Row, USAGE_MAX, UsageError};
+use crate::metering::{Age, ExpiredRows, Import, Numbered, Row, USAGE_MAX, UsageError};
 use crate::model::decision::{LimitRef, validate};
 use crate::model::key::KeyId;
 use crate::model::limit::{CAPACITY_MAX, Rule};
-use crate::model::records::{Record, TopUp};
+use crate::model::records::{Record, RowLength, TopUp};
 use crate::model::time::{Nanos, Now, WallNanos};
 use crate::store::limit_of;
 use crate::table::Entry;
@@ -55,16 +55,29 @@ impl Metering<'_> {
     /// begins after the id `after`.
     ///
     /// Counts without rows are skipped. If a key's text is unknown, none of its rows is marked as final.
+    ///
+    /// Returns which rows are missing for their age.
     pub fn list(
         &self,
         limit: &str,
         after: Option<KeyId>,
         now: Now,
         mut visit: impl FnMut(KeyId, Option<&str>, Vec<Row>) -> bool,
-    ) {
+    ) -> ExpiredRows {
         let finality = self.finality(Some(limit), now);
+        let catalog = Arc::clone(&self.0.table().catalog());
+        let until = |length| self.0.records.rows_expired_until(limit, length);
+        let mut shorter = until(RowLength::Shorter);
+        let mut usual = until(RowLength::Usual);
+
         self.0.table().visit_metered(limit, after, now, |entry| {
-            let mut rows = entry.rows(now);
+            for period in entry.periods().expired(entry.running(), now) {
+                let is_shorter = catalog.row_length(limit, period) == RowLength::Shorter;
+                let until = if is_shorter { &mut shorter } else { &mut usual };
+                *until = period.ends.max(*until);
+            }
+
+            let mut rows = catalog.rows(entry, now);
             if let Some(key) = entry.text() {
                 for row in &mut rows {
                     finality.mark(key, row);
@@ -72,6 +85,10 @@ impl Metering<'_> {
             }
             rows.is_empty() || visit(entry.key(), entry.text(), rows)
         });
+
+        let previous = catalog.limits.find(limit).and_then(|limit| catalog.previous_period(limit.rule(), now));
+        let in_previous = previous.is_some_and(|previous| shorter > previous.starts);
+        ExpiredRows { until: shorter.max(usual), in_previous }
     }
 
     /// The rows of one key, the newest first.
@@ -99,8 +116,13 @@ impl Metering<'_> {
             .filter(|rule| rule.is_metered() && rule.has_periods())
             .map(|rule| rule.part_start(rule.part_at(until)));
         let last_end = ends.filter(|ends| *ends <= until).max().unwrap_or(0);
+        let has_silent_member = self.0.summary().silent > 0;
 
+        // with its own billing day, a key's period can end at any time while a node is missing
         let replication = &mut self.0.lock().replication;
+        let missed_until = if has_silent_member { now.wall } else { replication.missed_until() };
+        let last_end = last_end.max(missed_until.min(until));
+
         let is_awaited = self.0.limiter.is_clustered() && last_end > replication.final_until();
         if is_awaited {
             replication.ask_for_counts(last_end);
@@ -204,10 +226,11 @@ impl Metering<'_> {
     pub fn running(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Row, UsageError> {
         let rule = self.rule(limit, key, plan, now)?;
         let id = self.0.key_id(limit_of(&rule), key);
-        let read =
-            |entry: &Entry| Row::new(entry.rule(), entry.running().period(), entry.missing(now).ceil(), Age::Current);
+        let catalog = Arc::clone(&self.0.table().catalog());
+
+        let read = |entry: &Entry| catalog.running_row(Some(entry), &rule, now);
         let row = self.0.table().lock(id).read(id, &rule, key, now, read);
-        Ok(row.unwrap_or_else(|| Row::new(&rule, rule.period(rule.part_at(now.wall)), 0, Age::Current)))
+        Ok(row.unwrap_or_else(|| catalog.running_row(None, &rule, now)))
     }
 
     /// Raises the usage of the keys' running periods to at least the given numbers. It is safe to repeat this call, at
@@ -267,7 +290,12 @@ impl Metering<'_> {
     }
 
     /// Validates an import, and returns its rule. `None` if the key is blocked and has no usage to import.
-    fn import_rule(&self, limit: &str, import: &Import<'_>, now: Now) -> Result<Option<Arc<Rule>>, UsageError> {
+    pub(super) fn import_rule(
+        &self,
+        limit: &str,
+        import: &Import<'_>,
+        now: Now,
+    ) -> Result<Option<Arc<Rule>>, UsageError> {
         let rule = self.rule(limit, import.key, import.plan, now);
         if import.used > USAGE_MAX {
             return Err(UsageError::TooMany(import.used));

@@ -12,8 +12,9 @@
 //! 2. the cluster
 //! 3. the shards of the table, in the order of their indices
 //! 4. the catalog of limits; the keys that need a search
-//! 5. a bucket of records; the connection to a central store; its used-up keys
+//! 5. a bucket or a list of records; the connection to a central store; its used-up keys
 
+mod additions;
 mod after_store;
 mod audit;
 mod cluster;
@@ -24,6 +25,7 @@ mod leases;
 mod members;
 mod metering;
 mod outbox;
+mod plan_changes;
 mod provisional;
 pub(crate) mod rate_limiter;
 mod receive;
@@ -32,6 +34,7 @@ mod recount;
 mod requests;
 mod restore;
 mod saved_usage;
+mod scheduled;
 mod send;
 mod snapshots;
 mod startup;
@@ -45,6 +48,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 
+#[doc(hidden)]
+pub use self::additions::Addition;
 #[doc(hidden)]
 pub use self::after_store::RefundCall;
 #[doc(hidden)]
@@ -198,6 +203,7 @@ pub struct Node {
     /// The limits that callers have set, and the settings and bans of keys. They outlive a change of the configuration.
     records: Arc<Records>,
     exchange: Exchange<ReplicaId>,
+    due_changes: scheduled::State,
     /// The cluster's time, as a [`WallClock`].
     wall: AtomicI64,
     cluster: Mutex<Cluster>,
@@ -219,6 +225,7 @@ impl Node {
             next_due: AtomicU64::new(u64::MAX),
             records,
             exchange: Exchange::new(config.replica.clone()),
+            due_changes: scheduled::State::default(),
             wall: AtomicI64::new(0),
             cluster: Mutex::new(Cluster::new(&config)),
             connection: OnceLock::new(),

@@ -3,6 +3,7 @@
 use crate::cluster::events::Event;
 use crate::cluster::view::ReplicaId;
 use crate::model::decision::Decision;
+use crate::model::records::Record;
 
 /// Receives the messages and responses of a call.
 pub trait Outbox {
@@ -17,6 +18,10 @@ pub trait Outbox {
     fn send_records(&mut self, _to: Option<&ReplicaId>, _bytes: Vec<u8>) -> bool {
         false
     }
+
+    /// Passes records that the node has made by itself. A driver that saves records should save these too.
+    #[doc(hidden)]
+    fn save_records(&mut self, _records: Vec<Record>) {}
 
     /// Responds to a request that waited, see [`crate::node::Node::wait`].
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);

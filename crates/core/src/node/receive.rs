@@ -96,6 +96,7 @@ impl Cluster {
             Item::Source(source) => peers[peer].learn_source(source),
             Item::Stay(stay) => peers[peer].learn_stay(stay),
             Item::OnPartition(choice) => peers[peer].learn_on_partition(choice),
+            Item::Included(tokens) => peers[peer].learn_included(tokens),
             Item::DryRun => peers[peer].learn_dry_run(),
             Item::Rule(number, rule) => peers[peer].learn_rule(number, &rule, &table.catalog()),
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),

@@ -1,5 +1,6 @@
 //! Connects the [`records`](crate::model::records) with the peers and with the table.
 
+use super::plan_changes::Witness;
 use super::{Node, Outbox};
 use crate::cluster::view::{KeyUsage, ReplicaId};
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
@@ -22,12 +23,40 @@ impl Node {
     /// changed limit does not take effect by itself: the caller parses it, and calls [`Self::set_limits`].
     #[doc(hidden)]
     pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
-        let merged = self.records.merge(records, now);
-        self.renew_keys(&merged.updates, true, now);
-        if source == Source::Own && self.limiter.is_clustered() {
-            self.exchange.queue(&merged.updates);
+        let witness = if source == Source::Own { Witness::First } else { Witness::Later };
+        let (mut merged, notes) = self.merge_and_note(records, witness, now);
+
+        // a peer that has the note of a change makes none of its own
+        self.send_to_peers(&notes);
+        if source == Source::Own {
+            self.send_to_peers(&merged.updates);
         }
+        merged.updates.extend(notes);
         merged
+    }
+
+    /// Applies records, and notes the usage of the keys whose plans they change. Also returns the records of those notes.
+    pub(super) fn merge_and_note(&self, records: Vec<Record>, witness: Witness, now: Now) -> (Merged, Vec<Record>) {
+        let (merged, replaced) = self.records.merge_and_compare(records, now);
+        self.renew_keys(&merged.updates, true, now);
+
+        let notes = self.note_plan_changes(&merged.updates, &replaced, witness, now);
+        (merged, notes)
+    }
+
+    /// Keeps this node's own `records` for the next [`tick`](Self::tick) or [`flush`](Self::flush).
+    pub(super) fn send_to_peers(&self, records: &[Record]) {
+        if self.limiter.is_clustered() && !records.is_empty() {
+            self.exchange.queue(records);
+        }
+    }
+
+    /// Lets the driver save the records that the node has made by itself.
+    pub(super) fn hand_over_unsaved(&self, outbox: &mut impl Outbox) {
+        let records = self.records.take_unsaved();
+        if !records.is_empty() {
+            outbox.save_records(records);
+        }
     }
 
     /// Processes a message that a peer has passed to [`Outbox::send_records`]. This may take some milliseconds.
@@ -56,9 +85,12 @@ impl Node {
         merged
     }
 
-    /// Ends the settings and bans that have expired, and continues the exchange of records with the peers.
+    /// Ends the settings and bans that have expired, makes the changes that are due, and continues the exchange of records
+    /// with the peers.
     pub(super) fn tick_records(&self, now: Now, outbox: &mut impl Outbox) {
         self.renew_keys(&self.records.expire(now), true, now);
+        self.make_due_changes(now);
+        self.hand_over_unsaved(outbox);
         self.exchange.tick(&self.records, now.at, |to: Option<&_>, bytes| outbox.send_records(to, bytes));
     }
 
@@ -76,7 +108,7 @@ impl Node {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
-            if kind.is_note() || matches!(kind, Kind::Off | Kind::NetworkBan) {
+            if kind.is_note() || matches!(kind, Kind::Off | Kind::NetworkBan | Kind::Scheduled) {
                 continue;
             }
 

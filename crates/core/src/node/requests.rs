@@ -119,7 +119,7 @@ impl Node {
         Ok(refunded)
     }
 
-    /// Notes in the leases of a metered key that the key has just been reset. [`Self::reset`] does that itself, but
+    /// Notes in the leases and the parts of a metered key that it has just been reset. [`Self::reset`] does that itself, but
     /// this call must follow a reset that a central store has made.
     pub(super) fn note_reset(&self, limit: LimitRef<'_>, key: &str, now: Now) {
         let last_plan = self.table().last_plan(limit, key, true, now);
@@ -130,6 +130,7 @@ impl Node {
         {
             let count = self.key_id(limit, key);
             self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, rule.limit(), key, count, now));
+            self.note_reset_of_parts(&rule, key, now);
         }
     }
 

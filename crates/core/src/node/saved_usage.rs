@@ -240,6 +240,7 @@ impl Metering<'_> {
         let catalog = Arc::clone(&self.0.table().catalog());
         let rules = Rules::new(&part.rules, &catalog);
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
+        self.0.due_changes.note_saved_usage(part.wall);
         if !part.keys.is_empty() {
             cluster.replication.note_saved_usage();
         }

@@ -7,7 +7,7 @@ use crate::crdt::RunId;
 use crate::crdt::lease_state::State;
 use crate::metering::{Denial, Numbered, Row};
 use crate::model::key::KeyId;
-use crate::model::limit::{Period, Rule};
+use crate::model::limit::{Catalog, Period, Rule};
 use crate::model::time::Now;
 use crate::table::{Cursor, Entry};
 
@@ -23,9 +23,9 @@ pub struct CountRows {
 }
 
 impl CountRows {
-    fn of(entry: &Entry, now: Now) -> Option<Self> {
+    fn of(entry: &Entry, catalog: &Catalog, now: Now) -> Option<Self> {
         let key = entry.text()?.to_owned();
-        Some(Self { limit: entry.rule().limit().to_owned(), key, rows: entry.rows(now) })
+        Some(Self { limit: entry.rule().limit().to_owned(), key, rows: catalog.rows(entry, now) })
     }
 }
 
@@ -60,13 +60,15 @@ impl Metering<'_> {
     /// The rows of a count. `None` if it is far from its thresholds, or if the key's text is unknown.
     #[must_use]
     pub fn rows_near_threshold(&self, id: KeyId, now: Now) -> Option<CountRows> {
-        self.0.table().read_if_near_threshold(id, now, |entry| CountRows::of(entry, now))?
+        let catalog = Arc::clone(&self.0.table().catalog());
+        self.0.table().read_if_near_threshold(id, now, |entry| CountRows::of(entry, &catalog, now))?
     }
 
     /// The rows of a count. `None` if the count or the key's text is unknown.
     #[must_use]
     pub fn rows_of_count(&self, id: KeyId, now: Now) -> Option<CountRows> {
-        self.0.table().read_current(id, now, |entry| CountRows::of(entry, now))?
+        let catalog = Arc::clone(&self.0.table().catalog());
+        self.0.table().read_current(id, now, |entry| CountRows::of(entry, &catalog, now))?
     }
 
     /// Returns the counts for which this node has denied several tokens at once since the last call. It only notes that

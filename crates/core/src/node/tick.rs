@@ -18,14 +18,15 @@ impl Node {
     /// [`Self::may_idle`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
         self.tick_records(now, outbox);
-        let has_unbilled = self.tick_provisional(now);
+        // a peer that was away may have noted changes of plans
+        let is_incomplete = self.tick_provisional(now) || self.exchange.is_catching_up();
         let mut guard = self.lock();
         let cluster = &mut *guard;
         let limiter = &self.limiter;
         cluster.note_tick(limiter, now);
         cluster.act_on_silence(limiter, now);
         cluster.advance(limiter, now);
-        cluster.replication.set_has_unbilled(has_unbilled);
+        cluster.replication.set_incomplete(is_incomplete);
         cluster.replication.report_due(&mut cluster.peers, self.table(), cluster.is_leaving, now);
         cluster.with_leases(limiter, |leases, cx| leases.tick(cx, now));
         cluster.return_shares(limiter, now);
@@ -39,6 +40,7 @@ impl Node {
 
     /// Sends refunds, resets and changed records at once, instead of with the next tick.
     pub fn flush(&self, now: Now, outbox: &mut impl Outbox) {
+        self.hand_over_unsaved(outbox);
         self.exchange.flush(|to: Option<&_>, bytes| outbox.send_records(to, bytes));
         let mut guard = self.lock();
         if self.limiter.is_clustered() {

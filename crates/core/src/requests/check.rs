@@ -300,7 +300,7 @@ impl Limiter {
             levels.total -= Amount::tokens(cost);
         }
         if cost == 0 {
-            shard.note_peek_at(index);
+            shard.note_peek_at(index, now);
         }
 
         let backlog = if reason.is_some() { shard.queued().claimed(request.id) } else { 0 };

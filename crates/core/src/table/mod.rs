@@ -96,6 +96,8 @@ pub struct Shard {
     eviction: Eviction,
     left_periods: LeftPeriods,
     peeks: Peeks,
+    /// Whether the rule of any entry may be out of date, because scheduled changes are due.
+    are_rules_outdated: bool,
     metering: MeteringState,
     hasher: Arc<Hasher>,
     /// The value of [`crate::crdt::Runs::folds`] at the last sweep. If it has changed, there are cells of ended runs
@@ -139,6 +141,7 @@ impl Shard {
             eviction: Eviction::default(),
             left_periods: LeftPeriods::default(),
             peeks: Peeks::default(),
+            are_rules_outdated: false,
             metering: MeteringState::default(),
             hasher,
             folds: 0,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Cursor, EntryIndex, Flag, Shard, Table};
+use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 use crate::model::amount::Amount;
 use crate::model::decision::LimitRef;
 use crate::model::key::{KeyHash, KeyId};
@@ -20,13 +20,23 @@ const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
 /// A walk through the table locks a shard for this many entries at a time.
 const WALKED_PER_LOCK: usize = 2048;
 
-/// The plan that the last peek (a check of cost 0) has named, by key.
-///
-/// A peek does not switch the key's entry to its plan, so the plan is kept here. `None` stands for a peek without a
-/// plan, at a key whose entry has one.
+/// What the last peek has said about the plan of its key. A peek does not switch the key's entry to its plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Named {
+    /// Another plan than the entry has. `None` stands for a peek without a plan.
+    Other(Option<Arc<str>>),
+    /// The plan that the entry has.
+    Same,
+}
+
+/// The last peek of a key, if the node remembers one. See [`Table::last_peek`].
+#[derive(Debug)]
+pub struct LastPeek(KeyHash, Option<(Named, Instant)>);
+
+/// The last peek of each key that has a plan.
 #[derive(Debug, Default)]
 pub(super) struct Peeks {
-    plans: BTreeMap<KeyHash, (Option<Arc<str>>, Instant)>,
+    plans: BTreeMap<KeyHash, (Named, Instant)>,
     expired: Instant,
 }
 
@@ -42,25 +52,45 @@ impl Peeks {
 impl Shard {
     /// Remembers the plan of a peek under `rule`. This is for a peek whose count `id` has no entry, or an entry with
     /// another rule.
+    ///
+    /// An application that peeks and then charges drops a key's plan by a peek without one. But if the plan comes from
+    /// recent checks that took tokens, such a peek only reads.
     pub fn note_peek(&mut self, id: KeyId, rule: &Rule, now: Now) {
         let hash = id.key_hash(rule.count_tag());
-        let has_plan = |count| self.entry(count).is_some_and(|entry| entry.rule().asked_plan().is_some());
-        if rule.asked_plan().is_none() && !self.counts_of(hash, rule.limit()).any(has_plan) {
-            self.peeks.plans.remove(&hash);
-            return;
+        if rule.asked_plan().is_none() {
+            let entries = self.counts_of(hash, rule.limit()).filter_map(|count| self.entry(count));
+            let with_plan = entries.filter(|entry| entry.rule().asked_plan().is_some());
+            let is_in_use =
+                |entry: &Entry| entry.granted() > 0 && entry.slice().demand.quiet_for(now.at) < PEEK_REMEMBERED;
+            let Some(is_in_use) = with_plan.map(is_in_use).max() else {
+                self.peeks.plans.remove(&hash);
+                return;
+            };
+            if is_in_use && !self.peeks.plans.contains_key(&hash) {
+                return;
+            }
         }
-        if self.peeks.plans.len() >= self.entries_max {
-            self.peeks.plans.pop_first();
-        }
-        self.peeks.plans.insert(hash, (rule.asked_plan().cloned(), now.at));
+        self.remember_peek(hash, Named::Other(rule.asked_plan().cloned()), now);
     }
 
     /// Notes a peek under the rule that the entry at `index` already has. The entry then shows the right plan, so the
     /// plan of an earlier peek is forgotten.
     #[inline(never)]
-    pub fn note_peek_at(&mut self, index: EntryIndex) {
+    pub fn note_peek_at(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
-        self.peeks.plans.remove(&entry.key().key_hash(entry.rule().count_tag()));
+        let hash = entry.key().key_hash(entry.rule().count_tag());
+        if entry.rule().asked_plan().is_some() {
+            self.remember_peek(hash, Named::Same, now);
+        } else {
+            self.peeks.plans.remove(&hash);
+        }
+    }
+
+    fn remember_peek(&mut self, hash: KeyHash, named: Named, now: Now) {
+        if self.peeks.plans.len() >= self.entries_max {
+            self.peeks.plans.pop_first();
+        }
+        self.peeks.plans.insert(hash, (named, now.at));
     }
 
     /// Marks the entry at `index` as the one that the key's last check has used, and the key's other entries as
@@ -82,6 +112,22 @@ impl Shard {
 }
 
 impl Table {
+    /// The last peek of a key. [`Self::restore_peek`] can put it back after a look-up, which is to leave no trace.
+    #[must_use]
+    pub fn last_peek(&self, limit: &str, key: &str) -> LastPeek {
+        let hash = self.hash(limit, Origin::Configured, key);
+        LastPeek(hash, self.lock(hash.main_count()).peeks.plans.get(&hash).cloned())
+    }
+
+    /// Forgets the peeks of a key since [`Self::last_peek`].
+    pub fn restore_peek(&self, LastPeek(hash, last): LastPeek) {
+        let plans = &mut self.lock(hash.main_count()).peeks.plans;
+        match last {
+            Some(last) => plans.insert(hash, last),
+            None => plans.remove(&hash),
+        };
+    }
+
     /// For each plan that requests name under `limit`, how many keys have used tokens that still count. A key whose
     /// settings have a plan or a rate is left out. This reads the whole table.
     #[must_use]
@@ -120,8 +166,8 @@ impl Table {
         let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice().demand.is_quiet_since(at, now.at));
         let peeked = shard.peeks.plans.get(&hash).filter(|(_, at)| counts_peeks && is_later(*at));
         let plan = match peeked {
-            Some((plan, _)) => plan.as_ref()?,
-            None => latest?.rule().asked_plan()?,
+            Some((Named::Other(plan), _)) => plan.as_ref()?,
+            Some((Named::Same, _)) | None => latest?.rule().asked_plan()?,
         };
         configured.find_plan(plan).map(|_| Arc::clone(plan))
     }

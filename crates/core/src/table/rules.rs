@@ -32,9 +32,15 @@ impl Shard {
                 // Requests with the same inline rule can share one `Arc`, so comparing addresses is enough for the fast
                 // path.
                 LimitRef::Inline(rule) => Arc::ptr_eq(entry.rule(), rule),
+                _ if self.are_rules_outdated => false,
                 LimitRef::Named(_) => entry.rule().asked_plan().is_none(),
                 LimitRef::Plan(_, plan) => entry.rule().asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
             }
+    }
+
+    /// Sets whether all checks under configured limits must look up their rules.
+    pub(crate) const fn set_rules_outdated(&mut self, are_outdated: bool) {
+        self.are_rules_outdated = are_outdated;
     }
 
     /// The rule that applies to a key now, including the top-up that its entry has for the running period.

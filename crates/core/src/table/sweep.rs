@@ -116,9 +116,18 @@ impl Shard {
         }
         if entry.has_history() {
             let expire_until = if self.left_periods.is_trusted(sweep.now.at) { sweep.expire_until } else { 0 };
-            entry.metered().edit_periods(sweep.now, |periods, running| {
-                periods.prune(running, sweep.runs, sweep.closed_until, expire_until, sweep.now);
+            let expired = entry.metered().edit_periods(sweep.now, |periods, running| {
+                periods.prune(running, sweep.runs, sweep.closed_until, expire_until, sweep.now)
             });
+            let limit = entry.rule().limit();
+            for period in expired {
+                self.catalog.records.note_expired_row(
+                    limit,
+                    self.catalog.row_length(limit, period),
+                    period.ends,
+                    sweep.now,
+                );
+            }
         }
         self.move_future_rows(renewed, sweep.now);
         self.entries[renewed].shrink();

@@ -28,7 +28,7 @@ const WAYS: [Way; 5] = [Way::NamedPlan, Way::SeparatePlan, Way::PlanInSettings, 
 fn cluster(nodes: usize, second: u64) -> Cluster {
     let mut api = Limit::new("api", monthly(second), &[]).unwrap();
     for (name, rate) in [("gold", "5000/month"), ("yearly", "9000/year")] {
-        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
+        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), ..PlanSpec::default() }).unwrap();
     }
     let other = Limit::new("other", limit(Algorithm::FixedWindow, "1000/365d", Accuracy::Strict), &[]).unwrap();
 
@@ -43,7 +43,7 @@ fn charge(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost: 
 }
 
 fn set(cluster: &mut Cluster, i: usize, key: &str, settings: KeySettings) {
-    let change = KeyChange { key: key.into(), settings, expires_at: None };
+    let change = KeyChange { key: key.into(), settings, ..KeyChange::default() };
     let prepared =
         cluster.call(i, |node, now, _| key_changes::prepare(&node.limits(), node.records(), "api", &[change], now));
     cluster.publish(prepared.unwrap().records);

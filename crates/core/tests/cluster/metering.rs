@@ -223,7 +223,7 @@ fn a_changed_limit_reaches_keys_that_are_only_in_a_snapshot() {
     let with = |algorithm, [rate, gold, vip]: [&str; 3]| {
         let vip = OverrideSpec { key: "vip*".into(), rate: vip.parse().ok(), burst: None };
         let mut api = Limit::new("api", limit(algorithm, rate, Accuracy::Strict), &[vip]).unwrap();
-        api.add_plan(&PlanSpec { name: "gold".into(), rate: gold.parse().ok(), burst: None }).unwrap();
+        api.add_plan(&PlanSpec { name: "gold".into(), rate: gold.parse().ok(), ..PlanSpec::default() }).unwrap();
         Limits::new([api]).unwrap()
     };
     let counts = [("k", None), ("vip1", None), ("k", Some("gold"))];
@@ -244,7 +244,7 @@ fn a_changed_limit_reaches_keys_that_are_only_in_a_snapshot() {
 #[test]
 fn a_peek_or_a_denial_under_another_plan_does_not_change_how_a_bucket_refills() {
     let mut api = Limit::new("api", limit(Algorithm::TokenBucket, "10/100s", Accuracy::Strict), &[]).unwrap();
-    api.add_plan(&PlanSpec { name: "gold".into(), rate: "100/10s".parse().ok(), burst: None }).unwrap();
+    api.add_plan(&PlanSpec { name: "gold".into(), rate: "100/10s".parse().ok(), ..PlanSpec::default() }).unwrap();
     let cluster = &mut Cluster::formed(1, Limits::new([api]).unwrap());
     let gold = |cost| Check { limit: LimitRef::Plan("api", "gold"), key: "k", cost, priority: "normal" };
     assert!(cluster.ask(0, &gold(90)).allowed);

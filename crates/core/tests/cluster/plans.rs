@@ -22,7 +22,7 @@ fn cluster_of(nodes: usize) -> Cluster {
     let vip = OverrideSpec { key: "vip".into(), rate: "20/d".parse().ok(), burst: None };
     let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "10/d", Accuracy::Strict), &[vip]).unwrap();
     for (name, rate) in [("Gold", "100/month"), ("free", "unlimited")] {
-        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
+        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), ..PlanSpec::default() }).unwrap();
     }
     Cluster::formed(nodes, Limits::new([api]).unwrap())
 }
@@ -36,7 +36,7 @@ fn request(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost:
 }
 
 fn set(cluster: &mut Cluster, key: &str, settings: KeySettings, expires_at: Option<u64>) {
-    let change = KeyChange { key: key.into(), settings, expires_at };
+    let change = KeyChange { key: key.into(), settings, expires_at, ..KeyChange::default() };
     let prepared =
         cluster.call(0, |node, now, _| key_changes::prepare(&node.limits(), node.records(), "api", &[change], now));
     cluster.publish(prepared.unwrap().records);

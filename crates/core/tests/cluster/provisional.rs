@@ -52,7 +52,7 @@ fn with_plans() -> Limits {
     let blocked = OverrideSpec { key: "blocked".to_owned(), rate: "0/365d".parse().ok(), burst: None };
     let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "20/365d", Accuracy::Strict), &[blocked]).unwrap();
     for (name, rate) in [("gold", "50/365d"), ("silver", "30/365d")] {
-        api.add_plan(&PlanSpec { name: name.to_owned(), rate: rate.parse().ok(), burst: None }).unwrap();
+        api.add_plan(&PlanSpec { name: name.to_owned(), rate: rate.parse().ok(), ..PlanSpec::default() }).unwrap();
     }
     Limits::new([api]).unwrap()
 }
@@ -70,7 +70,7 @@ fn a_held_node_decides_by_the_usage_plans_and_bans_on_its_disk() {
     let cluster = &mut Cluster::formed(3, with_plans());
     assert!(cluster.request(1, "used", 15, SECOND).allowed);
     let settings = KeySettings { plan: Some("silver".to_owned()), ..KeySettings::default() };
-    let changes = [KeyChange { key: "paying".to_owned(), settings, expires_at: None }];
+    let changes = [KeyChange { key: "paying".to_owned(), settings, ..KeyChange::default() }];
     let prepared =
         cluster.call(0, |node, now, _| key_changes::prepare(&node.limits(), node.records(), "api", &changes, now));
     cluster.publish(prepared.unwrap().records);

@@ -12,14 +12,14 @@ use crate::network::{Cluster, EPOCH, MS, SECOND, limit, limits};
 fn with_plans() -> Limits {
     let mut api = Limit::new("api", RuleSpec { rate: "100/2s".parse().unwrap(), ..monthly(50) }, &[]).unwrap();
     for (name, rate) in [("gold", "1000/month"), ("suspended", "0/month")] {
-        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
+        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), ..PlanSpec::default() }).unwrap();
     }
     Limits::new([api]).unwrap()
 }
 
 fn set_plan(cluster: &mut Cluster, plan: Option<&str>, expires_at: Option<u64>) {
     let settings = KeySettings { plan: plan.map(Into::into), ..KeySettings::default() };
-    let change = [KeyChange { key: "k".into(), settings, expires_at }];
+    let change = [KeyChange { key: "k".into(), settings, expires_at, ..KeyChange::default() }];
     let prepared =
         cluster.call(0, |node, now, _| prepare_or_remove(&node.limits(), node.records(), "api", &change, now));
     cluster.publish(prepared.unwrap().records);
@@ -162,7 +162,7 @@ fn an_import_does_not_pin_a_plan_after_it_is_removed_from_the_key_settings() {
 #[test]
 fn a_shorter_plan_keeps_its_rows_as_long_as_the_limits_period_around_them() {
     let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "1000/20s", Accuracy::Strict), &[]).unwrap();
-    api.add_plan(&PlanSpec { name: "short".into(), rate: "100/2s".parse().ok(), burst: None }).unwrap();
+    api.add_plan(&PlanSpec { name: "short".into(), rate: "100/2s".parse().ok(), ..PlanSpec::default() }).unwrap();
 
     for nodes in [1, 3] {
         let cluster = &mut Cluster::formed(nodes, Limits::new([api.clone()]).unwrap());

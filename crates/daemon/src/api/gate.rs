@@ -38,6 +38,8 @@ impl Operation {
             "/v1/limits" | "/v1/limits/{name}" | "/v1/limits/{name}/keys" | "/v1/limits/{name}/keys/{*key}" => {
                 Self::Records
             }
+            "/v1/customers" => Self::Records,
+            "/v1/customers/{*key}" | "/v1/config/check" => Self::Usage,
             // these find a limit that requests define by its counts
             "/v1/limits/{name}/off" | "/v1/recordings" => Self::Usage,
             // the records say which keys are secret

@@ -30,7 +30,7 @@ use crate::journal::{Journal, Keeper};
 use crate::queries::Queries;
 use crate::secret_keys::SecretKeys;
 
-pub use self::http::{Http, Reader};
+pub use self::http::{Http, Reader, limit_definitions};
 pub use self::resp::{Resp, RespCounts};
 pub use self::server::access::{Access, AccessError, AccessSettings};
 pub use self::server::listen::{

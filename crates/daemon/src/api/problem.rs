@@ -34,6 +34,10 @@ pub enum Kind {
     NoSettings,
     /// The limit keeps no usage.
     NotMetered,
+    /// Some of the selected rows of usage are no longer kept.
+    RowsExpired,
+    /// An import that adds usage was interrupted too long ago to be continued.
+    ImportInterrupted,
     /// The request can't work for nodes that share only Redis.
     NeedsCluster,
     /// The check would wait for peers, and its caller has asked not to.
@@ -85,6 +89,10 @@ impl Kind {
             Self::UnknownRule => ("urn:spillgate:problem:unknown-rule", "Unknown rule", StatusCode::NOT_FOUND),
             Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
             Self::NotMetered => ("urn:spillgate:problem:not-metered", "Not metered", StatusCode::CONFLICT),
+            Self::RowsExpired => ("urn:spillgate:problem:rows-expired", "Rows expired", StatusCode::CONFLICT),
+            Self::ImportInterrupted => {
+                ("urn:spillgate:problem:import-interrupted", "Import interrupted", StatusCode::CONFLICT)
+            }
             Self::NeedsCluster => ("urn:spillgate:problem:needs-cluster", "Needs a cluster", StatusCode::CONFLICT),
             Self::WouldWait => ("urn:spillgate:problem:would-wait", "Would wait", StatusCode::CONFLICT),
             Self::MethodNotAllowed => {

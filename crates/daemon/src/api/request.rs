@@ -114,6 +114,8 @@ pub struct Batch<'a> {
     pub checks: Vec<CheckRequest<'a>>,
     /// Whether the checks depend on each other.
     pub mode: Mode,
+    /// The id with which the batch counts once.
+    pub idempotency_key: Option<String>,
 }
 
 /// A key to charge, refund or reset.
@@ -132,7 +134,18 @@ pub struct Target<'a> {
 /// # Errors
 /// A [`Problem`] that names the field and the value.
 pub fn check(body: &[u8]) -> Result<CheckRequest<'_>, Problem> {
-    read::<CheckBody<'_>>(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?.wanted()
+    check_with_id(body).map(|(wanted, _)| wanted)
+}
+
+/// Like [`check`], but also returns the field `idempotency_key`.
+///
+/// # Errors
+/// A [`Problem`] that names the field and the value.
+#[inline]
+pub fn check_with_id(body: &[u8]) -> Result<(CheckRequest<'_>, Option<String>), Problem> {
+    let mut body: CheckBody<'_> = read(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?;
+    let id = body.idempotency_key.take();
+    Ok((body.wanted()?, id))
 }
 
 /// Reads the body of `POST /v1/checks`.
@@ -153,7 +166,7 @@ pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     }
     let items = body.checks.into_iter().enumerate();
     let checks = items.map(|(i, item)| item.0.wanted().map_err(|p| p.at(i))).collect::<Result<_, _>>()?;
-    Ok(Batch { checks, mode })
+    Ok(Batch { checks, mode, idempotency_key: body.idempotency_key })
 }
 
 /// Reads the body of `POST /v1/charge`, `/v1/count` or `/v1/refund`. Its cost may be up to `most`.
@@ -193,7 +206,7 @@ pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Prob
         Some(other) => return Err(invalid(format!("on_expiry {:?} must be \"keep\" or \"refund\"", shorten(other)))),
     };
     let terms = Terms { id, ttl, holder: holder.map(Arc::from), refunds_on_expiry };
-    Ok((CheckBody { limit, key, cost, wait_ms, priority, plan }.wanted()?, terms))
+    Ok((CheckBody { limit, key, cost, wait_ms, priority, plan, idempotency_key: None }.wanted()?, terms))
 }
 
 /// Reads the body of `POST /v1/leases/{lease}/settle`, and returns the cost.
@@ -298,10 +311,18 @@ pub struct CheckBody<'a> {
     priority: Option<String>,
     /// One of the limit's plans.
     plan: Option<String>,
+    /// An id with which an allowed check counts once in the whole cluster, however often it is sent within ten minutes. In
+    /// a batch, give it to the batch.
+    #[schema(min_length = 1, max_length = 255)]
+    idempotency_key: Option<String>,
 }
 
 impl<'a> CheckBody<'a> {
     fn wanted(self) -> Result<CheckRequest<'a>, Problem> {
+        if self.idempotency_key.is_some() {
+            return Err(invalid("idempotency_key belongs to the whole batch: put it beside checks"));
+        }
+
         let wait_ms = self.wait_ms.map_or(Ok(0), |n| n.whole("wait_ms", WAIT_MS_MAX))?;
         Ok(CheckRequest {
             cost: cost(self.cost)?,
@@ -361,6 +382,10 @@ pub struct BatchBody<'a> {
     checks: Vec<Object<CheckBody<'a>>>,
     #[schema(schema_with = mode)]
     mode: Option<String>,
+    /// An id with which the allowed checks count once in the whole cluster, however often the batch is sent within ten
+    /// minutes.
+    #[schema(min_length = 1, max_length = 255)]
+    idempotency_key: Option<String>,
 }
 
 /// Tokens to charge, to count or to give back.

@@ -10,6 +10,13 @@ use super::problem::Problem;
 use super::server::rights::{Need, Rights};
 
 impl Api {
+    /// A `key` that belongs to several `limits`, or only its end if it is secret under any of them.
+    pub(super) fn shown_under_all<'l>(&self, mut limits: impl Iterator<Item = &'l str>, key: &str) -> String {
+        let masked =
+            |limit| Some(self.secret_keys.shown_key(limit, Origin::Configured, key)).filter(|shown| shown != key);
+        limits.find_map(masked).unwrap_or_else(|| spillgate_gateways::without_credential(key)).into_owned()
+    }
+
     /// Returns an error if a caller with these `rights` must not see a list with these whole `keys` of `limit`.
     pub(super) fn reject_if_secret<'k>(
         &self,

@@ -59,9 +59,10 @@ fn rule(rule: &Rule, default: Option<OnPartition>) -> String {
     let ban = spec.ban.map(|ban| format!(" ban {} {}", ban.after, ban.time.0));
     let calendar = calendar.unwrap_or_default();
     let ban = ban.unwrap_or_default();
+    let included = spec.included.map(|tokens| format!(" included {tokens}")).unwrap_or_default();
 
     format!(
-        "{} {}/{} {} {} {over} {} {} {} {}{calendar}{ban}",
+        "{} {}/{} {} {} {over} {} {} {} {}{calendar}{ban}{included}",
         rule.algorithm().as_str(),
         rate.tokens(),
         rate.period().0,

@@ -115,7 +115,12 @@ impl Disk {
         self.records.write(HANGS_AFTER)
     }
 
-    /// Has these changes written, and does not wait for that.
+    /// Waits until the metered usage so far is on disk, unless the disk hangs.
+    pub(super) fn save_usage(&self) {
+        self.usage.write(HANGS_AFTER);
+    }
+
+    /// Has the changes to limits, settings and bans written, and does not wait for that.
     pub(super) fn save_records_soon(&self) {
         self.records.write_soon();
     }

@@ -18,6 +18,7 @@ use spillgate_responses::{ChangeRow, HidingLimit};
 
 use self::file_changes::rate_of;
 use super::definitions::{definition, definitions};
+use super::mixed_plans::MixedPlanWatch;
 use super::orphans::OrphanWatch;
 use crate::control::ChangeView;
 use crate::driver::Driver;
@@ -43,6 +44,7 @@ pub(super) struct LiveLimits {
     state: Mutex<State>,
     keeping: Keeping,
     pub(super) orphans: OrphanWatch,
+    pub(super) mixed_plans: MixedPlanWatch,
 }
 
 struct State {
@@ -70,7 +72,7 @@ impl State {
     }
 
     /// The thresholds that the configuration gives a limit.
-    fn configured_thresholds(&self, name: &str) -> Option<&[u8]> {
+    fn configured_thresholds(&self, name: &str) -> Option<&[u16]> {
         self.configured.find(name)?.notify_at()
     }
 
@@ -94,7 +96,8 @@ impl LiveLimits {
             events: None,
             has_started: false,
         });
-        let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state, keeping };
+        let orphans = OrphanWatch::new(driver.clone());
+        let limits = Self { orphans, mixed_plans: MixedPlanWatch::default(), driver, cluster, state, keeping };
         limits.follow_records();
         limits.enforce(&mut limits.state.lock());
         limits

@@ -23,6 +23,7 @@ mod limits;
 mod listeners;
 mod live_config;
 mod live_lists;
+mod mixed_plans;
 mod opening;
 mod orphans;
 mod proxy_watch;

@@ -76,7 +76,7 @@ impl LiveRecords {
         loop {
             let message = tokio::select! {
                 Some(message) = messages.recv() => Some(message),
-                () = self.driver.ban_added() => None,
+                () = self.driver.record_added() => None,
                 _ = ticks.tick() => None,
                 () = wait_for_shutdown(&mut stopped) => return,
             };

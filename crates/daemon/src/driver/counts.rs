@@ -9,9 +9,10 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
 use spillgate_core::internals::bans::Author;
+use spillgate_core::internals::records::Record;
 use spillgate_core::internals::store::{Settlement, StoreOp, StoreResult};
-use spillgate_core::metering::Import;
-use spillgate_core::node::{Node, RefundCall};
+use spillgate_core::metering::{Import, UsageError};
+use spillgate_core::node::{Addition, Node, RefundCall};
 use spillgate_recording::Action;
 use tokio::time::{Instant, sleep};
 
@@ -129,6 +130,16 @@ impl Driver {
             return Ok(None);
         }
         store.carry_out(self, &request(limit, key, 0), StoreOp::Read).await
+    }
+
+    /// See [`spillgate_core::node::Metering::add`].
+    ///
+    /// # Errors
+    /// [`UsageError`], with the index of its key.
+    pub fn add_usage(&self, addition: &Addition<'_>) -> Result<(usize, Record), (Option<usize>, UsageError)> {
+        let added = self.0.node.metering().add(addition, self.now(), &mut &*self.0);
+        self.wake_after_decision();
+        added
     }
 
     /// Whether the node shares its metered counts only through Redis, and has no peers.

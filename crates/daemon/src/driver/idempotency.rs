@@ -75,6 +75,13 @@ impl Driver {
         }
     }
 
+    /// Records that a check with an idempotency key has just taken its cost.
+    pub fn note_check_done(&self, request: &IdempotentRequest<'_>) {
+        // if the limit has been removed meanwhile, a repetition fails too
+        let _ = self.0.node.note_done(request, request.cost, self.now(), &mut &*self.0);
+        self.wake_after_decision();
+    }
+
     /// Waits until a charge or a refund can be carried out. A refund also waits for a grant that a peer has just made.
     ///
     /// # Errors

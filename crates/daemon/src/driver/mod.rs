@@ -27,6 +27,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
 use spillgate_core::internals::events::Event;
+use spillgate_core::internals::records::Record;
 use spillgate_core::internals::store::{StoreStatus, When};
 use spillgate_core::internals::wire::DecodeError;
 use spillgate_core::limit::{Limits, OnPartition};
@@ -128,6 +129,10 @@ impl Outbox for &Shared {
             // the caller may have disconnected
             let _ = waiting.send(decisions);
         }
+    }
+
+    fn save_records(&mut self, records: Vec<Record>) {
+        self.unsaved.add_without_caller(records);
     }
 
     fn note_event(&mut self, event: Event) {

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::internals::records::{Author, Kind, Merged, Record, RecordError, Source, Subject};
+use spillgate_core::internals::wire::Revision;
 use spillgate_core::view::ReplicaId;
 use tokio::sync::Notify;
 
@@ -19,7 +20,8 @@ const BANS_MAX: usize = 100_000;
 #[derive(Default)]
 pub(super) struct Unsaved {
     changes: Mutex<Changes>,
-    ban_added: Notify,
+    /// Notified of changes that no caller waits to be saved.
+    added: Notify,
     /// The automatic bans that the journal has not taken yet.
     automatic_bans: Mutex<Vec<Record>>,
     /// The changes to the bans of keys, from all nodes. `None` unless they are collected.
@@ -55,7 +57,21 @@ impl Changes {
     }
 }
 
+impl Unsaved {
+    /// Keeps records that the node has made by itself.
+    pub fn add_without_caller(&self, records: Vec<Record>) {
+        self.changes.lock().add(records);
+        self.added.notify_one();
+    }
+}
+
 impl Driver {
+    /// Whether a peer knows neither scheduled changes nor included tokens.
+    #[must_use]
+    pub fn has_peer_without_customers(&self) -> bool {
+        self.peers().iter().any(|peer| peer.revision.is_some_and(|revision| revision < Revision::CUSTOMERS))
+    }
+
     /// Applies records, and sends them to the peers if they are this node's own.
     ///
     /// # Errors
@@ -170,13 +186,13 @@ impl Driver {
 
     fn keep_ban(&self, records: Vec<Record>) {
         self.keep_changes(records);
-        self.0.unsaved.ban_added.notify_one();
+        self.0.unsaved.added.notify_one();
         self.0.idle.end();
     }
 
-    /// Waits until [`Self::take_unsaved`] may have a ban that no caller waits to be saved.
-    pub async fn ban_added(&self) {
-        self.0.unsaved.ban_added.notified().await;
+    /// Waits until [`Self::take_unsaved`] may have a record that no caller waits to be saved, such as a ban.
+    pub async fn record_added(&self) {
+        self.0.unsaved.added.notified().await;
     }
 
     /// The changes since the last call, each with all its records. `None` if they were too many to keep, so that all records

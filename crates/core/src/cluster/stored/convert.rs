@@ -320,6 +320,7 @@ impl schema::Rule {
             calendar: calendar.map(|(months, zone, starts)| schema::Calendar { months: months.into(), zone, starts }),
             source: source.map(Into::into),
             stay: StayNumber::FIRST.0,
+            included: None,
         }
     }
 
@@ -342,6 +343,7 @@ impl schema::Rule {
         };
 
         let rule = catalog.described(&wire, self.source.as_ref().map(WireSource::from).as_ref())?;
+        let rule = rule.with_included(self.included);
         Some(if self.stay == StayNumber::FIRST.0 { rule } else { rule.with_stay(StayNumber(self.stay)) })
     }
 }

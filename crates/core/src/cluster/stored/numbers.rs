@@ -23,7 +23,8 @@ impl Numbers {
     /// The index of a rule in its first stay. A snapshot names no other stay.
     pub fn rule(&mut self, rule: &Arc<Rule>) -> u32 {
         let add = || {
-            self.rules.push(schema::Rule::new(describe(rule), describe_source(rule)));
+            let described = schema::Rule::new(describe(rule), describe_source(rule));
+            self.rules.push(schema::Rule { included: rule.spec().included, ..described });
             (self.rules.len() as u32 - 1, Arc::clone(rule))
         };
         self.of_rules.entry(Arc::as_ptr(rule).addr()).or_insert_with(add).0

@@ -432,6 +432,9 @@ pub struct Rule {
     /// The number of the stay that the rule counts in.
     #[prost(uint64, tag = "11")]
     pub stay: u64,
+    /// The tokens of a period that the price covers, if the rule names them.
+    #[prost(uint64, optional, tag = "12")]
+    pub included: Option<u64>,
 }
 
 /// The periods of a calendar window.

@@ -77,6 +77,8 @@ pub enum Item {
     /// The tokens that the next [`KeyItem::CellUpdate`] leaves out of what is missing, because they will lapse. The item
     /// is sent only to a peer that catches up.
     Lapsing(Amount),
+    /// The included tokens of the rule in the next [`Item::Rule`]. The item is left out unless the rule names them.
+    Included(u64),
 }
 
 /// What a copy of the table contains besides its keys.

@@ -235,7 +235,7 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         Item::Source(source) => validate_source(source),
         Item::Loss(Loss { limit, .. }) => within("a limit's name", limit.len() <= NAME_BYTES_MAX),
         Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
-        Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent => Ok(()),
+        Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) | Item::LeasesSent | Item::Included(_) => Ok(()),
         Item::OnPartition(_) | Item::DryRun | Item::Bypass(_) | Item::Lapsing(_) | Item::Unused => Ok(()),
     }
 }

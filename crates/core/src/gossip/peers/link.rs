@@ -184,9 +184,14 @@ impl Link {
         self.names.learn_dry_run();
     }
 
+    /// Stores the included tokens of the next rule that the peer describes.
+    pub const fn learn_included(&mut self, tokens: u64) {
+        self.names.learn_included(tokens);
+    }
+
     /// Stores a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
-        self.names.learn_rule(number, rule, catalog);
+        self.names.learn_rule(number, rule, self.revision, catalog);
     }
 
     /// Stores a run that the peer describes.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::channel::Channel;
-use crate::cluster::wire::{CELLS_MAX, Item, RULES_MAX, RUNS_MAX};
+use crate::cluster::wire::{CELLS_MAX, Item, RULES_MAX, RUNS_MAX, Revision};
 use crate::crdt::{RunIndex, Runs};
 use crate::model::limit::{
     Catalog, OnPartition, Origin, Rule, StayNumber, WireRule, WireSource, describe, describe_source,
@@ -27,6 +27,8 @@ pub struct Names {
     their_on_partition: Option<OnPartition>,
     /// Whether that rule is a metered dry run.
     is_their_dry_run: bool,
+    /// The tokens that it includes.
+    their_included: Option<u64>,
 }
 
 impl Names {
@@ -54,6 +56,9 @@ impl Names {
         }
         if rule.is_metered() && !rule.spec().enforce {
             channel.queue(&Item::DryRun);
+        }
+        if let Some(tokens) = rule.spec().included {
+            channel.queue(&Item::Included(tokens));
         }
         channel.queue(&Item::Rule(number, describe(rule)));
         number
@@ -103,13 +108,22 @@ impl Names {
         self.is_their_dry_run = true;
     }
 
-    /// Stores a rule that the peer describes.
-    pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
+    /// Stores the included tokens of the next rule that the peer describes.
+    pub const fn learn_included(&mut self, tokens: u64) {
+        self.their_included = Some(tokens);
+    }
+
+    /// Stores a rule that a peer of that `revision` describes.
+    pub fn learn_rule(&mut self, number: u16, rule: &WireRule, revision: Option<Revision>, catalog: &Catalog) {
         let source = self.their_source.take();
         let stay = std::mem::take(&mut self.their_stay);
         let is_dry_run = std::mem::take(&mut self.is_their_dry_run);
+        let told = self.their_included.take();
 
-        let described = catalog.described(rule, source.as_ref());
+        let described = catalog.described(rule, source.as_ref()).map(|rule| {
+            let included = if revision < Some(Revision::CUSTOMERS) { catalog.included_like(&rule) } else { told };
+            rule.with_included(included)
+        });
         let mut rule = described.map(|rule| rule.with_metered_dry_run(is_dry_run).with_stay(stay));
         if let Some(choice) = self.their_on_partition.take() {
             rule = rule.map(|rule| Arc::new(rule.with_on_partition(choice)));

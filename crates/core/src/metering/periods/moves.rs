@@ -34,9 +34,9 @@ impl Rule {
     }
 
     /// The *terms* that a row takes from this rule: the plan, whether the rate is unlimited, the capacity without a
-    /// top-up, and the number of ended periods that are kept.
-    pub(crate) fn row_terms(&self) -> (Option<&Arc<str>>, bool, u64, u8) {
-        (self.plan(), self.rate().is_unlimited(), self.capacity() - self.extra(), self.history())
+    /// top-up, the number of ended periods that are kept, and the included tokens.
+    pub(crate) fn row_terms(&self) -> (Option<&Arc<str>>, bool, u64, u8, Option<u64>) {
+        (self.plan(), self.rate().is_unlimited(), self.capacity() - self.extra(), self.history(), self.included())
     }
 }
 
@@ -256,6 +256,15 @@ impl Periods {
     /// The period whose row now has whatever was added to `period` at the wall-clock time `wall`, such as a top-up.
     pub fn row_at(&self, running: Numbered<'_>, period: Period, wall: WallNanos) -> Period {
         self.last_move(period, self.stay_at(running, period, wall).since()).map_or(period, |last| last.into)
+    }
+
+    /// The periods whose tokens may be in the row of `period`: that period, and those that tokens have moved out of.
+    pub fn sources(&self, period: Period) -> Vec<Period> {
+        let left = self.moves.iter().filter(|one| !one.is_in_place()).map(|one| one.from);
+        let mut all = Vec::from_iter(left.chain([period]));
+        all.sort_unstable();
+        all.dedup();
+        all
     }
 
     /// The last stay in `period` that had begun by the wall-clock time `wall`.

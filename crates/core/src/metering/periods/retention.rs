@@ -9,7 +9,7 @@ use super::{Numbered, Periods};
 use crate::crdt::Runs;
 use crate::metering::{Age, Ended, Row};
 use crate::model::amount::Amount;
-use crate::model::limit::{HISTORY_MAX, Period};
+use crate::model::limit::{HISTORY_MAX, Period, Rule};
 use crate::model::time::{Now, WallNanos};
 
 impl Periods {
@@ -39,7 +39,9 @@ impl Periods {
     }
 
     /// The rows to list for this count, the newest first. `own` is the running stay. No row is marked as final.
-    pub fn rows(&self, own: &Ended, now: Now) -> Vec<Row> {
+    ///
+    /// `complete` gets each row with its rule.
+    pub fn rows(&self, own: &Ended, now: Now, mut complete: impl FnMut(&mut Row, &Rule)) -> Vec<Row> {
         let running = own.numbered();
         let own_period = running.metered_period();
         let all = Rows { periods: self, running, all: self.merged(running, own.rule().is_metered().then_some(own)) };
@@ -49,7 +51,21 @@ impl Periods {
         let current = used().filter(|row| is_own(row)).chain(others).map(|row| (row, Age::Current));
         let age = |row: &Ended| if all.is_previous(row) { Age::Previous } else { Age::Earlier };
         let ended = all.kept(now).filter(|row| !is_own(row)).map(|row| (row, age(row)));
-        current.chain(ended).map(|(row, age)| Row::new(row.rule(), row.period(), row.used().ceil(), age)).collect()
+        let listed = current.chain(ended).map(|(sum, age)| {
+            let mut row = Row::new(sum.rule(), sum.period(), sum.used().ceil(), age);
+            complete(&mut row, sum.rule());
+            row
+        });
+        listed.collect()
+    }
+
+    /// The periods of the rows with usage that are too old to be listed, but have not been dropped yet.
+    pub fn expired(&self, running: Numbered<'_>, now: Now) -> Vec<Period> {
+        if self.ended.iter().all(|stay| expiry(running, stay) > now.wall) {
+            return Vec::new();
+        }
+        let rows = Rows { periods: self, running, all: self.merged(running, None) };
+        rows.all.iter().filter(|row| row.is_used() && rows.is_old(row, now)).map(Ended::period).collect()
     }
 
     /// The wall-clock time at which the last of the present rows is dropped, if the key uses nothing more.
@@ -63,7 +79,7 @@ impl Periods {
     ///
     /// Both bounds are wall-clock times. All members have reported their usage of the periods that ended by
     /// `closed_until`, so the cells of those periods can go. A row that is too old is only dropped if it ended by
-    /// `expire_until`.
+    /// `expire_until`. Returns the periods of the dropped rows that had usage.
     pub fn prune(
         &mut self,
         running: Numbered<'_>,
@@ -71,7 +87,7 @@ impl Periods {
         closed_until: WallNanos,
         expire_until: WallNanos,
         now: Now,
-    ) {
+    ) -> Vec<Period> {
         self.retain_cells(|ends, cell| ends > closed_until || !runs.is_stable(cell) || runs.may_return(cell.run));
         let rows = Rows { periods: self, running, all: self.merged(running, None) };
         let is_needed = |row: &&Ended| {
@@ -81,11 +97,15 @@ impl Periods {
             !may_expire || is_kept()
         };
         let needed: Vec<Period> = rows.all.iter().filter(is_needed).map(Ended::period).collect();
+        let dropped = rows.all.iter().filter(|row| row.is_used() && !needed.contains(&row.period()));
+        let expired = dropped.map(Ended::period).collect();
+
         if needed.len() < rows.all.len() {
             self.take(|row, _| !needed.contains(&row));
         }
         self.prune_moves(&needed, now);
         self.prune_cancellations(expire_until, now);
+        expired
     }
 }
 

@@ -38,7 +38,7 @@ fn having_used(rule: &Arc<Rule>, usage: &[(u64, u64)]) -> Periods {
 /// The start in seconds, the usage and the age of each row.
 fn listed(periods: &Periods, rule: &Arc<Rule>, second: u64) -> Vec<(u64, u64, Age)> {
     periods.assert_valid();
-    let rows = periods.rows(&stay(period_at(rule, second), 0), at(second));
+    let rows = periods.rows(&stay(period_at(rule, second), 0), at(second), |_, _| {});
     rows.iter().map(|row| (row.period.starts / Nanos::SECOND.0, row.used, row.age)).collect()
 }
 
@@ -163,7 +163,7 @@ fn a_row_has_the_rate_of_its_last_stay_with_tokens() {
     for (number, (of, granted)) in (1..).zip([(&other, 0), (&rule, 7), (&other, 0)]) {
         periods.count(running, period_at(&of.with_stay(StayNumber(number.into())), 0), cell(number, granted), None);
     }
-    let rows = periods.rows(&stay(running, 0), at(10));
+    let rows = periods.rows(&stay(running, 0), at(10), |_, _| {});
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.capacity))), [(7, Some(1000))]);
 }
 
@@ -201,7 +201,7 @@ fn a_reset_and_a_top_up_change_only_their_own_period() {
     let mut periods = having_used(&rule, &[(0, 5), (1, 7)]);
     assert_eq!([50, 50].map(|tokens| periods.top_up(rule.period(0), tokens)), [true, false]);
     periods.reset(period_at(&rule, 20), at(19).wall, at(20));
-    let rows = periods.rows(&stay(period_at(&rule, 20), 0), at(20));
+    let rows = periods.rows(&stay(period_at(&rule, 20), 0), at(20), |_, _| {});
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.extra))), [(5, 50)]);
 }
 
@@ -277,7 +277,7 @@ proptest! {
                     _ => periods.count(running, period_at(&from, 9), cell(serial, tokens), None),
                 }
             }
-            periods.rows(&stay(period_at(&own, 9), 0), at(9))
+            periods.rows(&stay(period_at(&own, 9), 0), at(9), |_, _| {})
         };
         prop_assert_eq!(rows(&items), rows(&shuffled));
         let used: u64 = rows(&items).iter().map(|row| row.used).sum();

@@ -140,7 +140,7 @@ impl Catalog {
 
     /// The encoded settings of a key.
     fn content(&self, limit: &str, key: &str, now: Now) -> Option<Vec<u8>> {
-        if self.records.counts().settings == 0 {
+        if self.records.counts().settings == 0 && !self.records.has_due(now.wall_millis()) {
             return None;
         }
         let subject = Subject { kind: Kind::Settings, limit, key };
@@ -208,6 +208,11 @@ impl Catalog {
         let asked = limit.rule_like(of);
         let own = source.settings.as_ref().and_then(|content| self.with_settings(limit, asked, content.to_vec()));
         Some(own.unwrap_or_else(|| Arc::clone(asked)))
+    }
+
+    /// The tokens that this node's limits include in the plan of a described `rule`.
+    pub(crate) fn included_like(&self, rule: &Rule) -> Option<u64> {
+        self.rule_like(rule).filter(|own| own.plan() == rule.plan())?.spec().included
     }
 
     /// Builds the rule that a peer or a snapshot describes, with the described rate and periods.

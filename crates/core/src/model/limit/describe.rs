@@ -160,6 +160,7 @@ impl WireRule {
         let mut spec = own.cloned().unwrap_or_else(|| RuleSpec::new(algorithm, rate));
         spec.algorithm = algorithm;
         spec.rate = rate;
+        spec.included = None;
         spec.burst = (!algorithm.windowed()).then_some(self.capacity);
         if algorithm != Algorithm::LeakyBucket {
             spec.max_delay = None;

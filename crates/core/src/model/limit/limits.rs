@@ -21,7 +21,7 @@ pub struct OverrideSpec {
 }
 
 /// A plan, not yet validated.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlanSpec {
     /// The name that requests and the settings of keys use.
     pub name: String,
@@ -29,6 +29,8 @@ pub struct PlanSpec {
     pub rate: Option<Rate>,
     /// As in [`OverrideSpec`].
     pub burst: Option<u64>,
+    /// See [`RuleSpec::included`]. A plan without a rate inherits the limit's.
+    pub included: Option<u64>,
 }
 
 /// A limit has no plan of that name.
@@ -65,7 +67,7 @@ pub struct Limit {
     count_tags: Vec<u64>,
     has_secret_keys: bool,
     protects_usage: bool,
-    notify_at: Option<Vec<u8>>,
+    notify_at: Option<Vec<u16>>,
     ban_growth: Option<BanGrowth>,
     changed_at: Option<u64>,
 }
@@ -170,16 +172,22 @@ impl Limit {
 
     /// Sets the [thresholds](Self::notify_at), in any order.
     #[must_use]
-    pub fn with_notify_at(self, percents: Option<&[u8]>) -> Self {
+    pub fn with_notify_at(self, percents: Option<&[u16]>) -> Self {
         let notify_at = percents.map(|percents| BTreeSet::from_iter(percents.iter().copied()).into_iter().collect());
         Self { notify_at, ..self }
     }
 
-    /// The percentages of a metered key's capacity at which its usage causes an event, the lowest first. `None` if the limit
+    /// The percentages of a metered key's included tokens at which its usage causes an event, the lowest first. `None` if the limit
     /// does not say. The node's driver makes the events.
     #[must_use]
-    pub fn notify_at(&self) -> Option<&[u8]> {
+    pub fn notify_at(&self) -> Option<&[u16]> {
         self.notify_at.as_deref()
+    }
+
+    /// Whether the limit or one of its plans names its [included](RuleSpec::included) tokens.
+    #[must_use]
+    pub fn names_included(&self) -> bool {
+        self.rules().any(|rule| rule.spec().included.is_some())
     }
 
     /// Sets how the automatic bans of a key grow.
@@ -205,7 +213,9 @@ impl Limit {
         if !is_name(&name) || self.plans.contains_key(&name) {
             return Err(LimitError::PlanName(plan.name.chars().take(NAME_BYTES_MAX).collect()));
         }
-        let rule = Rule::new(self.rule.limit(), Origin::Configured, self.rule.spec().with_rate(plan.rate, plan.burst))?;
+        let spec = self.rule.spec().with_rate(plan.rate, plan.burst);
+        let spec = RuleSpec { included: plan.included.or(spec.included), ..spec };
+        let rule = Rule::new(self.rule.limit(), Origin::Configured, spec)?;
         let asked_plan: Option<Arc<str>> = Some(plan.name.as_str().into());
         let rule = rule.chosen_by(RuleSource { asked_plan: asked_plan.clone(), ..RuleSource::default() }, asked_plan);
         let tag = rule.period_tag();
@@ -368,6 +378,11 @@ impl Limits {
     /// All limits, in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Limit)> {
         self.0.iter().map(|(n, l)| (n.as_str(), l))
+    }
+
+    /// The limits that have plans, in the order of their names. A *customer* is a key under all of them.
+    pub fn with_plans(&self) -> impl Iterator<Item = &Limit> {
+        self.0.values().filter(|limit| !limit.plans.is_empty())
     }
 
     /// The number of limits.

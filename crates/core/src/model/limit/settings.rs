@@ -119,6 +119,18 @@ impl KeySettings {
         Ok(Rule::new(base.limit(), Origin::Configured, spec)?)
     }
 
+    /// These settings without those of the calendar.
+    #[must_use]
+    pub fn without_calendar(&self) -> Self {
+        Self { timezone: None, starts: None, ..self.clone() }
+    }
+
+    /// These settings with the calendar of the `other` ones.
+    #[must_use]
+    pub fn with_calendar_of(&self, other: &Self) -> Self {
+        Self { timezone: other.timezone.clone(), starts: other.starts.clone(), ..self.clone() }
+    }
+
     /// The content of a record with these settings.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

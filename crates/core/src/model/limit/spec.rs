@@ -209,6 +209,8 @@ pub struct RuleSpec {
     /// How many ended periods of each key are kept. A configured limit that keeps any is *metered*. `None` means 1 for
     /// a calendar window, and else 0.
     pub history: Option<u8>,
+    /// The tokens of a metered period that the price covers. Further ones are overage. `None` means all tokens of the rate.
+    pub included: Option<u64>,
     /// If `rate` is 0 or unlimited because of an override, a plan or a key's settings, the rate that would apply
     /// otherwise.
     ///
@@ -235,6 +237,7 @@ impl RuleSpec {
             anchor: Anchor::default(),
             ban: None,
             history: None,
+            included: None,
             replaced_rate: None,
             lease_ttl: LEASE_TTL_DEFAULT,
         }
@@ -265,13 +268,14 @@ impl RuleSpec {
     }
 
     /// Returns these settings with the rate and burst of an override, a plan or a key. If only the rate is given, the
-    /// burst is the number of tokens in that rate. A shorter period gets a longer history.
+    /// burst is the number of tokens in that rate. A new rate includes all its tokens. A shorter period gets a longer history.
     #[must_use]
     pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
         let burst = if rate.is_some() { burst } else { burst.or(self.burst) };
+        let included = if rate.is_some() { None } else { self.included };
         let rate = rate.unwrap_or(self.rate);
         let replaced_rate = rate.is_blocked_or_unlimited().then(|| self.periods());
-        Self { rate, burst, history: self.history_for(rate), replaced_rate, ..self.clone() }
+        Self { rate, burst, history: self.history_for(rate), included, replaced_rate, ..self.clone() }
     }
 
     /// Returns a rate whose period is the one in which usage is counted.

@@ -34,6 +34,8 @@ pub(super) struct RecordBucket {
     time: u64,
     counts: Counts,
     keys_by_plan: KeysByPlan,
+    /// The same for the plans that keys are scheduled to get.
+    keys_by_next_plan: KeysByPlan,
     /// The number of bans under each configured limit. The empty name stands for all limits that requests define.
     bans: BTreeMap<Box<str>, usize>,
     /// The total size in bytes of the records of limits that are set.
@@ -55,6 +57,10 @@ impl RecordBucket {
 
     pub const fn keys_by_plan(&self) -> &KeysByPlan {
         &self.keys_by_plan
+    }
+
+    pub const fn keys_by_next_plan(&self) -> &KeysByPlan {
+        &self.keys_by_next_plan
     }
 
     pub fn bans_under(&self, limit: &str) -> usize {
@@ -92,7 +98,7 @@ impl RecordBucket {
         decode(&record.value).ok().map(|value| (record, value))
     }
 
-    /// Returns a record that has the latest settings or top-ups of `record` and of the known one, if neither has them all.
+    /// Returns a record that has the latest settings, top-ups or changes of plans of `record` and of the known one, if neither has them all.
     pub fn combine(&self, record: &Record, value: &Value) -> Option<Record> {
         let (known, known_value) = self.record(&record.name)?;
         let mut both = [(record, value), (&known, &known_value)];
@@ -100,6 +106,7 @@ impl RecordBucket {
         let [(earlier, earlier_value), (later, later_value)] = both;
         match record.subject()?.kind {
             Kind::TopUp => super::top_ups::merge(earlier_value, later, later_value),
+            Kind::PlanChanges => super::plan_changes::merge(earlier_value, later, later_value),
             _ => patches::merge(earlier, earlier_value, later, later_value),
         }
     }
@@ -146,13 +153,11 @@ impl RecordBucket {
         debug_assert!(matches!(change, 1 | -1));
         match record.subject() {
             Some(Subject { kind: Kind::Settings, limit, .. }) => {
-                // The plan is the first field of `KeySettings`, so it can be decoded alone.
-                let name = (limit.to_owned(), decode(&value.content).unwrap_or_default());
-                let keys = self.keys_by_plan.remove(&name).unwrap_or(0).wrapping_add_signed(change);
-                if keys > 0 {
-                    self.keys_by_plan.insert(name, keys);
-                }
+                count_plan(&mut self.keys_by_plan, limit, value, change);
                 self.counts.settings = self.counts.settings.wrapping_add_signed(change);
+            }
+            Some(Subject { kind: Kind::Scheduled, limit, .. }) => {
+                count_plan(&mut self.keys_by_next_plan, limit, value, change);
             }
             Some(Subject { kind: kind @ (Kind::Ban | Kind::InlineBan | Kind::NetworkBan), limit, .. }) => {
                 let limit = if kind == Kind::InlineBan { "" } else { limit };
@@ -178,7 +183,10 @@ impl RecordBucket {
                     | Kind::Import
                     | Kind::SecretMark
                     | Kind::BilledBatch
-                    | Kind::ReplacedRate,
+                    | Kind::ReplacedRate
+                    | Kind::PlanChanges
+                    | Kind::Addition
+                    | Kind::ExpiredRows,
                 ..
             })
             | None => {}
@@ -210,6 +218,16 @@ impl RecordBucket {
         let start = self.deadlines.range(..first_after(self.time)).next_back().map_or(0, |(time, _)| *time);
         let end = self.deadlines.range(first_after(self.time)..).next().map_or(u64::MAX, |(time, _)| *time);
         start..if self.changed.is_empty() { end } else { 0 }
+    }
+}
+
+/// Adds `change` to the number of keys with the plan that `value` names.
+fn count_plan(all: &mut KeysByPlan, limit: &str, value: &Value, change: isize) {
+    // The plan is the first field of `KeySettings`, so it can be decoded alone.
+    let name = (limit.to_owned(), decode(&value.content).unwrap_or_default());
+    let keys = all.remove(&name).unwrap_or(0).wrapping_add_signed(change);
+    if keys > 0 {
+        all.insert(name, keys);
     }
 }
 

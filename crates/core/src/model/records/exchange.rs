@@ -89,7 +89,13 @@ impl<P: Ord + Clone> Exchange<P> {
         let mut state = self.state.lock();
         state.peers.insert(peer.clone());
         self.begin_pull(&mut state, records, peer.clone(), now, &mut send);
+        state.pulls.iter_mut().filter(|pull| pull.peer == *peer).for_each(|pull| pull.is_first = true);
         !state.pulls.is_empty()
+    }
+
+    /// Whether the node still pulls from a peer that has come up.
+    pub fn is_catching_up(&self) -> bool {
+        self.state.lock().pulls.iter().any(|pull| pull.is_first)
     }
 
     /// Stops pulling from a peer that is dead or has ended.

@@ -3,7 +3,8 @@
 //! Each of these is a [`Record`], and every node has all records. The store is a last-writer-wins map: of two records
 //! with the same name, the later one wins, in whatever order they arrive. A removal is a record too (a tombstone),
 //! until it is forgotten. `exchange.rs` brings records to all nodes, and the node's driver writes them to disk.
-//! Only the settings and the top-ups of a key are merged one by one, see `patches.rs` and `top_ups.rs`.
+//! Only the settings, the top-ups and the past plans of a key are merged one by one, see `patches.rs`, `top_ups.rs` and
+//! `plan_changes.rs`.
 //!
 //! The records of keys are spread over hash buckets, so that work on the records does not hold up checks. Each bucket
 //! has its own lock, and a *digest*, which is a hash of its records. The limits have one further bucket. No other lock
@@ -11,18 +12,23 @@
 //!
 //! The store knows nothing about rules. [`crate::requests::key_changes`] and [`crate::requests::bans`] check a change against its limit.
 
+mod additions;
 mod ban_steps;
 mod billed;
 mod bucket;
+mod due;
 mod exchange;
+mod expired_rows;
 mod imports;
 mod limits;
 mod message;
 mod networks;
 mod patches;
+mod plan_changes;
 mod pull;
 mod record;
 mod replaced_rates;
+mod scheduled;
 mod secret_marks;
 mod switches;
 #[cfg(test)]
@@ -34,16 +40,19 @@ use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
+pub(crate) use self::additions::AdditionStep;
 pub use self::ban_steps::BanStep;
 use self::bucket::RecordBucket;
 pub use self::bucket::{Counts, KeysByPlan};
 pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};
 pub(crate) use self::exchange::{Exchange, PulledFrom};
+pub(crate) use self::expired_rows::RowLength;
 use self::limits::ACCEPTED_BYTES_MAX;
 pub use self::limits::{AUTHOR_BYTES_MAX, LIMITS_MAX, LimitChange, LimitsFull};
 pub use self::patches::Setting;
+pub(crate) use self::plan_changes::PlanChange;
 use self::record::REMOVAL_REMEMBERED;
 pub use self::record::{Author, Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
 pub use self::switches::SwitchedOff;
@@ -83,6 +92,22 @@ pub struct Merged {
     pub rejected: Option<RecordError>,
 }
 
+/// The settings that a key had before a merge gave it other ones.
+#[derive(Debug)]
+pub(crate) struct Replaced {
+    /// The index of the key's new record in [`Merged::updates`].
+    pub update: usize,
+    /// `None` if the key had no record.
+    pub before: Option<Value>,
+}
+
+/// What one record has done to the store.
+#[derive(Debug, PartialEq, Eq)]
+enum Effect {
+    None,
+    Changed { before: Option<Value> },
+}
+
 /// All records of a node.
 #[derive(Debug)]
 pub struct Records {
@@ -95,6 +120,9 @@ pub struct Records {
     /// The bucket at which [`Self::expire`] continues.
     next_expired: AtomicUsize,
     banned_prefixes: networks::BannedPrefixes,
+    due: due::DueTimes,
+    /// The records that the node has made without a caller who could save them.
+    unsaved: Mutex<Vec<Record>>,
 }
 
 impl Default for Records {
@@ -107,6 +135,8 @@ impl Default for Records {
             idle_until: AtomicU64::new(u64::MAX),
             next_expired: AtomicUsize::new(0),
             banned_prefixes: Default::default(),
+            due: Default::default(),
+            unsaved: Mutex::default(),
         }
     }
 }
@@ -123,9 +153,19 @@ impl Records {
     /// How many keys have settings, for each limit and plan. The time that this takes does not grow with the keys.
     #[must_use]
     pub fn keys_by_plan(&self) -> KeysByPlan {
+        self.sum_by_plan(RecordBucket::keys_by_plan)
+    }
+
+    /// Like [`Self::keys_by_plan`], for the plans that keys are scheduled to get.
+    #[must_use]
+    pub fn keys_by_next_plan(&self) -> KeysByPlan {
+        self.sum_by_plan(RecordBucket::keys_by_next_plan)
+    }
+
+    fn sum_by_plan(&self, of_bucket: impl Fn(&RecordBucket) -> &KeysByPlan) -> KeysByPlan {
         let mut all = KeysByPlan::new();
         for bucket in &self.buckets {
-            for (name, keys) in bucket.read().keys_by_plan() {
+            for (name, keys) in of_bucket(&bucket.read()) {
                 match all.get_mut(name) {
                     Some(sum) => *sum += keys,
                     None => _ = all.insert(name.clone(), *keys),
@@ -162,16 +202,28 @@ impl Records {
         self.idle_until.fetch_min(of_bucket.end, Relaxed);
     }
 
-    /// Whether [`Self::expire`] has work by that wall-clock time, in milliseconds.
+    /// Whether [`Self::expire`] or [`Self::due`] has work by that wall-clock time, in milliseconds.
     pub(crate) fn is_expiry_due(&self, by: u64) -> bool {
-        self.idle_until.load(Relaxed) <= by
+        self.idle_until.load(Relaxed) <= by || self.has_due(by)
     }
 
     /// The value that applies to `subject` now.
     #[must_use]
     pub fn get(&self, subject: Subject<'_>, now: Now) -> Option<Value> {
+        self.latest(subject, now).filter(|value| value.applies_at(now.wall_millis()))
+    }
+
+    /// The value of `subject`, even if it has ended. Settings include a scheduled change that is due.
+    fn latest(&self, subject: Subject<'_>, now: Now) -> Option<Value> {
+        if subject.kind == Kind::Settings
+            && self.has_due(now.wall_millis())
+            && let Some(changed) = self.with_due_change(subject.limit, subject.key, now)
+        {
+            return changed.value().ok();
+        }
+
         let name = subject.name();
-        self.bucket(&name).read().value(&name).filter(|value| value.applies_at(now.wall_millis()))
+        self.bucket(&name).read().value(&name)
     }
 
     /// The record of `subject`, even if it is a deletion or has ended.
@@ -197,9 +249,7 @@ impl Records {
 
     /// The wall-clock time at which the record of `subject` was last made, deleted or has expired.
     pub(crate) fn changed_at(&self, subject: Subject<'_>, now: Now) -> Option<u64> {
-        let name = subject.name();
-        let value = self.bucket(&name).read().value(&name)?;
-        Some(Nanos::from_millis(value.changed_at(now.wall_millis())).0)
+        Some(Nanos::from_millis(self.latest(subject, now)?.changed_at(now.wall_millis())).0)
     }
 
     /// Returns a version that wins over the known record called `name`, even if the clock is behind. Also returns the
@@ -215,8 +265,9 @@ impl Records {
     pub fn make(&self, subject: Subject<'_>, content: Vec<u8>, ends: Option<u64>, now: Now) -> Record {
         let name = subject.name();
         let (version, known) = self.next_version(&name, now);
+        let version = version.max(self.version_after_scheduled(subject));
         let kept_until = ends.map(|ends| match subject.kind {
-            Kind::Settings | Kind::Limit | Kind::Off | Kind::SecretMark | Kind::ReplacedRate => {
+            Kind::Settings | Kind::Scheduled | Kind::Limit | Kind::Off | Kind::SecretMark | Kind::ReplacedRate => {
                 ends.max(now.wall_millis()) + REMOVAL_REMEMBERED
             }
             Kind::Ban
@@ -225,7 +276,10 @@ impl Records {
             | Kind::BanStep
             | Kind::TopUp
             | Kind::Import
-            | Kind::BilledBatch => ends.max(known.and_then(|known| known.kept_until).unwrap_or(0)),
+            | Kind::BilledBatch
+            | Kind::PlanChanges
+            | Kind::Addition
+            | Kind::ExpiredRows => ends.max(known.and_then(|known| known.kept_until).unwrap_or(0)),
         });
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
     }
@@ -260,23 +314,41 @@ impl Records {
     }
 
     /// Takes in each record unless a later one is known.
-    pub(crate) fn merge(&self, mut updates: Vec<Record>, now: Now) -> Merged {
-        let mut rejected = None;
-        updates.retain_mut(|record| match self.merge_one(record, now) {
-            Ok(is_update) => is_update,
-            Err(error) => {
-                rejected = Some(error);
-                false
-            }
-        });
-        Merged { updates, rejected }
+    pub(crate) fn merge(&self, records: Vec<Record>, now: Now) -> Merged {
+        self.merge_and_compare(records, now).0
     }
 
-    /// Returns whether the store has changed. If so, `record` is what it has now.
-    fn merge_one(&self, record: &mut Record, now: Now) -> Result<bool, RecordError> {
+    /// Like [`Self::merge`], but also returns the former settings of the keys whose settings have changed.
+    pub(crate) fn merge_and_compare(&self, records: Vec<Record>, now: Now) -> (Merged, Vec<Replaced>) {
+        let mut merged = Merged { updates: Vec::with_capacity(records.len()), rejected: None };
+        let mut replaced = Vec::new();
+
+        for mut record in records {
+            match self.merge_one(&mut record, now) {
+                Ok(Effect::None) => {}
+                Ok(Effect::Changed { before }) => {
+                    if record.is_of_kind(Kind::Settings) || record.is_of_kind(Kind::Scheduled) {
+                        self.due.replace(&record, before.as_ref());
+                    }
+                    if record.is_of_kind(Kind::Settings) {
+                        replaced.push(Replaced { update: merged.updates.len(), before });
+                    }
+                    merged.updates.push(record);
+                }
+                Err(error) => merged.rejected = Some(error),
+            }
+        }
+        (merged, replaced)
+    }
+
+    /// If the store has changed, `record` is what it has now.
+    fn merge_one(&self, record: &mut Record, now: Now) -> Result<Effect, RecordError> {
         let mut value = record.value()?;
         if record.is_limit() && LimitChange::of(record).is_none() {
             return Err(RecordError("the change of a limit has a name or a time out of range".to_owned()));
+        }
+        if self.is_early(record, &value, now) {
+            return Ok(Effect::None);
         }
         self.banned_prefixes.note(record, &value);
 
@@ -288,12 +360,30 @@ impl Records {
                 return Err(RecordError(format!("this node has {ACCEPTED_BYTES_MAX} bytes of limits already")));
             }
             bucket.advance(now.wall_millis());
-            if let Some(combined) = bucket.combine(record, &value) {
+            let before = bucket.value(&record.name);
+            if before.is_some()
+                && let Some(combined) = bucket.combine(record, &value)
+            {
                 value = combined.value()?;
                 *record = combined;
             }
-            Ok(bucket.merge(record, &value))
+            Ok(if bucket.merge(record, &value) { Effect::Changed { before } } else { Effect::None })
         })
+    }
+
+    /// Merges a record that no caller saves, and keeps it for [`Self::take_unsaved`].
+    fn merge_unsaved(&self, record: Record, now: Now) {
+        self.keep_unsaved(self.merge(vec![record], now).updates);
+    }
+
+    /// Keeps merged `records` for [`Self::take_unsaved`].
+    pub(crate) fn keep_unsaved(&self, records: Vec<Record>) {
+        self.unsaved.lock().extend(records);
+    }
+
+    /// The records that the node has made by itself since the last call, and that its driver has to save.
+    pub(crate) fn take_unsaved(&self) -> Vec<Record> {
+        std::mem::take(&mut self.unsaved.lock())
     }
 
     /// Forgets the records whose time is up. Returns the records that have ended since the last call, or that apply

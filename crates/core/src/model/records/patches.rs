@@ -29,12 +29,12 @@ pub enum Setting {
 
 /// The fields of `KeySettings`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-struct Content {
-    plan: Option<String>,
-    rate: Option<String>,
-    burst: Option<u64>,
-    timezone: Option<String>,
-    starts: Option<String>,
+pub(super) struct Content {
+    pub plan: Option<String>,
+    pub rate: Option<String>,
+    pub burst: Option<u64>,
+    pub timezone: Option<String>,
+    pub starts: Option<String>,
 }
 
 /// The version of each [`Setting`]. 0 if it has never been changed.
@@ -42,10 +42,10 @@ type Versions = [u64; 6];
 
 /// The settings in a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Settings {
-    content: Content,
-    expiry: Option<u64>,
-    versions: Versions,
+pub(super) struct Settings {
+    pub content: Content,
+    pub expiry: Option<u64>,
+    pub versions: Versions,
 }
 
 fn stored_versions(record: &Record) -> Option<Versions> {
@@ -54,7 +54,7 @@ fn stored_versions(record: &Record) -> Option<Versions> {
 }
 
 impl Settings {
-    fn of(record: &Record, value: &Value) -> Self {
+    pub fn of(record: &Record, value: &Value) -> Self {
         let versions = stored_versions(record).unwrap_or([u64::MAX; 6]).map(|version| version.min(value.version));
         match value.ends {
             Some(0) => Self { versions, ..Self::default() },
@@ -92,7 +92,7 @@ impl Settings {
         }
     }
 
-    fn record(&self, name: &[u8], version: u64) -> Record {
+    pub fn record(&self, name: &[u8], version: u64) -> Record {
         let ends = if self.content == Content::default() { Some(0) } else { self.expiry };
         let kept_until = ends.map(|ends| (ends.max(version) + REMOVAL_REMEMBERED).min(TIME_MAX));
         let value = Value { version, ends, kept_until, content: encode(&self.content) };

@@ -32,6 +32,8 @@ pub(super) struct Pull<P> {
     /// Whether the peer was starting when it compared the digests.
     pub is_peer_starting: bool,
     pub number: u64,
+    /// Whether the peer has just come up, so that this node may have missed its changes.
+    pub is_first: bool,
     /// For each lane, whether it has further parts.
     lanes: Vec<bool>,
 }
@@ -40,10 +42,8 @@ impl<P> Pull<P> {
     /// Begins a pull, and returns it with its first request.
     pub fn begin(records: &Records, peer: P, number: u64, now: Instant) -> (Self, Vec<u8>) {
         let request = encode(&Message::Compare(records.digest(), Label { pull: number, ..Label::default() }));
-        (
-            Self { peer, step: PullStep::Comparing, since: now, is_peer_starting: false, number, lanes: Vec::new() },
-            request,
-        )
+        let step = PullStep::Comparing;
+        (Self { peer, step, since: now, is_peer_starting: false, number, is_first: false, lanes: Vec::new() }, request)
     }
 
     /// Lets a queued pull fetch, and returns the first request of each lane.

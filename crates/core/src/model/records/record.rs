@@ -72,11 +72,19 @@ pub enum Kind {
     BilledBatch,
     /// A configured rate that a caller's limit has replaced. Its key is that rate.
     ReplacedRate,
+    /// The change of a key's plan or rate that waits for its time.
+    Scheduled,
+    /// The changes of a key's plan in one period. Its key names the period and the key.
+    PlanChanges,
+    /// A step of an import that adds usage. Its key names the import and the step.
+    Addition,
+    /// The end of the latest row that has expired under a limit. Its key names the length of the row.
+    ExpiredRows,
 }
 
 impl Kind {
     /// All kinds, by their numbers.
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 16] = [
         Self::Settings,
         Self::Ban,
         Self::InlineBan,
@@ -89,12 +97,17 @@ impl Kind {
         Self::SecretMark,
         Self::BilledBatch,
         Self::ReplacedRate,
+        Self::Scheduled,
+        Self::PlanChanges,
+        Self::Addition,
+        Self::ExpiredRows,
     ];
 
     /// Whether a node makes such records by itself, to remember what it has done.
     #[must_use]
     pub const fn is_note(self) -> bool {
         matches!(self, Self::BanStep | Self::Import | Self::SecretMark | Self::BilledBatch | Self::ReplacedRate)
+            || matches!(self, Self::PlanChanges | Self::Addition | Self::ExpiredRows)
     }
 }
 
@@ -204,7 +217,11 @@ impl Record {
     /// Whether the record switches a limit off or on.
     #[must_use]
     pub fn is_switch(&self) -> bool {
-        self.name.first() == Some(&(Kind::Off as u8))
+        self.is_of_kind(Kind::Off)
+    }
+
+    pub(super) fn is_of_kind(&self, kind: Kind) -> bool {
+        self.name.first() == Some(&(kind as u8))
     }
 
     /// Decodes and validates the record's value.

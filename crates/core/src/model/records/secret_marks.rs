@@ -30,9 +30,10 @@ impl Records {
         marks.filter_map(|record| Some(record.subject()?.limit.to_owned())).collect()
     }
 
-    /// Whether there is any record besides the marks, which a node makes by itself.
+    /// Whether there is any record besides the marks and the notes of expired rows, which a node makes by itself.
     #[must_use]
     pub fn has_data(&self) -> bool {
-        self.chunks().flatten().any(|record| record.subject().is_none_or(|subject| subject.kind != Kind::SecretMark))
+        let is_data = |subject: Subject<'_>| !matches!(subject.kind, Kind::SecretMark | Kind::ExpiredRows);
+        self.chunks().flatten().any(|record| record.subject().is_none_or(is_data))
     }
 }

@@ -15,6 +15,11 @@ fn of(kind: Kind, key: &str) -> Subject<'_> {
     Subject { kind, limit: "api", key }
 }
 
+/// Merges a valid record, and returns whether it has changed the store.
+fn is_update(records: &Records, record: &Record, now: Now) -> bool {
+    records.merge_one(&mut record.clone(), now).expect("a valid record") != Effect::None
+}
+
 fn set(records: &Records, subject: Subject<'_>, ends: Option<u64>, now: Now) -> Record {
     let record = records.make(subject, subject.key.into(), ends, now);
     records.merge_one(&mut record.clone(), now).expect("a valid record");
@@ -24,7 +29,7 @@ fn set(records: &Records, subject: Subject<'_>, ends: Option<u64>, now: Now) -> 
 fn limit(records: &Records, name: &str, text: Option<&str>, now: Now) -> Result<Record, LimitsFull> {
     let change = LimitChange { name: name.into(), limit: text.map(Into::into), ..LimitChange::default() };
     let record = records.prepare_limit(change, now)?.record();
-    assert_eq!(records.merge_one(&mut record.clone(), now), Ok(true));
+    assert!(is_update(records, &record, now));
     Ok(record)
 }
 
@@ -104,7 +109,7 @@ fn a_change_wins_over_what_it_replaces_although_the_clock_is_behind() {
     let (records, subject) = (Records::default(), of(Kind::Settings, "k"));
     let first = set(&records, subject, None, at(2 * DAY));
     set(&records, subject, Some(0), at(DAY));
-    assert_eq!((records.merge_one(&mut first.clone(), at(DAY)), records.get(subject, at(DAY))), (Ok(false), None));
+    assert_eq!((is_update(&records, &first, at(DAY)), records.get(subject, at(DAY))), (false, None));
 }
 
 #[test]
@@ -113,11 +118,11 @@ fn a_lifted_ban_is_remembered_until_it_would_have_ended() {
     let ban = set(&records, subject, Some(3 * DAY), at(DAY));
     set(&records, subject, Some(0), at(DAY));
     records.expire(at(3 * DAY - 1));
-    assert_eq!(records.merge_one(&mut ban.clone(), at(3 * DAY - 1)), Ok(false));
+    assert!(!is_update(&records, &ban, at(3 * DAY - 1)));
     records.expire(at(3 * DAY));
     assert_eq!(
-        (records.merge_one(&mut ban.clone(), at(3 * DAY)), records.counts(), records.digest()),
-        (Ok(false), Counts::default(), 0)
+        (is_update(&records, &ban, at(3 * DAY)), records.counts(), records.digest()),
+        (false, Counts::default(), 0)
     );
 }
 
@@ -190,7 +195,7 @@ fn records_of_other_kinds_are_passed_on_and_count_neither_as_settings_nor_as_ban
     let (a, b, now) = (Records::default(), Records::default(), at(DAY));
     let value = a.make(of(Kind::Ban, "k"), Vec::new(), Some(2 * DAY), now).value;
     for name in [&b"\x09api\0k"[..], b"\x01no key", b"\0api\0\xff"] {
-        assert_eq!(a.merge_one(&mut Record { name: name.into(), value: value.clone() }, now), Ok(true));
+        assert!(is_update(&a, &Record { name: name.into(), value: value.clone() }, now));
     }
     limit(&a, "api", Some("text"), now).expect("room");
     pull(&b, &a, now);

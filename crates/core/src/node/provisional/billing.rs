@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::Provisional;
-use crate::crdt::lease_state::REMEMBERED;
+use crate::crdt::lease_state::{LeaseId, REMEMBERED};
 use crate::model::limit::Rule;
 use crate::model::records::Record;
 use crate::model::time::Now;
 use crate::node::cluster::Cluster;
-use crate::node::{Knowledge, Outbox};
+use crate::node::{Knowledge, Node, Outbox};
 use crate::requests::provisional::{Ledger, ProvisionalGrants};
 
 /// The most sums that one call of [`Provisional::bill`] bills.
@@ -30,6 +30,17 @@ enum BatchStatus {
     Billed,
     /// An earlier copy of the disk has brought some of its tokens, and the cluster has forgotten which.
     Unclear,
+}
+
+impl Node {
+    /// Lets a central store that decides catch up with the tokens that this node has just billed by itself.
+    pub(in crate::node) fn tell_store_of_billed(&self) {
+        if self.limiter.store_decides()
+            && let Some(store) = self.store()
+        {
+            store.fall_behind();
+        }
+    }
 }
 
 impl Provisional<'_> {
@@ -64,11 +75,7 @@ impl Provisional<'_> {
         drop(state);
 
         self.0.advance_and_send(cluster, now, outbox);
-        if self.0.limiter.store_decides()
-            && let Some(store) = self.0.store()
-        {
-            store.fall_behind();
-        }
+        self.0.tell_store_of_billed();
 
         let is_new = is_complete && billing.status != BatchStatus::Billed;
         is_new.then(|| self.0.records.note_billed(billing.batch, billing.tokens, now))
@@ -96,7 +103,8 @@ impl Provisional<'_> {
         let is_billed = match (status, &grants.key) {
             (BatchStatus::Billed, _) => true,
             (BatchStatus::Open, Some(key)) => {
-                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, grants, key, rule, now)).is_ok()
+                let id = LeaseId::of_sum(&(grants.batch, &grants.limit, key, &grants.plan, grants.first));
+                cluster.with_leases(&self.0.limiter, |leases, cx| leases.bill(cx, id, grants, key, rule, now)).is_ok()
             }
             (BatchStatus::Open, None) | (BatchStatus::Unclear, _) => false,
         };

@@ -70,9 +70,14 @@ impl Leases {
     }
 
     /// Returns an error if this node must take no new idempotency key. Those of peers and disks are always kept.
-    pub(super) fn find_room_for_idempotency_key(&self) -> Result<(), IdempotencyError> {
+    pub fn find_room_for_idempotency_key(&self) -> Result<(), IdempotencyError> {
         let max = self.max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT);
         if self.registry.pinned() < max { Ok(()) } else { Err(IdempotencyError::TooMany(max)) }
+    }
+
+    /// Whether a check may take a new idempotency key. Half of the room is kept for the requests that can't do without.
+    pub fn has_room_for_check(&self) -> bool {
+        self.registry.pinned() < self.max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT) / 2
     }
 
     /// Notes that this node has just carried out `request`, which has charged or refunded `tokens`.

@@ -1,4 +1,4 @@
-//! Bills provisional grants: in the period in which they were made, and once in the whole cluster.
+//! Bills provisional grants and added usage: in the period in which they were made, and once in the whole cluster.
 //!
 //! A sum of grants is billed like a charge with an idempotency key. If two nodes have started from copies of one disk,
 //! both may bill it. The merged lease then has the larger of the two sums, and its keeper undoes the rest.
@@ -25,22 +25,30 @@ use crate::table::{EntryIndex, Shard};
 #[derive(Debug)]
 pub struct Unbillable;
 
+impl LeaseId {
+    /// The id of the lease that stands for the sum which `name` identifies.
+    pub(crate) fn of_sum(name: &impl bincode::Encode) -> Self {
+        Self::random(hash(&encode(name)))
+    }
+}
+
 impl Leases {
-    /// Bills what no node has billed yet of the `grants` to `key`, which were made under the rule `granted_under`.
+    /// Bills what no node has billed yet of the `grants` to `key`, which were made under the rule `granted_under`. The lease
+    /// `id` stands for them. Returns the tokens that it has billed.
     pub fn bill(
         &mut self,
         cx: &mut Context<'_>,
+        id: LeaseId,
         grants: &ProvisionalGrants,
         key: &str,
         granted_under: Option<&Arc<Rule>>,
         now: Now,
-    ) -> Result<(), Unbillable> {
-        let id = LeaseId::random(hash(&encode(&(grants.batch, &grants.limit, key, &grants.plan, grants.first))));
+    ) -> Result<u64, Unbillable> {
         let mut record = new_record(cx, id, key, now);
         record.bookings = self.registry.read(id).map(|known| known.record.bookings.clone()).unwrap_or_default();
         let tokens = grants.tokens.saturating_sub(record.requested());
         if tokens == 0 {
-            return Ok(());
+            return Ok(0);
         }
 
         let catalog = Arc::clone(&cx.table().catalog());
@@ -75,7 +83,7 @@ impl Leases {
         record.granted = now.wall.max(reset);
         record.book_request(booker(&record.run), Counted::grant(tokens));
         self.add_request(cx, shard, record, RuledKey { key: count, rule: &of }, now);
-        Ok(())
+        Ok(tokens)
     }
 }
 

@@ -198,10 +198,11 @@ impl Limiter {
         shard.note_decision(query.key, (&query.rule, response.key), &decision, attempt.reason(), now.at);
 
         // A peek (a check of cost 0) creates no entry, so the shard remembers it.
-        let is_peek_without_entry = query.cost == 0
-            && shard.index_of(query.key).is_none_or(|index| !shard.has_rule(index, limit_of(&query.rule)));
-        if is_peek_without_entry {
-            shard.note_peek(query.key, &query.rule, now);
+        if query.cost == 0 {
+            match shard.index_of(query.key).filter(|index| shard.has_rule(*index, limit_of(&query.rule))) {
+                Some(index) => shard.note_peek_at(index, now),
+                None => shard.note_peek(query.key, &query.rule, now),
+            }
         }
 
         // Update the limit's statistics. A retry replaces the denial of its previous attempt.

@@ -218,15 +218,36 @@ impl Table {
         }
     }
 
+    /// What a key has used in each of these `periods`. `None` if it has no such row.
+    pub(crate) fn used_in(&self, limit: &str, key: &str, periods: [Period; 2], now: Now) -> [Option<u64>; 2] {
+        let hash = self.hash(limit, Origin::Configured, key);
+        let mut shard = self.lock(hash.main_count());
+
+        let mut rows = Vec::new();
+        for count in shard.counts_of(hash, limit) {
+            rows.extend(shard.current(count, now).into_iter().flat_map(|entry| entry.rows(now)));
+        }
+        periods.map(|period| rows.iter().find(|row| row.period == period).map(|row| row.used))
+    }
+
+    /// The periods whose tokens may be in a key's row of `period`.
+    pub(crate) fn sources_of_row(&self, limit: &str, key: &str, period: Period) -> Vec<Period> {
+        let hash = self.hash(limit, Origin::Configured, key);
+        let shard = self.lock(hash.main_count());
+        let any = shard.counts_of(hash, limit).find_map(|count| shard.entry(count));
+        any.map_or_else(|| vec![period], |entry| entry.periods().sources(period))
+    }
+
     /// The rows of all counts of a key.
     pub(crate) fn rows_of(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
         let hash = self.hash(limit, Origin::Configured, key);
         let mut shard = self.lock(hash.main_count());
         shard.renew_key(hash, limit, key, now.wall, now, |_| {});
+        let catalog = Arc::clone(&shard.catalog);
         let mut rows = Vec::new();
         for count in shard.counts_of(hash, limit) {
             if let Some(entry) = shard.current(count, now) {
-                rows.extend(entry.rows(now));
+                rows.extend(catalog.rows(entry, now));
             }
         }
         rows

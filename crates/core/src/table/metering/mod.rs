@@ -2,6 +2,7 @@
 
 mod cancel;
 mod keys;
+mod listing;
 mod log;
 mod losses;
 mod rows;

@@ -13,20 +13,20 @@ impl Shard {
     /// Whether a recent row of `entry` may have reached its limit's lowest threshold. This is faster than listing the rows.
     fn is_near_threshold(&self, entry: &Entry, now: Now) -> bool {
         let limit = self.catalog.limits.find(entry.rule().limit());
-        let Some(&percent) = limit.and_then(Limit::notify_at).and_then(<[u8]>::first) else { return false };
+        let Some(&percent) = limit.and_then(Limit::notify_at).and_then(<[u16]>::first) else { return false };
         if entry.has(Flag::Stale) || !entry.level().is_current(entry.rule(), now) {
             return true;
         }
 
         let is_recent = |stay: &&Ended| stay.period().ends.saturating_add(LATE_USAGE_MAX.0) > now.wall;
-        let without_top_up = |rule: &Rule| rule.capacity() - rule.extra();
+        let included_by = |rule: &Rule| rule.included().unwrap_or(u64::MAX);
         let mut used = u128::from(entry.missing(now).ceil());
-        let mut capacity = without_top_up(entry.rule());
+        let mut included = included_by(entry.rule());
         for stay in entry.periods().ended().iter().filter(is_recent) {
             used += u128::from(stay.used().ceil());
-            capacity = capacity.min(without_top_up(stay.rule()));
+            included = included.min(included_by(stay.rule()));
         }
-        100 * used >= u128::from(percent) * u128::from(capacity) || !entry.periods().moves().is_empty()
+        100 * used >= u128::from(percent) * u128::from(included) || !entry.periods().moves().is_empty()
     }
 }
 

@@ -6,6 +6,7 @@
 mod bans;
 mod billing;
 mod crowd;
+mod customers;
 mod definitions;
 mod faults;
 mod leases;
@@ -67,7 +68,7 @@ fn limits(capacity: u64) -> Limits {
     let mut tiers = Limit::new("tiers", quota(Algorithm::CalendarWindow, 10), &[]).unwrap();
     for (capacity, name) in CAPACITIES {
         let rate = Some(quota(Algorithm::CalendarWindow, capacity).rate);
-        tiers.add_plan(&PlanSpec { name: name.to_owned(), rate, burst: None }).unwrap();
+        tiers.add_plan(&PlanSpec { name: name.to_owned(), rate, ..PlanSpec::default() }).unwrap();
     }
     let specs = quotas.chain(others).chain(leases::limits());
     Limits::new(specs.map(|(name, spec)| Limit::new(name, spec, &[]).unwrap()).chain([tiers])).unwrap()
@@ -236,7 +237,8 @@ impl Trial {
         (self.plan, self.cluster.limits) = (plan(capacity), limits(capacity));
         QUOTAS.into_iter().for_each(|name| self.reference.set_limit(name, capacity, u64::MAX));
         let settings = KeySettings { rate: Some(format!("{capacity}/365d")), ..KeySettings::default() };
-        let changes = KEYS.map(|key| KeyChange { key: key.to_owned(), settings: settings.clone(), expires_at: None });
+        let changes =
+            KEYS.map(|key| KeyChange { key: key.to_owned(), settings: settings.clone(), ..KeyChange::default() });
         let prepared = self
             .cluster
             .call(up[0], |node, now, _| key_changes::prepare(&node.limits(), node.records(), "own", &changes, now));

@@ -3,6 +3,7 @@
 //! Two schedules choose what happens next. In `timed.rs`, which most tests use, each message and each tick has its own
 //! time. [`Stepwise`] delivers one message at a time, and all of them before the next call.
 
+mod records;
 mod stepwise;
 mod timed;
 
@@ -285,7 +286,7 @@ impl Cluster {
     }
 
     /// Gives node `i` the settings and bans of a peer. The simulator tests the exchange that does this in the daemon.
-    fn pull_records(&self, i: usize, peer: usize) {
+    pub fn pull_records(&self, i: usize, peer: usize) {
         let records = self.node(peer).records().chunks().flatten().collect();
         assert_eq!(self.node(i).merge(records, Source::Copy, self.present(i)).rejected, None);
     }

@@ -95,7 +95,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
 
     let mut refunded = refunded.map_err(|error| api.problem(&error))?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
-    Ok(replayed_if(done.is_some(), respond(limit, key, refunded, api.key_warnings(limit, key))))
+    Ok(replayed_if(done.is_some(), respond(api, limit, key, refunded, api.key_warnings(limit, key))))
 }
 
 /// Gives a key its whole capacity back, and lifts its ban.
@@ -122,7 +122,7 @@ pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, req
 
     let response = fill(&api, rights, limit, &key, is_by_name).await.map(|refunded| {
         warnings.extend(api.banned_network_warning(limit.name(), &key));
-        let mut response = respond(limit, &key, refunded, warnings);
+        let mut response = respond(&api, limit, &key, refunded, warnings);
         Note::of(&mut response).is_routine = !is_by_name;
         response
     });
@@ -178,8 +178,21 @@ fn needs_administrator(cause: &str) -> Problem {
 }
 
 /// The response to a refund or a reset.
-fn respond(limit: LimitRef<'_>, key: &str, refunded: decision::Refunded, warnings: Vec<Warning>) -> Response {
+fn respond(
+    api: &Api,
+    limit: LimitRef<'_>,
+    key: &str,
+    refunded: decision::Refunded,
+    warnings: Vec<Warning>,
+) -> Response {
+    // a key in debt has no tokens left, whatever it has used
+    let known = || api.driver.node().usage(limit, key, api.driver.now()).map_or(0, |usage| usage.used);
+    let used = match refunded.remaining {
+        0 => known().max(refunded.capacity),
+        remaining => refunded.capacity.saturating_sub(remaining),
+    };
+
     let mut response = render::refunded(limit.name(), key, refunded, warnings);
-    Note::of(&mut response).refunded = Some(refunded);
+    Note::of(&mut response).usage = Some([used.saturating_add(refunded.refunded), used]);
     response
 }

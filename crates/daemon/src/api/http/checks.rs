@@ -11,14 +11,14 @@ use spillgate_core::time::Nanos;
 use spillgate_responses as responses;
 use utoipa::{IntoParams, ToSchema};
 
-use super::{HandlerResult, Shared};
+use super::{HandlerResult, Shared, idempotent_checks};
 use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::gate::Operation;
 use crate::api::hold::Hold;
 use crate::api::problem::Problem;
 use crate::api::render::{self, Decided};
-use crate::api::request::{self, CheckRequest, Target};
+use crate::api::request::{self, Batch, CheckRequest, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
 use crate::api::unavailable::Fallback;
@@ -77,23 +77,52 @@ pub async fn one(
     fallback: Fallback,
     eof: Option<&Eof>,
 ) -> Result<Response<Bytes>, Problem> {
-    let (wanted, decision) = match fallback {
-        Fallback::Error => decide(api, body, hold, None, eof).await?,
-        Fallback::Provisional => Box::pin(decide_for_gateway(api, body, hold, eof)).await?,
-    };
+    let (wanted, id) = request::check_with_id(body)?;
+    match id {
+        Some(id) => Box::pin(idempotent_checks::one(api, wanted, &id, hold, fallback)).await,
+        None => decide_one(api, wanted, hold, fallback, eof)
+            .await
+            .map(|(wanted, decision)| respond(api, &wanted, &decision)),
+    }
+}
 
-    let decided = Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(render::one(decided, |limit| api.kind_of(limit)))
+/// Handles an operator's peek. Unlike an application's, it does not say which plan the key's next charge has.
+pub async fn look_up(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
+    let wanted = request::check(body)?;
+    let table = api.driver.node().table();
+    let last_peek = table.last_peek(wanted.limit.as_ref().name(), &wanted.key);
+
+    let response = one(api, body, hold, Fallback::Error, eof).await;
+    table.restore_peek(last_peek);
+    response
+}
+
+/// The response with a final decision.
+pub(super) fn respond(api: &Api, wanted: &CheckRequest<'_>, decision: &Decision) -> Response<Bytes> {
+    render::one(Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision }, |limit| api.kind_of(limit))
+}
+
+/// Like [`decide`], with a `fallback`.
+pub(super) async fn decide_one<'b>(
+    api: &Api,
+    wanted: CheckRequest<'b>,
+    hold: Hold,
+    fallback: Fallback,
+    eof: Option<&Eof>,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
+    match fallback {
+        Fallback::Error => decide(api, wanted, hold, None, eof).await,
+        Fallback::Provisional => Box::pin(decide_for_gateway(api, wanted, hold, eof)).await,
+    }
 }
 
 /// Like [`decide`], but a node without a share decides provisionally.
 async fn decide_for_gateway<'b>(
     api: &Api,
-    body: &'b [u8],
+    mut wanted: CheckRequest<'b>,
     hold: Hold,
     eof: Option<&Eof>,
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
-    let mut wanted = request::check(body)?;
     if api.skips_wait(Fallback::Provisional) {
         wanted.wait = Nanos::ZERO;
     }
@@ -102,15 +131,14 @@ async fn decide_for_gateway<'b>(
     conclude(api, wanted, decision)
 }
 
-/// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
+/// Decides a check. `first` is its first result, if it has begun. `eof` works as in [`one`].
 pub(super) async fn decide<'b>(
     api: &Api,
-    body: &'b [u8],
+    mut wanted: CheckRequest<'b>,
     hold: Hold,
     first: Option<FirstResult>,
     eof: Option<&Eof>,
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
-    let mut wanted = request::check(body)?;
     if needs_resolving(api, &wanted) {
         api.admit(Operation::Check)?;
         // boxed, because a connection's task is as large as the largest future in it
@@ -149,7 +177,23 @@ pub async fn many(
     fallback: Fallback,
     eof: Option<&Eof>,
 ) -> Result<Response<Bytes>, Problem> {
-    let batch = request::batch(body)?;
+    let mut batch = request::batch(body)?;
+    if let Some(id) = batch.idempotency_key.take() {
+        return Box::pin(idempotent_checks::many(api, batch, &id, hold, fallback)).await;
+    }
+
+    let decisions = decide_batch(api, &batch, hold, fallback, eof).await?;
+    Ok(respond_to_batch(api, &batch, &decisions))
+}
+
+/// Decides the checks of a batch.
+pub(super) async fn decide_batch(
+    api: &Api,
+    batch: &Batch<'_>,
+    hold: Hold,
+    fallback: Fallback,
+    eof: Option<&Eof>,
+) -> Result<Vec<Decision>, Problem> {
     let hold = api.hold_for(fallback, hold);
     let skips_wait = api.skips_wait(fallback);
     let wait = |i: usize| if skips_wait { Nanos::ZERO } else { batch.checks[i].wait };
@@ -162,12 +206,15 @@ pub async fn many(
         api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
     api.fall_back_for_batch(fallback, &asked, &mut decisions, batch.mode);
     api.require_decisions(&mut decisions, batch.mode)?;
-    let results = asked.iter().zip(&decisions);
-    results.clone().for_each(|(check, decision)| api.keeper.record(check, decision));
+    asked.iter().zip(&decisions).for_each(|(check, decision)| api.keeper.record(check, decision));
+    Ok(decisions)
+}
 
-    let results: Vec<_> =
-        results.map(|(asked, decision)| Decided { limit: asked.limit, key: asked.key, decision }).collect();
-    Ok(render::many(&results, batch.mode, |limit| api.kind_of(limit)))
+/// The response with the final `decisions` of a batch.
+pub(super) fn respond_to_batch(api: &Api, batch: &Batch<'_>, decisions: &[Decision]) -> Response<Bytes> {
+    let results = batch.checks.iter().zip(decisions);
+    let results = results.map(|(asked, decision)| Decided { limit: asked.limit.as_ref(), key: &asked.key, decision });
+    render::many(&Vec::from_iter(results), batch.mode, |limit| api.kind_of(limit))
 }
 
 /// Decides one check.

@@ -9,7 +9,7 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::invalid;
 
 /// The routes that take tokens, but ignore the header. A gateway passes on its clients' headers, so a client could
-/// otherwise make its requests free.
+/// otherwise make its requests free. A check has the field `idempotency_key` instead.
 pub(super) const IGNORED_BY: [&str; 3] = ["/v1/check", "/v1/checks", "/v1/count"];
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -37,6 +37,14 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
         return Err(invalid(format!("Idempotency-Key must be one text of 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")));
     }
     Ok(Some(text.to_owned()))
+}
+
+/// Checks the length of an id in the `field` of a body.
+pub(super) fn checked_id<'i>(field: &str, id: &'i str) -> Result<&'i str, Problem> {
+    if id.is_empty() || id.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+        return Err(invalid(format!("{field} must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")));
+    }
+    Ok(id)
 }
 
 /// The response to a request that the node does not take because of its idempotency key.

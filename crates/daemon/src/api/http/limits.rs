@@ -5,16 +5,21 @@ mod secrecy;
 
 use axum::body::Body;
 use axum::extract::{Extension, State};
-use axum::http::{Request, Response, Uri};
-use serde_json::Value;
+use axum::http::{Request, Response, StatusCode, Uri};
+use axum::response::IntoResponse as _;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use spillgate_config::limit_of_json;
 use spillgate_core::decision::LimitRef;
-use spillgate_core::limit::Limit;
+use spillgate_core::limit::{Limit, Limits};
 use spillgate_responses::{self as responses, DeletedLimit, SetLimit, Warning};
+use utoipa::ToSchema;
 
 use self::fields::{names_history, parse, read};
 use super::parameters::{self, ByQuery, PathResult};
 use super::{HandlerResult, Shared, run_blocking, view};
 use crate::api::problem::{Kind, Problem};
+use crate::api::request::{self, invalid};
 use crate::api::server::body;
 use crate::api::server::rights::Rights;
 use crate::api::{Api, render};
@@ -74,6 +79,39 @@ pub async fn delete_limit(
     let name = parameters::limit(name)?;
     let by = parameters::author(&uri)?;
     run_blocking(move || delete(&api, rights, &name, by.as_deref())).await?
+}
+
+/// The limits of a configuration file.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = LimitsOfFile)]
+struct FileBody {
+    /// Each limit with its `name`, and otherwise as in `PUT /v1/limits/{name}`.
+    #[schema(value_type = Vec<Object>)]
+    limits: Vec<Map<String, Value>>,
+}
+
+/// Checks the limits of a configuration file against what the cluster has, and changes nothing.
+///
+/// They are rejected if a reload would be, or if they lack a plan in use.
+#[utoipa::path(post, path = "/v1/config/check", operation_id = "check_configuration", request_body = FileBody,
+    responses((status = 204), (status = 422), (status = 503)))]
+pub async fn check_file(State(api): Shared, request: Request<Body>) -> HandlerResult {
+    let body = body::read(request).await?;
+    let limit_of = |fields: Map<String, Value>| {
+        let name = fields.get("name").and_then(Value::as_str).ok_or_else(|| invalid("a limit has no name"))?.to_owned();
+        limit_of_json(&name, &read(&name, fields, None)?).map_err(invalid)
+    };
+
+    run_blocking(move || {
+        let FileBody { limits } = request::read(&body, r#"{"limits":[{"name":"api","rate":"100/s"}]}"#)?;
+        let limits = limits.into_iter().map(limit_of).collect::<Result<Vec<_>, _>>()?;
+        let limits = Limits::new(limits).map_err(|error| invalid(error.to_string()))?;
+
+        api.control.check_limits(&limits).map_err(|error| Problem::new(Kind::ReloadRejected, error))?;
+        Ok(StatusCode::NO_CONTENT.into_response())
+    })
+    .await?
 }
 
 /// Sets a limit on all nodes.

@@ -8,10 +8,13 @@ mod changes;
 mod checks;
 mod cluster;
 mod connection;
+mod customer_view;
+mod customers;
 mod dashboard;
 mod guard;
 mod history;
 mod idempotency;
+mod idempotent_checks;
 mod journal;
 mod key_settings;
 mod keys;
@@ -57,6 +60,7 @@ use crate::api::hold::Hold;
 use crate::api::unavailable::Fallback;
 
 pub use self::connection::Reader;
+pub use self::view::limit_definitions;
 
 type Shared = State<Arc<Api>>;
 type HandlerResult = Result<Response<Body>, Problem>;
@@ -131,7 +135,12 @@ impl Http {
         let eof = request.extensions().get::<Eof>().cloned();
         let hold = Hold::of(request.headers());
         let fallback = Fallback::of(request.uri());
+        let is_lookup = !many && request.uri().query() == Some("lookup");
         let response = match body::read(request).await {
+            Ok(body) if is_lookup => checks::look_up(&self.api, &body, hold, eof.as_ref()).await,
+            Ok(body) if idempotent_checks::may_have_key(&body) => {
+                idempotent_checks::outlasting_caller(Arc::clone(&self.api), body.to_vec(), many, hold, fallback).await
+            }
             Ok(body) if many => checks::many(&self.api, &body, hold, fallback, eof.as_ref()).await,
             Ok(body) => checks::one(&self.api, &body, hold, fallback, eof.as_ref()).await,
             Err(problem) => Err(problem),

@@ -10,14 +10,22 @@ use spillgate_gateways::STATUSES;
 use spillgate_responses::Problem;
 use utoipa::OpenApi;
 
-use super::{allow, usage};
+use super::{allow, customers, usage};
 use crate::api::server::rights::{Need, need};
 
 /// The responses that leave out all fields without a value.
-const SPARSE: [&str; 7] =
-    ["DecisionAndCount", "DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
+const SPARSE: [&str; 8] = [
+    "DecisionAndCount",
+    "DecisionAndLease",
+    "KeySettings",
+    "KeysSet",
+    "Problem",
+    "ScheduledChange",
+    "TopKey",
+    "Warning",
+];
 /// The only fields that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 43] = [
+const OPTIONAL: [(&str, &str); 48] = [
     ("Ban", "handle"),
     ("Ban", "network"),
     ("Ban", "step"),
@@ -43,6 +51,11 @@ const OPTIONAL: [(&str, &str); 43] = [
     ("Limit", "protect_usage"),
     ("Limit", "notify_at"),
     ("Limit", "history"),
+    ("Limit", "included"),
+    ("Plan", "included"),
+    ("Customer", "persistent"),
+    ("Customer", "warnings"),
+    ("Health", "mixed_plans"),
     ("Limit", "from_flag"),
     ("SeedHealth", "was_reached"),
     ("Ban", "persistent"),
@@ -78,7 +91,9 @@ struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.
 pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
-    let mut document = json!(Unrouted::openapi().merge_from(usage::Unrouted::openapi()).merge_from(routes));
+    let unrouted =
+        Unrouted::openapi().merge_from(usage::Unrouted::openapi()).merge_from(customers::Unrouted::openapi());
+    let mut document = json!(unrouted.merge_from(routes));
     document["security"] = json!([{}, { "token": [] }]);
     document["components"]["securitySchemes"] =
         json!({ "token": { "type": "http", "scheme": "bearer", "description": "An access token." } });

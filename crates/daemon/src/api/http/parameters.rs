@@ -52,6 +52,15 @@ pub fn limit_and_key(path: PathResult<(String, String)>) -> Result<(String, Stri
     Ok((limit, checked_key(key.into())?.into_owned()))
 }
 
+/// The key in a path that names no limit.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn key(path: PathResult<String>) -> Result<String, Problem> {
+    let Path(key) = path.map_err(|e| unreadable(&e))?;
+    Ok(checked_key(key.into())?.into_owned())
+}
+
 /// Removes `/extra` from the `key` that the router has found, if the request is a top-up. Returns whether it is.
 ///
 /// A key may contain slashes, so the router can't tell the two routes apart. `%2Fextra` is a part of the key.

@@ -14,8 +14,8 @@ use utoipa_axum::routes;
 
 use super::guard::guard;
 use super::{
-    bans, changes, checks, dashboard, journal, key_settings, keys, leases, limits, openapi, ratelimit, recordings,
-    secret_bans, status, switches, usage, usage_list,
+    bans, changes, checks, customers, dashboard, journal, key_settings, keys, leases, limits, openapi, ratelimit,
+    recordings, secret_bans, status, switches, usage, usage_list,
 };
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
@@ -41,6 +41,8 @@ fn all_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(leases::list))
         .routes(routes!(key_settings::list))
         .routes(routes!(key_settings::get))
+        .routes(routes!(customers::get))
+        .routes(routes!(limits::check_file))
         .routes(routes!(usage_list::list))
         .routes(routes!(usage::get))
         .routes(routes!(bans::list))
@@ -78,6 +80,8 @@ fn changing_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(switches::off, switches::on))
         .routes(routes!(key_settings::set_many))
         .routes(routes!(key_settings::set, key_settings::update, key_settings::delete))
+        .routes(routes!(customers::update))
+        .routes(routes!(customers::update_many))
         .routes(routes!(usage::raise_many))
         .routes(routes!(usage::raise))
         .routes(routes!(bans::set_inline))

@@ -107,7 +107,13 @@ fn cluster_of(api: &Api) -> Cluster {
     let identity = control.identity();
     let readiness = control.readiness();
     let decider = control.decider();
-    cluster::cluster(identity, readiness, decider, control.health(), control.members())
+    let mut health = control.health();
+    for mixed in &mut health.mixed_plans {
+        for key in &mut mixed.examples {
+            *key = api.shown_under_all(mixed.limits.iter().map(String::as_str), key);
+        }
+    }
+    cluster::cluster(identity, readiness, decider, health, control.members())
 }
 
 /// The result of reading the configuration again.

@@ -1,10 +1,12 @@
 //! `/v1/usage/{limit}/{key}`: the periods of one key, imported usage, and top-ups.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use spillgate_core::internals::records::Source;
 use spillgate_core::limit::CAPACITY_MAX;
@@ -14,9 +16,11 @@ use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
 use super::audit::Note;
+use super::idempotency::{checked_id, rejection};
 use super::key_settings::apply;
 use super::parameters::{self, KEYS_MAX, PathResult, strip_top_up};
 use super::{HandlerResult, Shared, run_blocking};
+use crate::api::gate::Operation;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, checked_key, invalid};
 use crate::api::server::body;
@@ -69,6 +73,10 @@ struct KeyUsedBody {
 struct ManyBody {
     #[schema(schema_with = many_keys)]
     usage: Vec<Object<KeyUsedBody>>,
+    /// A name for this import. With it, each `used` is added to the key's usage. A request with the same name and the same
+    /// items adds nothing, at any node and for 400 days.
+    #[schema(min_length = 1, max_length = 255)]
+    add: Option<String>,
 }
 
 fn many_keys() -> ArrayBuilder {
@@ -100,6 +108,8 @@ impl Api {
             UsageError::Check(error) => self.operator_problem(error),
             UsageError::NotMetered(_) => Problem::new(Kind::NotMetered, error.to_string()),
             UsageError::Unavailable => Problem::new(Kind::Unavailable, error.to_string()),
+            UsageError::Interrupted => Problem::new(Kind::ImportInterrupted, error.to_string()),
+            UsageError::Idempotency(error) => rejection(self, *error),
             UsageError::Blocked | UsageError::Unlimited | UsageError::TooMany(_) => invalid(error.to_string()),
         }
     }
@@ -152,6 +162,29 @@ impl Api {
         };
         runtime.block_on(self.driver.after_import(limit, imported));
         result.map(|()| raised)
+    }
+
+    /// Adds the usage of keys, unless an import with that `name` has done so. Returns for how many keys.
+    fn add(&self, limit: &str, name: &str, keys: &[Import<'_>]) -> Result<usize, Problem> {
+        // the repetition of an import under way must see that it is done
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let problem = |(index, error): (Option<usize>, UsageError)| match index {
+            Some(index) => self.usage_problem(&error).of_item("usage", index),
+            None => self.usage_problem(&error),
+        };
+
+        self.reject_without_table()?;
+        self.admit(Operation::Lease)?;
+        let _alone = ONE_AT_A_TIME.lock();
+        let prepared = self.driver.node().metering().prepare_addition(limit, name, keys, self.driver.now());
+        let Some(mut addition) = prepared.map_err(problem)? else { return Ok(0) };
+
+        apply(self, Vec::from_iter(addition.begun.take()))?;
+        let (added, done) = self.driver.add_usage(&addition).map_err(problem)?;
+        self.note_import(limit);
+        self.control.save_usage();
+        apply(self, vec![done])?;
+        Ok(added)
     }
 
     /// Lets all nodes remember an import, so that they add no backup to it.
@@ -211,7 +244,7 @@ pub async fn raise(
     .await?
 }
 
-/// Raises the usage of many keys' running periods.
+/// Raises the usage of many keys' running periods, or adds to it.
 ///
 /// If one key is invalid, none is changed. It is safe to repeat this request, at any node.
 #[utoipa::path(post, path = "/v1/usage/{name}", operation_id = "raise_many_usages", request_body = ManyBody,
@@ -224,7 +257,7 @@ pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: 
 }
 
 fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {
-    let ManyBody { usage } = request::read(body, r#"{"usage":[{"key":"acme","used":420}]}"#)?;
+    let ManyBody { usage, add } = request::read(body, r#"{"usage":[{"key":"acme","used":420}]}"#)?;
     if usage.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", usage.len())));
     }
@@ -237,11 +270,26 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
     let keys: Vec<_> =
         items.iter().map(|(key, used, plan)| Import { key, plan: plan.as_deref(), used: *used }).collect();
 
-    let raised = api.import(limit, &keys).map_err(|(index, error)| match error {
-        UsageError::Unavailable => api.usage_problem(&error),
-        _ => api.usage_problem(&error).of_item("usage", index),
-    })?;
+    let raised = match add {
+        Some(name) => {
+            reject_repeated(&keys)?;
+            api.add(limit, checked_id("add", &name)?, &keys)?
+        }
+        None => api.import(limit, &keys).map_err(|(index, error)| match error {
+            UsageError::Unavailable => api.usage_problem(&error),
+            _ => api.usage_problem(&error).of_item("usage", index),
+        })?,
+    };
     Ok(UsageRaised { raised, unchanged: keys.len().saturating_sub(raised) })
+}
+
+/// Rejects two items for the same count, of which an addition would take the second for a repetition.
+fn reject_repeated(keys: &[Import<'_>]) -> Result<(), Problem> {
+    let mut known = HashSet::new();
+    match keys.iter().position(|import| !known.insert((import.key, import.plan))) {
+        Some(index) => Err(invalid("the key is given twice").of_item("usage", index)),
+        None => Ok(()),
+    }
 }
 
 /// Gives a key a top-up for its running period, in place of an earlier one.

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use spillgate_core::internals::key::KeyId;
 use spillgate_core::internals::records::{decode, encode};
 use spillgate_core::internals::wire::Loss;
-use spillgate_core::limit::parse_instant;
-use spillgate_core::metering::{Age, Row};
-use spillgate_core::time::Nanos;
+use spillgate_core::limit::{Period, format_instant, parse_instant};
+use spillgate_core::metering::{Age, ExpiredRows, Row};
+use spillgate_core::time::{Nanos, Now};
 use spillgate_responses::{UsagePage, UsageRow, schemas};
 use utoipa::IntoParams;
 
@@ -26,7 +26,8 @@ const PERIODS: [&str; 3] = ["current", "previous", "all"];
 const ORDERS: [&str; 3] = ["key", "used", "percent"];
 
 schemas::members! {
-    /// Which periods to list. `previous` has the rows that overlap each key's previous period. The default is
+    /// Which periods to list. `previous` has each key's previous period. Under a plan with shorter periods, it has all
+    /// that have ended in the limit's previous one. The default is
     /// `current`, or `all` with `ended_after` or `ended_before`.
     period = schemas::word(&PERIODS);
     /// The order of the rows. `used` and `percent` begin with the highest. For each sorted page, the node reads all
@@ -40,7 +41,7 @@ schemas::members! {
 pub struct UsageQuery {
     #[param(schema_with = period)]
     period: Option<String>,
-    /// Selects rows that have used at least this percentage of `capacity` and `extra`.
+    /// Selects rows that have used at least this percentage of their `included` tokens.
     #[param(value_type = Option<f64>, minimum = 0)]
     min_percent: Option<String>,
     /// Selects ended periods whose end is later than this time.
@@ -49,6 +50,8 @@ pub struct UsageQuery {
     /// Selects ended periods whose end is this time or earlier.
     #[param(example = "2027-02-01T00:00:00Z")]
     ended_before: Option<String>,
+    /// Lists the rows that are left, although some of the selected ones have expired. Otherwise that is an error.
+    allow_expired: Option<bool>,
     #[param(schema_with = order)]
     sort: Option<String>,
     /// The `next` of the previous page.
@@ -66,6 +69,7 @@ struct Selection {
     min_percent: Option<f64>,
     /// The ends of the periods, in nanoseconds since the Unix epoch. The first is excluded.
     ended: Option<(u64, u64)>,
+    allows_expired: bool,
     sort: Option<&'static str>,
     after: Option<Position>,
     n: usize,
@@ -116,6 +120,7 @@ impl Selection {
             period,
             min_percent: query.min_percent.as_deref().map(percent).transpose()?,
             ended,
+            allows_expired: query.allow_expired == Some(true),
             sort,
             after: query
                 .after
@@ -149,12 +154,33 @@ impl Selection {
         self.has_period_of(row) && self.min_percent.is_none_or(|least| least == 0.0 || is_high(least))
     }
 
-    /// Whether the selection would have one of the lost rows, when the wall clock shows `wall`.
-    fn lacks(&self, loss: &Loss, wall: u64) -> bool {
+    /// Returns an error if some of the selected rows have expired. A range without a start wants the rows that are kept.
+    fn reject_expired(&self, ExpiredRows { until, in_previous }: ExpiredRows) -> Result<(), Problem> {
+        let is_in_range = |(after, before)| if after == 0 { before <= until } else { after < until };
+        let is_incomplete = match self.period {
+            "previous" => in_previous && self.ended.is_none_or(is_in_range),
+            _ => self.ended.is_some_and(is_in_range),
+        };
+        if !is_incomplete || self.allows_expired {
+            return Ok(());
+        }
+
+        let until = format_instant(Nanos(until).as_millis_ceil());
+        let detail = format!(
+            "rows that ended by {until} have expired, so the selected periods are incomplete; select later ones, and \
+             export sooner or raise the limit's history; allow_expired=true lists the rows that are left"
+        );
+        Err(Problem::new(Kind::RowsExpired, detail))
+    }
+
+    /// Whether the selection would have one of the lost rows, when the wall clock shows `wall`. `previous` is the limit's
+    /// previous period.
+    fn lacks(&self, loss: &Loss, previous: Option<Period>, wall: u64) -> bool {
         let (first, last) = (*loss.ends.start(), *loss.ends.end());
+        let is_in_previous = previous.is_some_and(|previous| previous.starts < last && first <= previous.ends);
         let is_period = match self.period {
             "current" => wall < last,
-            "previous" => (first..loss.previous_until).contains(&wall),
+            "previous" => (first..loss.previous_until).contains(&wall) || is_in_previous,
             _ => true,
         };
         is_period && self.ended.is_none_or(|(after, before)| after < last && first <= before.min(wall))
@@ -172,9 +198,9 @@ impl Selection {
     }
 }
 
-/// The tokens that a key may use in the row's period.
+/// The tokens to which the percentages of a row refer.
 fn tokens_of(row: &Row) -> f64 {
-    row.capacity.map_or(f64::INFINITY, |capacity| (capacity + row.extra) as f64)
+    row.included().map_or(f64::INFINITY, |included| included as f64)
 }
 
 /// Lists the usage of a limit's keys in the whole cluster.
@@ -192,7 +218,7 @@ pub async fn list(
     let selection = Selection::read(&api, &uri)?;
     run_blocking(move || {
         let run = api.reject_without_table()?;
-        let (page, has_keys) = page(&api, &limit, &selection);
+        let (page, has_keys) = page(&api, &limit, &selection)?;
         if api.reject_without_table()? != run {
             return Err(Problem::new(Kind::Joining, "the node has joined its cluster again meanwhile; try again"));
         }
@@ -206,7 +232,7 @@ pub async fn list(
 }
 
 /// The selected page, and whether the limit has any metered key.
-fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
+fn page(api: &Api, limit: &str, selection: &Selection) -> Result<(UsagePage, bool), Problem> {
     let node = api.driver.node();
     let now = api.driver.now();
     let Selection { after, sort, n, .. } = selection;
@@ -223,7 +249,7 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
         Some((_, _, id, _)) if sort.is_none() => id.checked_sub(1).map(KeyId),
         _ => None,
     };
-    node.metering().list(limit, start, now, |id, key, all| {
+    let expired = node.metering().list(limit, start, now, |id, key, all| {
         has_keys = true;
         // a row that is not final may still reach `min_percent`
         let may_change = |row: &Row| row.age != Age::Current && !row.is_final && selection.has_period_of(row);
@@ -251,6 +277,7 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
         }
         rows.len() <= *n
     });
+    selection.reject_expired(expired)?;
 
     // the rows of one count may come in another order
     rows.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -259,14 +286,23 @@ fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
     let mut times = BTreeMap::new();
     let last = (rows.len() > *n).then(|| &rows[n - 1].0);
     let is_in_page = |id: &&u128| sort.is_some() || last.is_none_or(|(_, _, last, _)| *id < last);
-    let losses =
-        node.table().losses(now).into_iter().filter(|loss| loss.limit == limit && selection.lacks(loss, now.wall));
     let page = UsagePage {
         next: last.map(|position| api.seal(encode(&(sort, position)))),
         unnamed_keys: unnamed.iter().filter(is_in_page).count() as u64,
-        forgotten_tokens: losses.fold(0, |sum, loss| sum.saturating_add(loss.tokens)),
+        forgotten_tokens: forgotten_tokens(api, limit, selection, now),
         pending,
         usage: rows.into_iter().take(*n).map(|(_, (key, row))| UsageRow::with_times(key, &row, &mut times)).collect(),
     };
-    (page, has_keys)
+    Ok((page, has_keys))
+}
+
+/// The tokens that the selected rows may lack because a table was full.
+fn forgotten_tokens(api: &Api, limit: &str, selection: &Selection, now: Now) -> u64 {
+    let limits = api.driver.limits();
+    let rule = limits.find(limit).map(|limit| limit.rule()).filter(|rule| rule.is_metered());
+    let previous = rule.map(|rule| rule.period(rule.part_at(now.wall).saturating_sub(1)));
+
+    let losses = api.driver.node().table().losses(now).into_iter();
+    let selected = losses.filter(|loss| loss.limit == limit && selection.lacks(loss, previous, now.wall));
+    selected.fold(0, |sum, loss| sum.saturating_add(loss.tokens))
 }

@@ -51,6 +51,12 @@ pub fn limits(
     }
 }
 
+/// The `limits` as the body of `POST /v1/config/check`.
+#[must_use]
+pub fn limit_definitions(limits: &Limits) -> responses::Limits {
+    self::limits(limits, &BTreeMap::new(), None)
+}
+
 /// All limits of the node, with their switches.
 pub fn limits_in_force(api: &Api) -> responses::Limits {
     let off = api.driver.node().table().switched_off().into_iter().map(|off| responses::OffLimit {
@@ -81,6 +87,11 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: Op
     let rule = limit.rule();
     let spec = rule.spec();
     let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
+    let plan = |name: &str, rule: &Rule| responses::Plan {
+        name: name.to_owned(),
+        included: rule.spec().included,
+        rate: rate(rule),
+    };
     let on_partition = rule.on_partition(default).as_str();
 
     responses::Limit {
@@ -103,7 +114,8 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: Op
         enforce: spec.enforce,
         secret: limit.has_secret_keys().then_some(true),
         protect_usage: limit.protects_usage().then_some(true),
-        notify_at: limit.notify_at().map(<[u8]>::to_vec),
+        notify_at: limit.notify_at().map(<[u16]>::to_vec),
+        included: spec.included,
         max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
         lease_ttl_ms: spec.lease_ttl.as_millis_ceil(),
         reserve: spec.reserve.iter().map(|r| (r.priority.clone(), r.fraction)).collect(),
@@ -117,7 +129,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>, default: Op
             forget: limit.ban_growth().map(|growth| growth.forget.to_string()),
         }),
         overrides: overrides.collect(),
-        plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
+        plans: limit.plans().map(|(name, rule)| plan(name, rule)).collect(),
         source: if change.is_some() { "api" } else { "file" }.to_owned(),
         from_flag: false,
         changed_at: change.map(|change| format_instant(change.at)),

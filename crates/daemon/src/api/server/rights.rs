@@ -36,10 +36,11 @@ pub fn need(method: &Method, path: &str) -> Need {
         }
         _ if is_below("/v1/allow") || is_below("/v1/report") => Need::Application,
         _ if reads && (is_below("/v1/keys") || is_below("/v1/leases")) => Need::ApplicationOrRead,
+        _ if reads && path.starts_with("/v1/customers/") => Need::ApplicationOrRead,
         // the usage of one key
         _ if reads && path.strip_prefix("/v1/usage/").is_some_and(|rest| rest.contains('/')) => Need::ApplicationOrRead,
         _ if is_below("/v1/leases") => Need::Application,
-        "/v1/recordings" => Need::Read,
+        "/v1/recordings" | "/v1/config/check" => Need::Read,
         _ if !reads => Need::Admin,
         "/" | "/healthz" | "/readyz" | "/healthcheck" => Need::Nothing,
         "/openapi.json" => Need::ApplicationOrRead,

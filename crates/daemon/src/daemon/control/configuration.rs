@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use spillgate_config::{NEEDS_CLUSTER, NOTIFY_NEEDS_CLUSTER, limit_of_json, unshared_by_memcached};
+use spillgate_core::limit::Limits;
 use spillgate_gateways::Gateways;
 
 use super::DaemonControl;
@@ -68,6 +69,11 @@ impl Configuration for DaemonControl {
         {
             return Err(why);
         }
+        if new.names_included() && self.driver.has_peer_without_customers() {
+            return Err(format!(
+                "limit {name:?}: a node of the cluster is too old for included; upgrade all nodes first"
+            ));
+        }
         if let Some(conflict) = self.gateways().conflict_with(&new) {
             return Err(conflict);
         }
@@ -87,5 +93,13 @@ impl Configuration for DaemonControl {
 
     fn save_records(&self) -> bool {
         self.records.save()
+    }
+
+    fn save_usage(&self) {
+        self.records.disk.iter().for_each(|disk| disk.save_usage());
+    }
+
+    fn check_limits(&self, limits: &Limits) -> Result<(), String> {
+        self.records.limits.check_file(limits)
     }
 }

@@ -243,6 +243,7 @@ impl Inspection for DaemonControl {
             unknown_limits: shown_names(unknown_limits, &limits, &gateways),
             unknown_rules: shown_names(unknown_rules, &limits, &gateways),
             orphans: self.records.limits.orphans.all(),
+            mixed_plans: self.records.limits.mixed_plans.all(&self.driver),
             enforcement: self.enforcement(),
             ..health::of(self.cluster.as_ref())
         }

@@ -3,7 +3,7 @@
 //! Only the node that gets a change asks. What its peers send, and what it has stored, always applies.
 
 use spillgate_config::retention;
-use spillgate_core::internals::records::{Kind, Record, Subject};
+use spillgate_core::internals::records::{KeysByPlan, Kind, Record, Subject};
 use spillgate_core::limit::{KeySettings, Limit, Limits};
 use spillgate_core::rate::Rate;
 use spillgate_text::keys_have;
@@ -58,6 +58,34 @@ impl LiveLimits {
         Ok(())
     }
 
+    /// Like [`Self::check_configuration`], for a file that any node may get. It must also have the plans in use that this
+    /// node's own file lacks.
+    pub(in crate::daemon) fn check_file(&self, configured: &Limits) -> Result<(), String> {
+        self.check_configuration(configured)?;
+        let state = self.state.lock();
+
+        for ((name, plan), keys) in self.keys_by_plan() {
+            let (Some(limit), Some(plan)) = (configured.find(&name), plan) else { continue };
+            if limit.find_plan(&plan).is_none() && !state.is_replaced(&name) {
+                let have = keys_have(keys);
+                return Err(format!(
+                    "limit {name:?} lacks the plan {plan:?}, which {have}; add the plan, or give them another"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// How many keys have each plan in their settings, or are scheduled to get it.
+    fn keys_by_plan(&self) -> KeysByPlan {
+        let records = self.driver.node().records();
+        let mut all = records.keys_by_plan();
+        for (name, keys) in records.keys_by_next_plan() {
+            *all.entry(name).or_default() += keys;
+        }
+        all
+    }
+
     /// Rejects the removal of a plan that is in the settings of keys, or that their requests name.
     fn check_plans(&self, old: &Limit, new: Option<&Limit>) -> Result<(), String> {
         let is_dropped = |plan: &&str| new.is_none_or(|new| new.find_plan(plan).is_none());
@@ -67,7 +95,7 @@ impl LiveLimits {
         }
 
         let limit = old.rule().limit();
-        let in_settings = self.driver.node().records().keys_by_plan();
+        let in_settings = self.keys_by_plan();
         let in_requests = self.driver.node().table().keys_by_asked_plan(limit, self.driver.now());
 
         for plan in dropped {

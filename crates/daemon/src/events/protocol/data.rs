@@ -22,8 +22,8 @@ pub fn event_of(occurrence: &Occurrence, host: &impl Host, now: Now) -> Event {
     let shown = if occurrence.percent().is_some() { host.billed_key(limit, key) } else { shown_key(occurrence, host) };
 
     let mut data = if let Value::Object(fields) = described { fields } else { Map::new() };
-    // these would be wrong by the time of a retry
-    data.retain(|name, _| !["final", "ends_in_ms"].contains(&name.as_str()));
+    // these would be wrong by the time of a retry, and the parts have the estimates of open leases
+    data.retain(|name, _| !["final", "ends_in_ms", "plans"].contains(&name.as_str()));
     data.insert("limit".to_owned(), limit.as_str().into());
     data.insert("key".to_owned(), shown.as_str().into());
     data.extend((shown != *key).then(|| ("handle".to_owned(), format!("{handle:016x}").into())));

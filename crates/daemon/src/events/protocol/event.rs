@@ -40,8 +40,8 @@ impl Id {
 pub enum Topic {
     /// The bans that are set or lifted.
     Bans,
-    /// A limit, and a percentage of its keys' capacity.
-    Threshold(String, u8),
+    /// A limit, and a percentage of its keys' included tokens.
+    Threshold(String, u16),
 }
 
 impl Topic {
@@ -95,7 +95,7 @@ pub struct Occurrence {
 
 pub enum Cause {
     /// A row without its open estimates, and the percentage that it has reached.
-    Threshold(Row, u8),
+    Threshold(Row, u16),
     /// The same row, if it is nearly used up and a request was denied. That counts as 100 %.
     Denial(Row),
     Ban(Record, KnownBan),
@@ -104,7 +104,7 @@ pub enum Cause {
 
 impl Occurrence {
     /// `None` unless a threshold was reached.
-    pub const fn percent(&self) -> Option<u8> {
+    pub const fn percent(&self) -> Option<u16> {
         match self.cause {
             Cause::Threshold(_, percent) => Some(percent),
             Cause::Denial(_) => Some(100),

@@ -237,7 +237,7 @@ impl Ledger {
     }
 
     /// For each threshold of each limit, how many keys this node has seen reach it.
-    pub fn thresholds_reached(&self) -> Vec<(String, u8, u64)> {
+    pub fn thresholds_reached(&self) -> Vec<(String, u16, u64)> {
         let of_threshold = |(topic, found): (&Topic, &u64)| match topic {
             Topic::Threshold(limit, percent) => Some((limit.clone(), *percent, *found)),
             Topic::Bans => None,

@@ -25,7 +25,7 @@ const CONFIRMED_IN_FAULT_AFTER: Nanos = Nanos::from_secs(3);
 /// How often the counts that wait for leases are measured.
 const UNDECIDED_EVERY: Nanos = Nanos::SECOND;
 /// A denial shows that the cap is reached only if the key has used this percentage. Otherwise the request was huge.
-const NEARLY_USED_UP: u8 = 90;
+const NEARLY_USED_UP: u16 = 90;
 /// No row is kept for more periods.
 const PERIODS_KEPT_MAX: u64 = 36;
 
@@ -246,13 +246,16 @@ fn of_row(
 ) -> Vec<Occurrence> {
     let length = row.period.ends.saturating_sub(row.period.starts);
     let found_until = row.period.ends.saturating_add(LATE_USAGE_MAX.0.min(length.saturating_mul(PERIODS_KEPT_MAX)));
-    let capacity = row.capacity.unwrap_or(0) + row.extra;
-    if capacity == 0 || found_until <= now.wall {
+    // What an earlier plan has covered may change with a refund, so it is no part of an event's id.
+    let of_plan = row.included_by_plan.map_or(0, |tokens| tokens + row.extra);
+    if of_plan == 0 || found_until <= now.wall {
         return Vec::new();
     }
 
-    let reached = (100 * u128::from(row.used) / u128::from(capacity)).min(100) as u8;
-    let is_locked_out = reached >= NEARLY_USED_UP && denial.lacks(row, capacity.saturating_sub(row.used));
+    let included = row.included().unwrap_or(of_plan);
+    let reached = u16::try_from(100 * u128::from(row.used) / u128::from(included)).unwrap_or(u16::MAX);
+    let left = row.capacity.map(|capacity| (capacity + row.extra).saturating_sub(row.used));
+    let is_locked_out = reached >= NEARLY_USED_UP && left.is_some_and(|left| denial.lacks(row, left));
     let handle = node.table().handle(limit, Origin::Configured, key);
 
     let occurrence = |topic: &Topic| {
@@ -262,7 +265,7 @@ fn of_row(
             _ => return None,
         };
         Some(Occurrence {
-            id: Id::of(USAGE_THRESHOLD, &[handle, row.period.starts, row.period.ends, capacity, percent.into()]),
+            id: Id::of(USAGE_THRESHOLD, &[handle, row.period.starts, row.period.ends, of_plan, percent.into()]),
             limit: limit.to_owned(),
             key: key.to_owned(),
             handle,
@@ -270,6 +273,6 @@ fn of_row(
             cause,
         })
     };
-    let [first, last] = [0, 100].map(|percent| Topic::Threshold(limit.to_owned(), percent));
+    let [first, last] = [0, u16::MAX].map(|percent| Topic::Threshold(limit.to_owned(), percent));
     topics.range(first..=last).filter_map(occurrence).collect()
 }

@@ -42,7 +42,7 @@ pub struct Sample<'a> {
     /// The webhooks.
     pub webhooks: Vec<WebhookHealth>,
     /// For each limit and percentage, how many keys have reached that threshold.
-    pub thresholds: Vec<(String, u8, u64)>,
+    pub thresholds: Vec<(String, u16, u64)>,
     /// The peers.
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.

@@ -38,8 +38,10 @@ pub(crate) struct Finality {
     /// That wait ends sooner once this many members have brought a disk, and no seed is missing.
     awaited_disks: usize,
     misses_seeds: bool,
-    /// Whether this node has provisional grants that it has yet to bill.
-    has_unbilled: bool,
+    /// Whether this node has provisional grants that it has yet to bill, or may lack records that belong to the rows.
+    is_incomplete: bool,
+    /// The last time at which a node was missing that may have counts.
+    missed: u64,
 }
 
 impl Replication {
@@ -53,9 +55,15 @@ impl Replication {
         self.finality.wanted = self.finality.wanted.max(ends);
     }
 
-    /// Sets whether this node has provisional grants that it has yet to bill. No period becomes final meanwhile.
-    pub const fn set_has_unbilled(&mut self, has_unbilled: bool) {
-        self.finality.has_unbilled = has_unbilled;
+    /// Sets whether this node has provisional grants that it has yet to bill, or may lack records that belong to the rows.
+    /// No period becomes final meanwhile.
+    pub const fn set_incomplete(&mut self, is_incomplete: bool) {
+        self.finality.is_incomplete = is_incomplete;
+    }
+
+    /// The last wall-clock time at which a node was missing that may have metered counts, or 0.
+    pub const fn missed_until(&self) -> WallNanos {
+        self.finality.missed
     }
 
     /// Notes that some seeds of this joining node have not responded.
@@ -114,15 +122,22 @@ impl Replication {
             }
         }
 
-        let Finality { awaits_members_until, awaited_disks, misses_seeds, has_unbilled, .. } = self.finality;
-        let Finality { wanted, reported, moved, complete, restored, .. } = &mut self.finality;
+        let Finality { awaits_members_until, awaited_disks, misses_seeds, is_incomplete, .. } = self.finality;
+        let Finality { wanted, reported, moved, complete, restored, missed, .. } = &mut self.finality;
         *restored = now.wall.min(*restored);
         let disks = || 1 + peers.live_members(now.at).filter(|(_, member)| member.status.saved > 0).count();
         let awaits_members = now.at < awaits_members_until && (misses_seeds || disks() < awaited_disks);
         // A node that has stepped out still counts charges, and reports them only when it is a member again.
         let may_lack_counts =
             awaits_members || peers.membership().may_be_smaller_side(now.at) || peers.hears_node_outside(now.at);
-        if may_lack_counts || has_unbilled {
+        let has_silent_member = peers.live_members(now.at).count() + 1 < peers.membership().members();
+        if !may_lack_counts && !has_silent_member {
+            *missed = now.wall.min(*missed);
+            *wanted = (*missed).max(*wanted);
+        } else if table.catalog().limits.iter().any(|(_, limit)| limit.rule().is_metered()) {
+            *missed = now.wall;
+        }
+        if may_lack_counts || is_incomplete {
             return;
         }
 

@@ -54,6 +54,26 @@ impl Rule {
         Some(Arc::new(self.with_enforce(false)))
     }
 
+    /// The tokens of a period that the price covers, without a top-up. `None` if they are unlimited.
+    #[must_use]
+    pub fn included(&self) -> Option<u64> {
+        if self.spec.rate.is_unlimited() {
+            return self.spec.included;
+        }
+        let capacity = self.capacity - self.extra();
+        Some(self.spec.included.map_or(capacity, |included| included.min(capacity)))
+    }
+
+    /// Returns a metered rule with these [included](crate::limit::RuleSpec::included) tokens.
+    pub(crate) fn with_included(self: Arc<Self>, included: Option<u64>) -> Arc<Self> {
+        if !self.is_metered() || self.spec.included == included {
+            return self;
+        }
+        let mut plain = Self::clone(self.plain());
+        plain.spec.included = included;
+        Arc::new(plain).in_place_of(&self)
+    }
+
     /// The tokens of a top-up that the capacity includes.
     #[must_use]
     pub fn extra(&self) -> u64 {

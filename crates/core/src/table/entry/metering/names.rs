@@ -22,7 +22,7 @@ impl Entry {
 
     /// The usage of a metered key in each period that is listed, the newest first. None of the rows is marked as final.
     pub fn rows(&self, now: Now) -> Vec<Row> {
-        self.periods().rows(&self.running_stay(), now)
+        self.periods().rows(&self.running_stay(), now, |_, _| {})
     }
 
     /// The message that tells peers a metered key's text, and when its plan was chosen. `None` for any other key, or if

@@ -1,8 +1,9 @@
-//! Drives a metered limit with plans, peeks, changes, leases and faults. After each round, every node must list exactly the
-//! rows that follow from the central limiter's list of grants.
+//! Drives a metered limit with plans, peeks, changes, imports, leases and faults. After each round, every node must list
+//! exactly the rows that follow from the central limiter's list of grants. The parts of each row must add up.
 
 mod faults;
 mod ledger;
+mod scheduled;
 
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::internals::key_changes::{self, KeyChange};
@@ -35,7 +36,7 @@ fn limits((capacity, starts): (u64, u64)) -> Limits {
     for (name, rate) in
         [("gold", format!("900/{SHORT}s")), ("long", format!("1200/{LONG}s")), ("top", "unlimited".into())]
     {
-        bill.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
+        bill.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), ..PlanSpec::default() }).unwrap();
     }
     Limits::new([bill, Limit::new("flood", spec(Algorithm::FixedWindow, "10/2s"), &[]).unwrap()]).unwrap()
 }
@@ -148,10 +149,10 @@ impl Trial {
             ..KeySettings::default()
         };
         let records = self.cluster.call(i, |node, now, _| {
-            let change = KeyChange { key: key.into(), settings, expires_at: None };
+            let change = KeyChange { key: key.into(), settings, ..KeyChange::default() };
             let prepared = key_changes::prepare(&node.limits(), node.records(), "bill", &[change], now);
             prepared.map_or_else(
-                |_| vec![key_changes::removal(node.records(), "bill", key, now)],
+                |_| key_changes::removal(node.records(), "bill", key, None, now),
                 |prepared| prepared.records,
             )
         });
@@ -224,6 +225,7 @@ impl Trial {
     /// Compares the rows of every node with the ledger, once the last period that has ended can be final.
     fn compare(&mut self) {
         self.cluster.run(2 * SECOND);
+        self.compare_parts();
         let is_ending = |trial: &Self| {
             trial.ledger.grants.iter().any(|grant| trial.wall().wrapping_sub(grant.terms.ends) < 2500 * MS)
         };
@@ -276,13 +278,15 @@ impl Trial {
         for _ in 0..2 {
             self.await_second();
             let (index, count) = (self.pick(&[0, 1]), self.any_count());
-            match self.cluster.random.below(8) {
+            match self.cluster.random.below(10) {
                 0 | 1 => self.change_settings(index),
                 2 => self.change_limit(),
                 3 => self.import(count),
                 4 => self.top_up(index),
                 5 => self.lease(count),
                 6 => self.drain(count),
+                7 => self.schedule_plan(index),
+                8 => self.add(count),
                 _ => {
                     self.named[index] = self.pick(&PLANS[..2]);
                     self.name_plan(KEYS[index], self.named[index]);

@@ -1,12 +1,12 @@
 //! Names the change that a route makes, and describes the value that it changes.
 
 use axum::http::Method;
-use serde_json::json;
 use spillgate_core::internals::records::{Kind, Subject};
 use spillgate_core::limit::format_instant;
 use spillgate_responses::KeySettings;
 
 use crate::api::Api;
+use crate::api::http::customer_view;
 
 /// A route that is logged although an application may use it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,7 @@ enum Target {
     Limit,
     Switch,
     Settings,
+    Customer,
     Ban,
     Usage,
     Readiness,
@@ -63,6 +64,8 @@ impl Action {
             ("/v1/limits/{name}/keys", _) => ("key import", Target::Other),
             ("/v1/limits/{name}/keys/{*key}", false) => ("key set", Target::Settings),
             ("/v1/limits/{name}/keys/{*key}", true) => ("key delete", Target::Settings),
+            ("/v1/customers", _) => ("customer import", Target::Other),
+            ("/v1/customers/{*key}", _) => ("customer set", Target::Customer),
             ("/v1/bans/{limit}/{*key}" | "/v1/bans/{limit}" | "/v1/ban", false) => ("ban set", Target::Ban),
             ("/v1/bans/{limit}/{*key}" | "/v1/bans/{limit}", true) => ("ban delete", Target::Ban),
             ("/v1/usage/{name}", _) => ("usage import", Target::Other),
@@ -86,6 +89,10 @@ impl Action {
         matches!(self.target, Target::Limit | Target::Switch)
     }
 
+    pub fn is_about_customer(self) -> bool {
+        self.target == Target::Customer
+    }
+
     pub fn is_about_ban(self) -> bool {
         self.target == Target::Ban
     }
@@ -95,6 +102,7 @@ impl Action {
         match self.target {
             Target::Switch => Some(switch(api, limit?)),
             Target::Settings => settings(api, limit?, key?),
+            Target::Customer => customer_view::settings(api, key?).map(|settings| settings.describe()),
             Target::Ban => ban(api, limit?, key?),
             Target::Usage => {
                 let row = api.driver.node().metering().running(limit?, key?, None, api.driver.now()).ok()?;
@@ -124,14 +132,7 @@ fn switch(api: &Api, limit: &str) -> String {
 }
 
 fn settings(api: &Api, limit: &str, key: &str) -> Option<String> {
-    let value = api.driver.node().records().get(Subject { kind: Kind::Settings, limit, key }, api.driver.now())?;
-    let settings = json!(KeySettings::new("", &value));
-
-    let fields = settings.as_object()?.iter().filter(|(name, _)| *name != "key");
-    Some(
-        Vec::from_iter(fields.map(|(name, value)| format!("{name} {}", value.to_string().trim_matches('"'))))
-            .join(", "),
-    )
+    KeySettings::find(api.driver.node().records(), limit, key, api.driver.now()).map(|settings| settings.describe())
 }
 
 fn ban(api: &Api, limit: &str, key: &str) -> Option<String> {

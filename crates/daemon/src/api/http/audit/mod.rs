@@ -14,7 +14,6 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use spillgate_config::limit_difference;
-use spillgate_core::decision::Refunded;
 use spillgate_core::limit::{Limits, Origin};
 use spillgate_gateways::without_known_forms;
 use spillgate_responses::ChangeRow;
@@ -126,9 +125,9 @@ impl<'a> Change<'a> {
 
         self.row.keys = note.imported;
         self.row.routine |= note.is_routine;
-        if let Some(Refunded { refunded, remaining, .. }) = note.refunded {
-            self.row.before = Some(format!("{} left", remaining.saturating_sub(refunded)));
-            self.row.after = Some(format!("{remaining} left"));
+        if let Some([before, after]) = note.usage {
+            self.row.before = Some(format!("{before} used"));
+            self.row.after = Some(format!("{after} used"));
         }
     }
 
@@ -137,6 +136,10 @@ impl<'a> Change<'a> {
         let Subject { origin, limit, key } = &self.subject;
         let limit = limit.as_deref().unwrap_or_default();
         let key = key.as_deref()?;
+        if self.action.is_some_and(Action::is_about_customer) {
+            let limits = self.api.driver.limits();
+            return Some(self.api.shown_under_all(limits.with_plans().map(|limit| limit.rule().limit()), key));
+        }
 
         // a ban under a name that is not configured only succeeds if requests define it
         let is_ban = self.method == Method::PUT

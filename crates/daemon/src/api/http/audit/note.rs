@@ -1,7 +1,7 @@
 //! What a handler tells the audit.
 
 use axum::response::Response;
-use spillgate_core::decision::{LimitRef, Refunded};
+use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::Origin;
 
 /// What only the handler knows about a change. It is in the extensions of the response.
@@ -11,8 +11,8 @@ pub struct Note {
     pub(super) subject: Option<Subject>,
     /// How many keys an import has changed.
     pub(super) imported: Option<usize>,
-    /// What a refund or a reset has given back.
-    pub refunded: Option<Refunded>,
+    /// What the key had used before a refund or a reset, and afterwards.
+    pub usage: Option<[u64; 2]>,
     /// Whether the caller is an application, whatever rights it has.
     pub is_routine: bool,
 }

@@ -1,21 +1,40 @@
 //! Changes that name only some settings of a key: the key keeps the others.
 
-use spillgate_core::internals::key_changes::KeyChange;
-use spillgate_core::internals::records::{self, Setting};
+use spillgate_core::internals::key_changes::{KeyChange, Scheduled};
+use spillgate_core::internals::records::{Kind, Setting, Subject};
 use spillgate_core::limit::KeySettings;
 use spillgate_core::rate::Rate;
 
+use crate::api::Api;
+
 /// The settings that a key has before a change.
 #[derive(Default)]
-pub(super) struct Known {
+pub(in crate::api::http) struct Known {
     pub settings: KeySettings,
     /// When they end, in milliseconds since the Unix epoch.
     pub ends: Option<u64>,
+    pub scheduled: Option<Scheduled>,
 }
 
 impl Known {
-    pub fn of(value: &records::Value) -> Self {
-        Self { settings: KeySettings::decode(&value.content).unwrap_or_default(), ends: value.ends }
+    /// What `key` has under `limit`, for a change that follows.
+    pub fn of(api: &Api, limit: &str, key: &str) -> Self {
+        let node = api.driver.node();
+        let now = api.driver.now();
+        node.make_due_change(limit, key, now);
+
+        let value = node.records().get(Subject { kind: Kind::Settings, limit, key }, now);
+        Self {
+            settings: value.as_ref().and_then(|value| KeySettings::decode(&value.content)).unwrap_or_default(),
+            ends: value.and_then(|value| value.ends),
+            scheduled: Scheduled::of(node.records(), limit, key, now),
+        }
+    }
+
+    /// The scheduled change that outlasts a `change` which leaves the plan alone. An expiry that comes first cancels it.
+    pub fn scheduled_after(&self, change: &KeyChange) -> Option<Scheduled> {
+        let new_expiry = change.expires_at.filter(|at| Some(*at) != self.ends);
+        self.scheduled.clone().filter(|scheduled| new_expiry.is_none_or(|at| scheduled.at < at))
     }
 
     /// Whether `new` has the same plan or rate, however it is spelled.

@@ -18,9 +18,10 @@ pub(super) fn reject_loss(limit: &Limit, known: &Known, change: &KeyChange, name
     let new = &change.settings;
     let keeps_rate = known.has_rate_of(new);
 
-    if !keeps_rate {
-        let of_plan = new.plan.as_deref().and_then(|plan| limit.find_plan(plan.trim())).map(|plan| plan.rate());
-        let rate = of_plan.or_else(|| new.rate.as_deref()?.parse().ok());
+    let scheduled = change.scheduled.iter().filter(|own| Some(*own) != known.scheduled.as_ref());
+    for settings in scheduled.map(|own| &own.settings).chain([new]).filter(|own| !known.has_rate_of(own)) {
+        let of_plan = settings.plan.as_deref().and_then(|plan| limit.find_plan(plan.trim())).map(|plan| plan.rate());
+        let rate = of_plan.or_else(|| settings.rate.as_deref()?.parse().ok());
         rate.map_or(Ok(()), |rate| retention::check_rate(limit.rule().spec(), rate)).map_err(invalid)?;
     }
 
@@ -40,6 +41,18 @@ pub(super) fn reject_loss(limit: &Limit, known: &Known, change: &KeyChange, name
          and change the key back later; or to cancel its {earlier}, first set only the expiry",
         format_instant(ends)
     )))
+}
+
+/// Rejects a new scheduled change while a peer would not make it in time.
+pub(super) fn reject_for_old_peer(
+    known: &Known,
+    change: &KeyChange,
+    has_old_peer: impl FnOnce() -> bool,
+) -> Result<(), Problem> {
+    if change.scheduled.is_some() && change.scheduled != known.scheduled && has_old_peer() {
+        return Err(invalid("a node of the cluster is too old for scheduled changes; upgrade all nodes first"));
+    }
+    Ok(())
 }
 
 /// Like `plan gold`. `None` if the settings change only the key's calendar.

@@ -110,6 +110,7 @@ fn join_ban_times(fields: &mut Map<String, Value>) {
 fn drop_inherited_rates(fields: &mut Map<String, Value>, current: &Limit) {
     let rate = Value::from(current.rule().rate().to_string());
     let capacity = Value::from(current.rule().capacity());
+    let included = Value::from(current.rule().spec().included);
 
     for plan in fields.get_mut("plans").and_then(Value::as_array_mut).into_iter().flatten() {
         let inherits = plan["name"].as_str().is_some_and(|name| current.plan_inherits_rate(name));
@@ -122,6 +123,7 @@ fn drop_inherited_rates(fields: &mut Map<String, Value>, current: &Limit) {
             && has_same_size
         {
             plan.retain(|field, _| !["rate", "burst", "concurrency"].contains(&field.as_str()));
+            plan.retain(|field, value| field != "included" || *value != included);
         }
     }
 }

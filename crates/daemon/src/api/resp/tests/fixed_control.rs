@@ -108,6 +108,12 @@ impl Configuration for FixedControl {
     fn save_records(&self) -> bool {
         false
     }
+
+    fn save_usage(&self) {}
+
+    fn check_limits(&self, _limits: &spillgate_core::limit::Limits) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 impl RequestObserver for FixedControl {

@@ -19,7 +19,7 @@ pub const STEP: u64 = 50;
 /// The wall clock at time 0. No period ends soon after it.
 const EPOCH: u64 = 1_800_000_000_000;
 pub const CAPACITY: u64 = 1000;
-pub const PERCENTS: [u8; 3] = [30, 80, 100];
+pub const PERCENTS: [u16; 3] = [30, 80, 100];
 pub const LEASE_TTL: u64 = 8000;
 
 pub fn webhook(url: &str) -> WebhookSection {

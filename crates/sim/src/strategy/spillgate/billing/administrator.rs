@@ -79,7 +79,9 @@ impl Definition {
         let mut limit = Limit::new(BILLED_LIMIT, spec, &[]).expect("the settings were checked");
         let rates = [rate(2 * CAPACITY, period), rate(4 * CAPACITY, billing.long_period), Rate::UNLIMITED];
         for (name, rate) in PLANS.into_iter().zip(rates) {
-            limit.add_plan(&PlanSpec { name: name.into(), rate: Some(rate), burst: None }).expect("a valid plan");
+            limit
+                .add_plan(&PlanSpec { name: name.into(), rate: Some(rate), ..PlanSpec::default() })
+                .expect("a valid plan");
         }
         limit
     }
@@ -128,7 +130,7 @@ impl Spillgate {
         let plan = own.plan.map(Into::into);
         let starts = own.billing_day.map(starts);
         let settings = KeySettings { plan, starts, ..KeySettings::default() };
-        let change = KeyChange { key: customer.to_string(), settings, expires_at: None };
+        let change = KeyChange { key: customer.to_string(), settings, ..KeyChange::default() };
         self.administer(world, at, |node, now| {
             // a bucket has no billing day
             let prepared = prepare_or_remove(&node.limits(), node.records(), BILLED_LIMIT, &[change], now);

@@ -19,7 +19,7 @@ use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::http::connection::wire::Writer;
 use crate::api::http::idempotency::IDEMPOTENCY_KEY;
-use crate::api::http::{checks, leases};
+use crate::api::http::{checks, idempotent_checks, leases};
 use crate::api::pipeline::KeyUse;
 use crate::api::problem::Problem;
 use crate::api::render::Decided;
@@ -52,8 +52,14 @@ impl Handlers<'_> {
     pub(super) fn key_uses(&self, request: &FastRequest<'_>) -> Option<Vec<KeyUse>> {
         let alone = |limit: &Limit<'_>, key: &str| vec![KeyUse::alone(limit.as_ref().name(), key)];
         let uses = match request.kind {
-            Kind::One => request::check(request.body).map(|wanted| vec![KeyUse::of_check(self.api, &wanted)]),
-            Kind::Many => request::batch(request.body).map(|batch| KeyUse::of_batch(self.api, &batch)),
+            Kind::One => request::check_with_id(request.body).map(|(wanted, id)| match id {
+                Some(_) => alone(&wanted.limit, &wanted.key),
+                None => vec![KeyUse::of_check(self.api, &wanted)],
+            }),
+            Kind::Many => request::batch(request.body).map(|batch| match batch.idempotency_key {
+                Some(_) => batch.checks.iter().flat_map(|wanted| alone(&wanted.limit, &wanted.key)).collect(),
+                None => KeyUse::of_batch(self.api, &batch),
+            }),
             Kind::Lease => {
                 request::lease(request.body, LeaseId(0)).map(|(wanted, _)| alone(&wanted.limit, &wanted.key))
             }
@@ -77,12 +83,12 @@ impl Handlers<'_> {
         if request.kind != Kind::One || request.idempotency_key.is_some() || !self.api.driver.decides_alone() {
             return Continue(None);
         }
-        let wanted = request::check(request.body);
-        if wanted.as_ref().is_ok_and(|wanted| checks::needs_resolving(self.api, wanted)) {
+        let wanted = request::check_with_id(request.body);
+        if wanted.as_ref().is_ok_and(|(wanted, id)| id.is_some() || checks::needs_resolving(self.api, wanted)) {
             return Continue(None);
         }
 
-        let next = wanted.and_then(|wanted| match self.api.begin_check(&wanted, request.hold)? {
+        let next = wanted.and_then(|(wanted, _)| match self.api.begin_check(&wanted, request.hold)? {
             FirstResult::Decided(decision) => {
                 self.api.keeper.record(&wanted.check(), &decision);
                 self.api.reject_too_large(wanted.limit.as_ref(), &decision)?;
@@ -127,10 +133,16 @@ impl Handlers<'_> {
         }
 
         let response = match request.kind {
-            Kind::One => match checks::decide(api, request.body, request.hold, first, Some(eof)).await {
-                Ok((wanted, decision)) => {
-                    self.write_decision(&wanted, &decision, writer, &mut output);
-                    return output;
+            Kind::One => match request::check_with_id(request.body) {
+                Ok((wanted, None)) => match checks::decide(api, wanted, request.hold, first, Some(eof)).await {
+                    Ok((wanted, decision)) => {
+                        self.write_decision(&wanted, &decision, writer, &mut output);
+                        return output;
+                    }
+                    Err(problem) => Err(problem),
+                },
+                Ok((wanted, Some(id))) => {
+                    Box::pin(idempotent_checks::one(api, wanted, &id, request.hold, Fallback::Error)).await
                 }
                 Err(problem) => Err(problem),
             },

@@ -1,0 +1,181 @@
+//! Checks and batches with the field `idempotency_key`, which count once however often they are sent.
+//!
+//! The nodes remember each allowed check like a charge with such a key. A denied check has counted nothing, so its retry is
+//! decided anew. The retry of an allowed check becomes a peek, and is allowed whatever that finds.
+
+use std::sync::Arc;
+
+use axum::http::Response;
+use bytes::Bytes;
+use spillgate_core::decision::Decision;
+use spillgate_core::lease::{IdempotencyError, IdempotentRequest};
+use spillgate_core::time::Nanos;
+
+use super::checks;
+use super::idempotency::{checked_id, rejection, replayed_if};
+use crate::api::Api;
+use crate::api::gate::Operation;
+use crate::api::hold::Hold;
+use crate::api::problem::Problem;
+use crate::api::request::{Batch, CheckRequest, Mode};
+use crate::api::unavailable::{Fallback, unavailable};
+
+/// Whether a body may have the field.
+pub(super) fn may_have_key(body: &[u8]) -> bool {
+    str::from_utf8(body).is_ok_and(|text| text.contains("idempotency_key"))
+}
+
+/// Handles a check or a batch to its end, even if the caller leaves. The tokens of a dropped check could be counted, and its
+/// idempotency key not.
+pub(super) async fn outlasting_caller(
+    api: Arc<Api>,
+    body: Vec<u8>,
+    is_batch: bool,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let handling = async move {
+        match is_batch {
+            true => checks::many(&api, &body, hold, fallback, None).await,
+            false => checks::one(&api, &body, hold, fallback, None).await,
+        }
+    };
+    tokio::spawn(handling).await.unwrap_or_else(|_| Err(unavailable()))
+}
+
+pub(super) async fn one(
+    api: &Api,
+    mut wanted: CheckRequest<'_>,
+    id: &str,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let name = name_of(id)?;
+    let _guard = api.driver.lock_idempotency_key(&name).await;
+    let turns = Turns::take(api, &name, std::slice::from_mut(&mut wanted), Mode::Each, fallback)?;
+
+    let (wanted, mut decision) = checks::decide_one(api, wanted, hold, fallback, None).await?;
+    turns.end(api, std::slice::from_ref(&wanted), std::slice::from_mut(&mut decision));
+    Ok(replayed_if(turns.is_replay(), checks::respond(api, &wanted, &decision)))
+}
+
+pub(super) async fn many(
+    api: &Api,
+    mut batch: Batch<'_>,
+    id: &str,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let name = name_of(id)?;
+    let _guard = api.driver.lock_idempotency_key(&name).await;
+    let turns = Turns::take(api, &name, &mut batch.checks, batch.mode, fallback)?;
+
+    let mut decisions = checks::decide_batch(api, &batch, hold, fallback, None).await?;
+    turns.end(api, &batch.checks, &mut decisions);
+    Ok(replayed_if(turns.is_replay(), checks::respond_to_batch(api, &batch, &decisions)))
+}
+
+/// The name under which the nodes remember a check. It differs from any header's, so that an application can give the
+/// check and the charge of one request the same id.
+fn name_of(id: &str) -> Result<String, Problem> {
+    Ok(format!("{}\ncheck", checked_id("idempotency_key", id)?))
+}
+
+/// What is to become of one check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    /// It is remembered if it takes tokens.
+    First,
+    /// It has taken this many tokens before.
+    Replay(u64),
+    /// It takes no tokens, or the node can't remember it.
+    Forgotten,
+}
+
+/// A turn for each check of a request.
+struct Turns<'n> {
+    name: &'n str,
+    all: Vec<Turn>,
+}
+
+impl<'n> Turns<'n> {
+    /// Finds the `checks` that have been allowed before, and turns them into peeks.
+    fn take(
+        api: &Api,
+        name: &'n str,
+        checks: &mut [CheckRequest<'_>],
+        mode: Mode,
+        fallback: Fallback,
+    ) -> Result<Self, Problem> {
+        match api.admit(Operation::Lease) {
+            Err(_) if fallback == Fallback::Provisional => {
+                return Ok(Self { name, all: vec![Turn::Forgotten; checks.len()] });
+            }
+            admitted => admitted?,
+        }
+
+        let has_room = api.driver.node().has_room_for_check();
+        let turn_of = |(index, check): (usize, &CheckRequest<'_>)| match with_request(name, index, check, |request| {
+            api.driver.node().find_done(request)
+        }) {
+            Ok(Some(_)) => Ok(Turn::Replay(check.cost)),
+            Ok(None) if has_room && check.cost > 0 => Ok(Turn::First),
+            Ok(None) | Err(IdempotencyError::TooMany(_)) => Ok(Turn::Forgotten),
+            Err(IdempotencyError::Unavailable) if fallback == Fallback::Provisional => Ok(Turn::Forgotten),
+            Err(error) => Err(rejection(api, error)),
+        };
+        let mut turns = Self { name, all: checks.iter().enumerate().map(turn_of).collect::<Result<_, _>>()? };
+
+        // a peer may have told this node of only some checks so far
+        let is_all_replayed = mode == Mode::All && turns.is_replay();
+        for (turn, check) in turns.all.iter_mut().zip(checks) {
+            if is_all_replayed || matches!(turn, Turn::Replay(_)) {
+                *turn = Turn::Replay(std::mem::take(&mut check.cost));
+                check.wait = Nanos::ZERO;
+            }
+        }
+        Ok(turns)
+    }
+
+    fn is_replay(&self) -> bool {
+        self.all.iter().any(|turn| matches!(turn, Turn::Replay(_)))
+    }
+
+    /// Remembers the checks that have taken tokens, and allows those that had taken them before.
+    fn end(&self, api: &Api, checks: &[CheckRequest<'_>], decisions: &mut [Decision]) {
+        for (index, (check, decision)) in checks.iter().zip(decisions).enumerate() {
+            match self.all[index] {
+                Turn::First if has_taken(api, check, decision) => {
+                    with_request(self.name, index, check, |request| api.driver.note_check_done(request));
+                }
+                Turn::Replay(cost) => {
+                    *decision = Decision { allowed: true, reason: None, cost, retry_after: Nanos::ZERO, ..*decision };
+                }
+                Turn::First | Turn::Forgotten => {}
+            }
+        }
+    }
+}
+
+/// Whether a check has taken its cost. A dry run takes what it would have denied only if it is metered.
+fn has_taken(api: &Api, check: &CheckRequest<'_>, decision: &Decision) -> bool {
+    let is_metered = || api.configured(check.limit.as_ref(), |limit| limit.rule().is_metered());
+    decision.allowed && (decision.reason.is_none() || is_metered())
+}
+
+/// Calls `call` with the request that stands for the check at `index`.
+fn with_request<T>(
+    name: &str,
+    index: usize,
+    check: &CheckRequest<'_>,
+    call: impl FnOnce(&IdempotentRequest<'_>) -> T,
+) -> T {
+    let idempotency_key = &format!("{name} {index}");
+    call(&IdempotentRequest {
+        idempotency_key,
+        limit: check.limit.as_ref(),
+        key: &check.key,
+        cost: check.cost,
+        is_refund: false,
+    })
+}
