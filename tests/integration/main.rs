@@ -6,6 +6,7 @@ mod api;
 mod chaos;
 mod cluster;
 mod commands;
+mod customers;
 // its faults need LD_PRELOAD
 #[cfg(target_os = "linux")]
 mod disks;

@@ -67,7 +67,7 @@ fn parse_line(line: &str) -> Result<(HeaderName, HeaderValue), String> {
         return Err(format!("has no value; {FORM}"));
     }
 
-    let value = HeaderValue::from_str(text).ok().filter(|_| text.is_ascii());
+    let value = if text.is_ascii() { HeaderValue::from_str(text).ok() } else { None };
     let mut value = value.ok_or("has a character that is not printable ASCII: type the value again")?;
     value.set_sensitive(true);
     Ok((name, value))

@@ -55,7 +55,8 @@ impl Kind {
 
     /// The time and the nodes that a list covers.
     fn coverage(self, seen: &NodeState) -> String {
-        let (interval, nodes) = (coverage::interval(&seen.history), heard_nodes(&seen.cluster, &[]));
+        let interval = coverage::interval(&seen.history);
+        let nodes = heard_nodes(&seen.cluster, &[]);
         match self {
             Self::Limits => format!(" ({nodes}; /s: {interval}; KEYS: this node)"),
             Self::Members => format!(" (rates: {interval})"),

@@ -2,6 +2,7 @@
 
 mod bans;
 mod credentials;
+mod customers;
 mod dead_node;
 mod ledger;
 mod load;

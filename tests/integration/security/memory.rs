@@ -322,7 +322,8 @@ async fn pipelines_behind_waiting_requests_have_a_common_bound() {
 
     let mut clients = JoinSet::new();
     for _ in 0..600 {
-        let (address, pipeline) = (daemon.http, pipeline.clone());
+        let address = daemon.http;
+        let pipeline = pipeline.clone();
         clients.spawn(async move { exchange(address, &pipeline, |_| false).await });
     }
     let waiting = async || daemon.get("/v1/keys/slow/k").await["waiting"].as_u64().unwrap();

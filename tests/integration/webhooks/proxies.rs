@@ -25,7 +25,8 @@ struct Proxy {
 impl Proxy {
     async fn start(tls: Option<TlsAcceptor>, server: &Server) -> Self {
         let lines = Arc::<Mutex<Vec<String>>>::default();
-        let (shared, allowed) = (Arc::clone(&lines), server.port);
+        let shared = Arc::clone(&lines);
+        let allowed = server.port;
         let (port, task) = listen(tls, move |stream| async move { _ = relay(stream, allowed, &shared).await }).await;
         Self { port, lines, _task: task }
     }

@@ -74,7 +74,8 @@ pub async fn listen<F: Future<Output = ()> + Send + 'static>(
     task.spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, serve) = (tls.clone(), serve.clone());
+            let tls = tls.clone();
+            let serve = serve.clone();
             connections.spawn(async move {
                 let stream: Box<dyn Io> = match tls {
                     Some(tls) => Box::new(tls.accept(stream).await.ok()?),
@@ -135,7 +136,8 @@ impl Server {
 
 async fn receive(stream: Box<dyn Io>, state: Arc<Mutex<State>>) {
     let count = AtomicUsize::new(0);
-    let (count, shared) = (&count, &state);
+    let count = &count;
+    let shared = &state;
     let respond = move |request: http::Request<Incoming>| async move {
         let (head, body) = request.into_parts();
         body.collect().await.map_err(io::Error::other)?;

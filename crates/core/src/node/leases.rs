@@ -121,11 +121,11 @@ impl Node {
         self.lock().leases.original(id)
     }
 
-    /// Whether the node has room to remember the idempotency key of a check.
+    /// For how many more checks the node has room to remember an idempotency key.
     #[must_use]
     #[doc(hidden)]
-    pub fn has_room_for_check(&self) -> bool {
-        self.lock().leases.has_room_for_check()
+    pub fn room_for_checks(&self) -> usize {
+        self.lock().leases.room_for_checks()
     }
 
     /// Sets how many idempotency keys the node has room for.

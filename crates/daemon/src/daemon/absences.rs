@@ -97,7 +97,8 @@ mod tests {
 
     /// The peers that are away after these looks, one a minute. A capital letter is a member that is lost.
     fn away_after(looks: &[&str]) -> String {
-        let (mut absences, start) = (Absences::default(), Instant::now());
+        let mut absences = Absences::default();
+        let start = Instant::now();
         for (minute, members) in (0..).zip(looks) {
             let seen =
                 |c: char| Sighting { node: c.to_lowercase().collect(), incarnation: 1, is_lost: c.is_uppercase() };
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_peer_that_has_left_is_named_once_and_only_for_times_in_which_it_ran() {
-        let (mut absences, start) = (Absences::default(), Instant::now());
+        let mut absences = Absences::default();
+        let start = Instant::now();
         let minute = Duration::from_secs(60);
         for (minutes, members) in (0..).zip(["bcd", "b", "bc", "bc", "b"]) {
             let seen = |c: char| Sighting { node: c.to_string(), incarnation: 1, is_lost: false };

@@ -14,13 +14,13 @@ use parking_lot::MutexGuard;
 use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
-use crate::cluster::wire::Cancellation;
+use super::stays::{charged_stay, hash_of, is_cancelled, is_charge_cancelled, next_booking};
 use crate::crdt::lease_state::{Booking, LeaseId, LeaseState};
 use crate::crdt::{Counted, Pending, RunId};
-use crate::metering::{Numbered, Periods};
+use crate::metering::Numbered;
 use crate::model::amount::Amount;
 use crate::model::key::{KeyId, fnv};
-use crate::model::limit::{Origin, Period, Rule};
+use crate::model::limit::{Origin, Rule};
 use crate::model::time::{Nanos, Now};
 use crate::requests::{PendingRefund, Spent};
 use crate::store::{Settlement, StoreOp, StoreResult};
@@ -227,63 +227,11 @@ fn reset_outcome(cx: &Context<'_>, lease: &Lease, count: KeyId, now: Now) -> Opt
     Some((lease.record.id, entry.reset().mark(), lease.record.is_cancelled(until)))
 }
 
-/// Returns the hash that identifies a stay in the bookings of a lease. `None` unless the stay is metered.
-fn hash_of(stay: Numbered<'_>) -> Option<u64> {
-    let Period { starts, ends } = stay.metered_period()?;
-    Some(fnv(0, [starts, ends, stay.rule.stay().0].into_iter().flat_map(u64::to_le_bytes)))
-}
-
-/// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`, in the entry at `index`.
-fn is_cancelled(shard: &mut Shard, index: EntryIndex, lease: &Lease, stay: Numbered<'_>, now: Now) -> bool {
-    let cancelled_until = shard.at(index, now).cancelled_until(stay.rule, stay.part, now);
-    let key = shard.at(index, now).key();
-    let is_charge_cancelled = |entry: &Entry| is_charge_cancelled(shard, entry.periods(), lease);
-    lease.record.is_cancelled(cancelled_until) || shard.entry(key).is_some_and(is_charge_cancelled)
-}
-
-/// Whether the key was reset after the lease's grant, and no longer has a stay that got a cost above the estimate.
-fn is_charge_cancelled(shard: &Shard, periods: &Periods, lease: &Lease) -> bool {
-    let record = &lease.record;
-    let is_later = |one: &Cancellation| !one.stays.is_empty() && Nanos::from_millis(one.mark).0 > record.granted;
-    let granted_in = Numbered { rule: &lease.rule, part: record.part };
-    let was_reset = periods.is_cancelled(granted_in) || periods.cancellations().iter().any(is_later);
-    if !was_reset || record.overrun().is_none() {
-        return false;
-    }
-    let stays = shard.stays_of_key(lease.key, &lease.rule).filter(|stay| !periods.is_cancelled(*stay));
-    record.is_charged_outside(&Vec::from_iter(stays.filter_map(hash_of)))
-}
-
 /// Whether [`is_charge_cancelled`] holds. While a member is silent, this node may just not have heard of its stay.
 fn seems_cancelled(cx: &Context<'_>, lease: &Lease, now: Now) -> bool {
     let (mut shard, index, ..) = locate(cx.table(), lease, now);
     let key = shard.at(index, now).key();
     shard.entry(key).is_some_and(|entry| is_charge_cancelled(&shard, entry.periods(), lease))
-}
-
-/// A stay of a lease's key that has `tokens` above the lease's estimate.
-struct ChargedStay {
-    rule: Arc<Rule>,
-    part: u64,
-    tokens: u64,
-}
-
-fn charged_stay(shard: &Shard, lease: &Lease) -> Option<ChargedStay> {
-    shard.stays_of_key(lease.key, &lease.rule).find_map(|stay| {
-        let tokens = lease.record.charged_in(hash_of(stay)?);
-        (tokens > 0).then(|| ChargedStay { rule: Arc::clone(stay.rule), part: stay.part, tokens })
-    })
-}
-
-/// The part of a lease's unbooked tokens that goes to one stay.
-fn next_booking(table: &Table, lease: &Lease, now: Now) -> Counted {
-    let mut unbooked = lease.unbooked(now.at);
-    if lease.record.overrun().is_some()
-        && let Some(stay) = charged_stay(&table.lock(lease.key), lease)
-    {
-        unbooked.refunded = unbooked.refunded.min(stay.tokens);
-    }
-    unbooked
 }
 
 /// Returns the hash that identifies a run in the bookings of a lease.

@@ -75,9 +75,9 @@ impl Leases {
         if self.registry.pinned() < max { Ok(()) } else { Err(IdempotencyError::TooMany(max)) }
     }
 
-    /// Whether a check may take a new idempotency key. Half of the room is kept for the requests that can't do without.
-    pub fn has_room_for_check(&self) -> bool {
-        self.registry.pinned() < self.max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT) / 2
+    /// How many more checks may take an idempotency key. Half of the room is kept for the requests that can't do without.
+    pub fn room_for_checks(&self) -> usize {
+        (self.max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT) / 2).saturating_sub(self.registry.pinned())
     }
 
     /// Notes that this node has just carried out `request`, which has charged or refunded `tokens`.

@@ -23,6 +23,7 @@ mod provisional;
 mod registry;
 mod sending;
 mod slots;
+mod stays;
 #[cfg(test)]
 pub mod tests;
 mod upkeep;

@@ -114,12 +114,12 @@ impl<'n> Turns<'n> {
             admitted => admitted?,
         }
 
-        let has_room = api.driver.node().has_room_for_check();
+        let room = api.driver.node().room_for_checks();
         let turn_of = |(index, check): (usize, &CheckRequest<'_>)| match with_request(name, index, check, |request| {
             api.driver.node().find_done(request)
         }) {
             Ok(Some(_)) => Ok(Turn::Replay(check.cost)),
-            Ok(None) if has_room && check.cost > 0 => Ok(Turn::First),
+            Ok(None) if index < room && check.cost > 0 => Ok(Turn::First),
             Ok(None) | Err(IdempotencyError::TooMany(_)) => Ok(Turn::Forgotten),
             Err(IdempotencyError::Unavailable) if fallback == Fallback::Provisional => Ok(Turn::Forgotten),
             Err(error) => Err(rejection(api, error)),

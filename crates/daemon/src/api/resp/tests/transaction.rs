@@ -61,7 +61,8 @@ async fn a_transaction_out_of_order_or_too_long_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_large_transaction_must_end_in_time() {
-    let (mut small, mut large) = (Client::new(), Client::new());
+    let mut small = Client::new();
+    let mut large = Client::new();
     let long = format!("ECHO {}", "x".repeat(16_000));
     small.ask("MULTI\r\nPING", "+OK\r\n+QUEUED\r\n").await;
     large.ask(&format!("MULTI\r\n{long}\r\n{long}"), "+OK\r\n+QUEUED\r\n+QUEUED\r\n").await;

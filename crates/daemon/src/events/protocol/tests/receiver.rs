@@ -61,7 +61,7 @@ impl Receiver {
     pub fn receive(&mut self, event: &Event, time: u64) -> (u64, Result<(), Failure>) {
         let data = serde_json::from_str::<Value>(&event.body).unwrap()["data"].take();
         let is_odd = data["key"].as_str().unwrap().starts_with("odd");
-        let behaviour = self.exception.filter(|_| is_odd).unwrap_or(self.behaviour);
+        let behaviour = if is_odd { self.exception.unwrap_or(self.behaviour) } else { self.behaviour };
 
         let is_handled = !matches!(behaviour, Behaviour::Fail(_));
         self.requests.push(Request { time, id: event.id, r#type: event.r#type.to_string(), data, is_handled });

@@ -1,0 +1,46 @@
+//! `usage import --add` adds a file once.
+
+use serde_json::json;
+use spillgate_harness::daemon::start_cluster;
+
+use super::{LIMITS, all_bill, charge, rows, with_disk, write};
+
+#[tokio::test]
+async fn a_file_is_added_once_at_whichever_node_and_however_it_is_saved() {
+    let daemons = start_cluster(3, LIMITS).await;
+    charge(&daemons[0], 40).await;
+    let add = async |node: usize, text: &str| {
+        let file = write(&daemons[node], &format!("{node}.csv"), text);
+        daemons[node].command(&format!("usage import quota {file} --add")).await.good()
+    };
+
+    tokio::join!(add(0, "key,used\nacme,250\nglobex,1\n"), add(1, "Used;Key\r\n1;globex\r\n250;acme\r\n"));
+    all_bill(&daemons, 290).await;
+    assert!(add(2, "key,used\nacme,250\nglobex,1\n").await.starts_with("added the usage of 0 keys"));
+
+    assert!(add(2, "key,used\nacme,250\n").await.starts_with("added the usage of 1 key"));
+    all_bill(&daemons, 540).await;
+}
+
+#[tokio::test]
+async fn an_added_file_survives_a_crash_and_is_not_added_again() {
+    let daemon = with_disk(LIMITS).await;
+    let line = format!("usage import quota {} --add", write(&daemon, "a.csv", "key,used\nacme,250\n"));
+    daemon.command(&line).await.good();
+
+    let daemon = daemon.restart().await;
+    assert_eq!(rows(&daemon).await[0]["used"], 250);
+    daemon.command(&line).await.good();
+    assert_eq!(rows(&daemon).await[0]["used"], 250);
+}
+
+#[tokio::test]
+async fn a_key_with_two_rows_is_rejected() {
+    let daemon = with_disk(LIMITS).await;
+    let file = write(&daemon, "a.csv", "key,used\nacme,5\nacme,5\n");
+    daemon.command(&format!("usage import quota {file} --add")).await.assert_fails(2, &["a.csv:3", "add its rows up"]);
+
+    let body = json!({"add": "x", "usage": [{"key": "acme", "used": 5}, {"key": "acme", "used": 5}]});
+    daemon.send("POST", "/v1/usage/quota", body).await.assert_problem(422, "invalid-value", &["given twice"]);
+    assert_eq!(rows(&daemon).await, json!([]));
+}
