@@ -1,25 +1,19 @@
 //! Each figure of the dashboard says which time and which nodes it covers, and is true for them.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use spillgate_harness::browser::Browser;
-use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
 use spillgate_harness::redis_node::{ALWAYS, metric, start_with};
 use spillgate_harness::redis_server::Redis;
-use tempfile::TempDir;
 
-use super::{FAULTS, LIMITS, WIDTHS, go, load, open, says, shows, text, wait};
+use super::{FAULTS, LIMITS, WIDTHS, go, load, open, says, shows, single, text, wait};
 
 const WAITED_FOR: &str = "[[limit]]\nname = 'api'\nrate = '1/15s'\nburst = 4\n";
 /// A headless browser has no mouse otherwise.
 const WITH_MOUSE: &str = "--blink-settings=primaryHoverType=2,availableHoverTypes=2";
-
-async fn single(limits: &str) -> Daemon {
-    Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await
-}
 
 /// Waits until the history has an interval that began after this call.
 async fn next_interval(daemon: &Daemon) {

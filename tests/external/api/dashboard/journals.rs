@@ -10,12 +10,10 @@ use spillgate_harness::data_dir::keeping;
 use spillgate_harness::world::World;
 use tempfile::TempDir;
 
-use super::{HOSTILE, LIMITS, go, open, reads, says, text};
+use super::{DATE, HOSTILE, LIMITS, go, open, reads, says, text};
 
 const RULE: &str = "[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\ndeny = ['203.0.113.0/24']\n";
 const DAY: i64 = 86_400;
-/// A time with its date, in the browser's locale.
-const DATE: &str = r"\w+ \d+, \d{4}, [\d:]+\s\w+";
 
 /// Sets a field as a user would. `value` is an expression.
 async fn enter(browser: &mut Browser, selector: &str, value: &str) {

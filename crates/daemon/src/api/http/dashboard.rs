@@ -19,13 +19,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The name, type and content of each file.
-const FILES: [(&str, &str, &str); 23] = [
+const FILES: [(&str, &str, &str); 24] = [
     ("address.js", SCRIPT, include_str!("dashboard/address.js")),
     ("api.js", SCRIPT, include_str!("dashboard/api.js")),
     ("bans.js", SCRIPT, include_str!("dashboard/bans.js")),
     ("changes.js", SCRIPT, include_str!("dashboard/changes.js")),
     ("chart.js", SCRIPT, include_str!("dashboard/chart.js")),
     ("coverage.js", SCRIPT, include_str!("dashboard/coverage.js")),
+    ("customer.js", SCRIPT, include_str!("dashboard/customer.js")),
     ("denials.js", SCRIPT, include_str!("dashboard/denials.js")),
     ("facts.js", SCRIPT, include_str!("dashboard/facts.js")),
     ("format.js", SCRIPT, include_str!("dashboard/format.js")),

@@ -58,9 +58,15 @@
  */
 /**
  * @typedef {{ key: string, plan: string | null, starts_at: string, ends_at: string, used: number, capacity: number | null,
- *   extra: number, final: boolean }} UsageRow
+ *   extra: number, included: number | null, overage: number, final: boolean }} UsageRow
  */
 /** @typedef {{ usage: UsageRow[], next: string | null, unnamed_keys: number, forgotten_tokens: number }} UsagePage */
+/** @typedef {{ from: string, plan?: string, rate?: string, burst?: number, concurrency?: number }} ScheduledChange */
+/**
+ * @typedef {{ limit: string, plan: string | null, used: number, capacity: number | null, remaining: number | null,
+ *   included: number | null, resets_at: string | null }} CustomerLimit
+ */
+/** @typedef {{ plan: string | null, expires_at: string | null, scheduled: ScheduledChange | null, limits: CustomerLimit[] }} Customer */
 
 /**
  * What each round asks for anyway. With `all`, a view also asks for what changes seldom, or takes the node longer.

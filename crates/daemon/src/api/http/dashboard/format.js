@@ -18,6 +18,12 @@ export function number(value) {
 export const exact = (value) => value.toLocaleString('en');
 
 /**
+ * Like `exact`, for a number of tokens that may be unlimited.
+ * @param {number | null} value
+ */
+export const quota = (value) => (value === null ? 'unlimited' : exact(value));
+
+/**
  * The first of some names, and how many more there are.
  * @param {string[]} names
  * @param {number} few
@@ -32,6 +38,12 @@ export const compareNames = new Intl.Collator('en', { numeric: true }).compare;
  * @param {string} time
  */
 export const moment = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'long' });
+
+/**
+ * Like `moment`, for a cell: without the seconds and the time zone.
+ * @param {string} time
+ */
+export const briefMoment = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'short' });
 
 /**
  * A time in the reader's time zone, with its date unless it is of today or of the last hour.

@@ -1,12 +1,13 @@
 /** All that the node knows of one key. */
 
 /** @import { Named } from './address.js' */
-/** @import { Cluster, Key, Limit, NodeUse, RecentUse, UsageRow } from './api.js' */
+/** @import { Cluster, Customer, Key, Limit, NodeUse, RecentUse, UsageRow } from './api.js' */
 /** @import { Found } from './denials.js' */
 
 import { leaveKey } from './address.js';
 import { get, pause } from './api.js';
 import { nodesOfList } from './coverage.js';
+import { showCustomer } from './customer.js';
 import { getDenials, lastDenial, showRows } from './denials.js';
 import { compareNames, exact, moment, number, time, visible, visibleKey } from './format.js';
 import { fill, find, say, sayMessage, table } from './page.js';
@@ -18,15 +19,17 @@ const DENIAL_ROWS = 10;
 export const ANY_LIMIT = '(any)';
 
 /**
- * The state of a key, or why a browser can't get it.
+ * The JSON at a path that ends in a key, or why a browser can't get it.
  * @param {string} key
  * @param {string} path
- * @returns {Promise<Key | string>}
  */
-async function stateOf(key, path) {
+async function getForKey(key, path) {
   // browsers take these for steps in the path, however they are written
-  return /^\.\.?$/.test(key) ? 'A browser can\'t ask for this key. Use curl --path-as-is.' : await get(`v1/keys/${path}?recent=true`);
+  return /^\.\.?$/.test(key) ? 'A browser can\'t ask for this key. Use curl --path-as-is.' : await get(path);
 }
+
+/** @param {unknown} error */
+const reasonOf = (error) => visible(error instanceof Error ? error.message : String(error));
 
 /** @param {Key} key */
 const isUnlimited = (key) => key.rate === 'unlimited';
@@ -82,8 +85,8 @@ export class KeyWindow {
   cluster = null;
   /** The key that is open. @type {Named | null} */
   named = null;
-  /** Whether its limit is metered, once that is known. @type {boolean | null} */
-  metered = null;
+  /** All limits, once they are known. @type {Limit[] | null} */
+  limits = null;
   /** What had the focus before. @type {Element | null} */
   opener = null;
 
@@ -105,7 +108,7 @@ export class KeyWindow {
   show(named, until = '') {
     this.watches++;
     this.watched.clear();
-    [this.named, this.metered] = [named, null];
+    [this.named, this.limits] = [named, null];
     if (named === null) {
       this.dialog.close();
       // on the way back to a view, the browser gives the focus to the view itself
@@ -120,6 +123,7 @@ export class KeyWindow {
     say(find('key-denial', HTMLElement), '');
     find('key-state', HTMLElement).hidden = true;
     find('key-denials', HTMLElement).hidden = true;
+    showCustomer(null);
     this.choice.until.value = until;
     if (!this.dialog.open) {
       this.opener = document.activeElement;
@@ -146,29 +150,35 @@ export class KeyWindow {
    */
   async look({ limit, key }, cluster, isWanted) {
     const { span } = this.choice;
-    let { metered } = this;
+    let { limits } = this;
     /** @type {Key | string} */
     let answer;
     /** @type {UsageRow[]} */
     let periods = [];
     /** @type {Found | null} */
     let denials = null;
+    /** @type {Customer | string | null} */
+    let customer = null;
     const path = `${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
     try {
       denials = await getDenials(limit === ANY_LIMIT ? { key } : { limit, key }, DENIAL_ROWS, span, cluster);
-      answer = limit.startsWith('(') ? lastDenial(denials) : await stateOf(key, path);
-      metered ??= (await get('v1/limits')).limits.some((/** @type {Limit} */ known) => known.name === limit && isMetered(known));
-      if (typeof answer !== 'string' && metered) {
+      answer = limit.startsWith('(') ? lastDenial(denials) : await getForKey(key, `v1/keys/${path}?recent=true`);
+      limits ??= /** @type {Limit[]} */ ((await get('v1/limits')).limits);
+      if (typeof answer !== 'string' && limits.some((known) => known.name === limit && isMetered(known))) {
         // nodes that share only Redis have a key's state, but no rows
         periods = await get(`v1/usage/${path}`).then((page) => page.usage, () => []);
       }
+      if (limits.some(({ plans }) => plans?.length)) {
+        customer = await getForKey(key, `v1/customers/${encodeURIComponent(key)}`).catch(reasonOf);
+      }
     } catch (error) {
-      answer = visible(error instanceof Error ? error.message : String(error));
+      answer = reasonOf(error);
     }
     if (!isWanted()) {
       return;
     }
-    this.metered = metered;
+    this.limits = limits;
+    showCustomer(customer);
     if (denials) {
       showRows(denials);
     }

@@ -5,23 +5,17 @@
 import { fragment } from './address.js';
 import { ROWS, TokenError, get } from './api.js';
 import { nodesOfState } from './coverage.js';
-import { exact, visible, visibleKey } from './format.js';
+import { briefMoment, exact, quota, visible, visibleKey } from './format.js';
 import { fill, find, list, make, more, say, sayMessage, table } from './page.js';
 
 const FEW = 15;
 /** The node reads all keys for a sorted list. So the next one is asked for after this many times as long as the last one took. */
 const PAUSES = 30;
-/** From this part of the capacity on, a key is marked. */
+/** From this part of its included tokens on, a key is marked. */
 const NEAR_PERCENT = 80;
 
 /** @param {Limit} limit */
 export const isMetered = (limit) => (limit.history ?? (limit.algorithm === 'calendar-window' ? 1 : 0)) > 0;
-
-/**
- * A time in the reader's time zone.
- * @param {string} time
- */
-const brief = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'short' });
 
 /**
  * Fills a row of either table.
@@ -30,12 +24,13 @@ const brief = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'm
  * @param {string} first the text of the first cell
  * @param {string} [link]
  */
-function fillUsage(row, { plan, used, capacity, extra, ends_at: end, final }, first, link) {
-  const percent = capacity === null || capacity + extra === 0 ? null : Math.floor((used * 100) / (capacity + extra));
-  const allowed = capacity === null ? 'unlimited' : exact(capacity) + (extra > 0 ? ` + ${exact(extra)}` : '');
+function fillUsage(row, { plan, used, capacity, extra, included, overage, ends_at: end, final }, first, link) {
+  const percent = included ? Math.floor((used * 100) / included) : null;
+  const allowed = quota(capacity) + (capacity !== null && extra > 0 ? ` + ${exact(extra)}` : '');
   const state = final ? ', final' : Date.parse(end) <= Date.now() ? ', not final' : '';
-  fill(row, [first, plan ?? '–', exact(used), allowed, percent === null ? '–' : `${exact(percent)} %`, brief(end) + state], link);
-  row.children[4]?.classList.toggle('near', (percent ?? 0) >= NEAR_PERCENT);
+  const figures = [exact(used), allowed, quota(included), percent === null ? '–' : `${exact(percent)} %`, exact(overage)];
+  fill(row, [first, plan ?? '–', ...figures, briefMoment(end) + state], link);
+  row.children[5]?.classList.toggle('near', (percent ?? 0) >= NEAR_PERCENT);
 }
 
 /**
@@ -44,7 +39,7 @@ function fillUsage(row, { plan, used, capacity, extra, ends_at: end, final }, fi
  */
 export function showPeriods(periods) {
   find('key-periods', HTMLElement).hidden = periods.length === 0;
-  table('key-period-list', periods, (one) => `${one.starts_at} ${one.ends_at}`, (row, one) => fillUsage(row, one, brief(one.starts_at)));
+  table('key-period-list', periods, (one) => `${one.starts_at} ${one.ends_at}`, (row, one) => fillUsage(row, one, briefMoment(one.starts_at)));
 }
 
 export class Usage {

@@ -1,4 +1,4 @@
-// Finds unreadable parts of the dashboard as it is laid out. dashboard.rs runs this in the page.
+// Finds unreadable parts of the dashboard as it is laid out. The tests run this in the page.
 (() => {
   const parts = (text) => (text.match(/[\d.]+/g) ?? []).map(Number);
   // relative luminance as in WCAG 2
@@ -14,6 +14,9 @@
   const { scrollWidth, clientWidth } = document.documentElement;
   if (scrollWidth > clientWidth) {
     faults.push(`${scrollWidth} px in ${clientWidth}`);
+  }
+  for (const dialog of [...document.querySelectorAll("dialog[open]")].filter((e) => e.scrollWidth > e.clientWidth)) {
+    faults.push(`${dialog.scrollWidth} px in a dialog of ${dialog.clientWidth}`);
   }
   const dark = matchMedia("(prefers-color-scheme: dark)").matches;
   if (dark !== luminance(ground(document.body)) < 0.1) {

@@ -6,16 +6,14 @@ use serde_json::json;
 use spillgate_harness::browser::Browser;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
 
+use super::{FAULTS, wait};
+
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '1000/s'\naccuracy = 'gossip'\n\
     [[limit]]\nname = 'monthly'\nrate = '1000/month'\nplan = [{ name = 'all', rate = 'unlimited' }]\n\
     [[limit]]\nname = 'open'\nrate = 'unlimited'\n";
 /// The rows of the table of nodes, each as a list of texts.
 const ROWS: &str =
     "[...document.querySelectorAll('#key-nodes tr')].map((tr) => [...tr.cells].map((td) => td.textContent))";
-
-async fn wait(browser: &mut Browser, condition: &str) {
-    until(condition, async || browser.evaluate(condition).await == true).await;
-}
 
 /// Opens the window of a key, and returns its text once that has `part`.
 async fn open(browser: &mut Browser, daemon: &Daemon, fragment: &str, part: &str) -> String {
@@ -44,7 +42,7 @@ async fn the_window_has_all_grants_of_a_key_that_the_tables_drop_again_and_again
     wait(&mut browser, &format!("{rows}.join() === 'a (this),true,20,true,b,true,60,true'")).await;
 
     browser.resize(360, false).await;
-    assert_eq!(browser.evaluate(include_str!("dashboard.js")).await, json!([]));
+    assert_eq!(browser.evaluate(FAULTS).await, json!([]));
 
     daemons[1].kill().await;
     wait(&mut browser, "document.querySelector('#key-coverage').textContent.includes('all nodes but b')").await;
