@@ -1,13 +1,15 @@
 // Continues a request whose node has stopped while it waited. That node marks its denials with `taken: false`.
 import type { Check, Decision } from './types.js';
 
-type Asked = Pick<Check, 'wait_ms'> & { checks?: Check[]; mode?: string };
+type Asked = Pick<Check, 'wait_ms'> & { checks?: Check[]; mode?: string; idempotency_key?: string };
 export type Decided = Pick<Decision, 'allowed' | 'taken'> & { results?: Decision[] };
 
 /** What is left of a request after `waited` milliseconds. Undefined unless `decided` has the mark, and some time is left. */
 export function rest(asked: Asked, decided: Decided, waited: number): Asked | undefined {
   const results = decided.results ?? [decided];
   if (!results.some(isMarked)) return undefined;
+  // The nodes know the checks of an idempotency key by their positions, so such a batch moves only as a whole.
+  if (asked.idempotency_key !== undefined && asked.mode !== 'all' && !results.every(isMarked)) return undefined;
 
   const checks = (asked.checks ?? [asked])
     .filter((_, i) => asked.mode === 'all' || isMarked(results[i]))

@@ -1,13 +1,13 @@
 import { isUnavailable, SpillgateError } from './errors.js';
-import { body, keyText } from './keys.js';
+import { body, idempotencyText, keyText } from './keys.js';
 import { take, type Lease } from './lease.js';
 import { checked, optionsOf } from './options.js';
 import { waitForSettlements } from './settlement.js';
 import { turn } from './timers.js';
 import { Transport } from './transport.js';
 import type {
-  Address, Ban, ChangeOptions, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund,
-  SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
+  Address, Ban, BatchOptions, ChangeOptions, Check, CheckOptions, ClientOptions, Counted, Customer, CustomerChanges, Decision, Key, KeySettings,
+  KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund, SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
 } from './types.js';
 
 export { addressKey } from './address.js';
@@ -15,7 +15,7 @@ export { LeaseLost, Refused, SpillgateError } from './errors.js';
 export type { Lease } from './lease.js';
 export type * from './types.js';
 
-/** How much longer than a check the management of keys and bans may take, in milliseconds. It can wait for a disk. */
+/** How much longer than a check the management of keys and bans may take, in milliseconds. It can wait for a disk, and 2 s for a new period. */
 const MANAGEMENT_WAIT = 10_000;
 
 /** The most rows that the daemon puts on a page. */
@@ -45,20 +45,23 @@ export class Client {
   }
 
   /** Checks whether a request is allowed, and takes its tokens if it is. */
-  async check(limit: Limit, key: Key, options: Options = {}): Promise<Decision> {
+  async check(limit: Limit, key: Key, options: CheckOptions = {}): Promise<Decision> {
     const check = { ...options, limit, key };
-    return this.#post<Decision>('/v1/check', body(check), options.wait_ms, (error) => (
-      { ...this.#transport.decide(error, check), ...this.#transport.local?.decide(check) }
-    ));
+    if (check.idempotency_key !== undefined) check.idempotency_key = idempotencyText(check.idempotency_key);
+
+    return this.#post<Decision>('/v1/check', body(check), options.wait_ms, (error) => {
+      const { idempotency_key, ...asked } = check;
+      return { ...this.#transport.decide(error, asked), ...this.#transport.local?.decideBatch([asked], 'each', idempotency_key)[0] };
+    });
   }
 
   /** Sends several checks in one request. With mode `all`, either all are granted or none. */
-  async checks(checks: Check[], mode: 'each' | 'all' = 'each'): Promise<{ allowed: boolean; results: Decision[] }> {
+  async checks(checks: Check[], mode: 'each' | 'all' = 'each', options?: BatchOptions): Promise<{ allowed: boolean; results: Decision[] }> {
+    const idempotency_key = options && idempotencyText(checked(options, 'idempotency_key').idempotency_key);
     const wait = Math.max(0, ...checks.map((check) => check.wait_ms ?? 0));
-    return this.#post('/v1/checks', { checks: checks.map(body), mode }, wait, (error) => {
-      const { local } = this.#transport;
+    return this.#post('/v1/checks', { checks: checks.map(body), mode, idempotency_key }, wait, (error) => {
       const defaults = checks.map((check) => this.#transport.decide(error, check));
-      const verdicts = mode === 'all' ? local?.decideAll(checks) : checks.map((check) => local?.decide(check));
+      const verdicts = this.#transport.local?.decideBatch(checks, mode, idempotency_key);
       const results = defaults.map((decision, i) => ({ ...decision, ...verdicts?.[i] }));
       return { allowed: results.every((result) => result.allowed), results };
     });
@@ -164,6 +167,16 @@ export class Client {
   /** Gives a key more tokens until its running period ends, in place of an earlier top-up. */
   async setExtra(limit: string, key: Key, tokens: number, options?: Pick<Options, 'plan'>): Promise<UsageRow> {
     return this.#manage('PUT', `${usageOf(limit)}/${this.#transport.segment(key)}/extra`, { tokens, plan: planOf(options) });
+  }
+
+  /** A customer's plan, and what it has left under each limit that has plans. */
+  async getCustomer(key: Key): Promise<Customer> {
+    return this.#manage('GET', `/v1/customers/${this.#transport.segment(key)}`);
+  }
+
+  /** Changes a customer under all limits that have plans, all or none. Each call with `starts: 'now'` ends a period. */
+  async updateCustomer(key: Key, changes: CustomerChanges): Promise<Customer & { persistent: boolean; warnings?: Warning[] }> {
+    return this.#manage('PATCH', `/v1/customers/${this.#transport.segment(key)}`, changes);
   }
 
   /** Replaces the settings of a key on all nodes. */

@@ -10,12 +10,12 @@ const PREFIX_BYTES_MAX = 128;
 /** The fields of requests and responses that are lists of items with a key. */
 const LISTS = ['checks', 'results', 'keys', 'usage', 'bans'] as const;
 
-type Content = { key?: string } & { [List in typeof LISTS[number]]?: Content[] };
+type Content = { key?: string; idempotency_key?: unknown; temporary?: string[] } & { [List in typeof LISTS[number]]?: Content[] };
 
 /** Matches most keys that the daemon accepts as they are. */
 const PLAIN_KEY = /^[^\ud800-\udfff]{1,341}$/;
 
-const KEY_IN_PATH = /^\/v1\/(?:limits\/[^/]+\/keys|(?:keys|usage|bans)\/[^/?]+)\/([^/?]+)/;
+const KEY_IN_PATH = /^\/v1\/(?:customers|limits\/[^/]+\/keys|(?:keys|usage|bans)\/[^/?]+)\/([^/?]+)/;
 
 /** Allows any text or number as a key. The daemon rejects an empty one or more than 1024 bytes, so a hash replaces these. */
 export function keyText(key: unknown): string {
@@ -55,6 +55,11 @@ export function body<T extends { key: Key }>(content: T): T {
   return key === content.key ? content : { ...content, key };
 }
 
+/** The idempotency key of a check as the body has it. A number is the same key as its text, and null is none. */
+export function idempotencyText(key: string | number | bigint | null | undefined): string | undefined {
+  return key === undefined || key === null ? undefined : String(key);
+}
+
 export function hashed(text: string | Buffer): string {
   return createHash('sha256').update(text).digest('hex');
 }
@@ -82,6 +87,8 @@ export function prefixed(prefix: string, key: string): string {
 export function withPrefix(prefix: string, content: Content): Content {
   const copy = { ...content };
   if (copy.key !== undefined) copy.key = prefixed(prefix, keyText(copy.key));
+  // an empty one stays empty, so that the daemon rejects it
+  copy.idempotency_key &&= prefixedIdempotencyKey(prefix, copy.idempotency_key);
   for (const list of LISTS) copy[list] &&= copy[list].map((item) => withPrefix(prefix, item));
   return copy;
 }
@@ -89,6 +96,7 @@ export function withPrefix(prefix: string, content: Content): Content {
 /** Removes the prefix from the keys in a response, and other keys from its lists. Returns false for such another key. */
 export function removePrefix(prefix: string, content: Content): boolean {
   for (const list of LISTS) content[list] &&= content[list].filter((item) => removePrefix(prefix, item));
+  content.temporary &&= content.temporary.map((key) => key.startsWith(prefix) ? key.slice(prefix.length) : key);
 
   // a masked key may be anyone's
   if (!content.key?.startsWith(prefix)) return content.key?.startsWith('…') ?? true;

@@ -9,6 +9,8 @@ import type { Check, Counted, Decision, Limit } from './types.js';
 const DENIALS_MAX = 4;
 /** A longer text is remembered by its hash, so that long keys take no more room. */
 const ID_LENGTH_MAX = 128;
+/** For how many milliseconds a check with an idempotency key counts once, as at a node. */
+const REPEAT_TIME = 600_000;
 
 interface Denial {
   /** See `termsOf`. A ban holds under any terms. */
@@ -41,6 +43,8 @@ export class Local {
   /** The slots that the requests of each key hold in a middleware, whoever has granted them. */
   readonly #held = new Map<string, number>();
   readonly #idempotencyKeys = new Recent<true>();
+  /** The allowed checks with an idempotency key, and until when they count once. */
+  readonly #grants = new Recent<number>();
 
   /** Learns from a node's decision. `head` has the headers of its response. */
   observe(check: Check, decision: Decision & Verdict, head: string): void {
@@ -101,14 +105,22 @@ export class Local {
     return { ...described(count, policy, cost, allowed), ...(countsDenial && { used: Math.ceil(count.used) }) };
   }
 
-  /** Decides checks of which either all are granted or none. */
-  decideAll(checks: Check[]): Verdict[] {
-    const verdicts = checks.map((check) => this.decide(check));
-    if (verdicts.every(({ allowed }) => allowed !== false)) return verdicts;
+  /** Decides checks. One that the process has allowed under the same idempotency key is allowed again, and takes nothing. */
+  decideBatch(checks: Check[], mode: string, idempotencyKey: string | undefined): Verdict[] {
+    if (!idempotencyKey) return this.#decideAll(checks, mode);
 
-    return checks.map((check, i) => {
-      if (verdicts[i]?.allowed) this.#lower(check);
-      return { ...verdicts[i], allowed: false };
+    const now = performance.now();
+    const turns = checks.map((check, i) => {
+      const id = hashed(JSON.stringify([idempotencyKey, i, idOf(check), check.cost ?? 1]));
+      return { check, id, isRepeat: now < (this.#grants.get(id) ?? 0) };
+    });
+    const verdicts = this.#decideAll(turns.map(({ check, isRepeat }) => isRepeat ? { ...check, cost: 0 } : check), mode);
+
+    return turns.map(({ id, isRepeat }, i) => {
+      const verdict = verdicts[i] ?? {};
+      if (isRepeat) return { ...verdict, allowed: true, reason: 'unavailable', retry_after_ms: 0 };
+      if (verdict.allowed) this.#grants.set(id, now + REPEAT_TIME);
+      return verdict;
     });
   }
 
@@ -165,6 +177,17 @@ export class Local {
   /** Forgets the denials of a key. */
   forget(check: Check): void {
     this.#denials.delete(idOf(check));
+  }
+
+  /** With mode `all`, either all checks are granted or none. */
+  #decideAll(checks: Check[], mode: string): Verdict[] {
+    const verdicts = checks.map((check) => this.decide(check));
+    if (mode !== 'all' || verdicts.every(({ allowed }) => allowed !== false)) return verdicts;
+
+    return checks.map((check, i) => {
+      if (verdicts[i]?.allowed) this.#lower(check);
+      return { ...verdicts[i], allowed: false };
+    });
   }
 
   #isNew(idempotencyKey: string | undefined): boolean {

@@ -34,6 +34,13 @@ export interface Options {
   plan?: string;
 }
 
+export interface BatchOptions {
+  /** Makes the call safe to repeat, at any node. An allowed check counts once in calls with the same text. */
+  idempotency_key?: string;
+}
+
+export interface CheckOptions extends Options, BatchOptions {}
+
 /** The options of a charge or a refund. */
 export interface ChangeOptions extends Pick<Options, 'plan'> {
   /** Makes the call safe to repeat, at any node. Calls with the same text count once. */
@@ -113,13 +120,26 @@ export interface UsageRow {
   extra: number;
   /** Whether the period has ended, and `used` can't change any more. */
   final: boolean;
+  /** The tokens that are no overage, with `extra`; null if they are unlimited. An older node lacks this and the next two. */
+  included?: number | null;
+  /** The used tokens beyond `included`. */
+  overage?: number;
+  /** What the key has used under each stored plan, the oldest first. */
+  plans?: PlanUsage[];
+}
+
+/** What a key has used in one period while it had one plan. */
+export interface PlanUsage {
+  plan: string | null;
+  from: string;
+  used: number;
 }
 
 /** Which rows `listUsage` returns. */
 export interface UsageQuery {
-  /** `current` by default. `previous` has the rows that overlap each key's previous period. */
+  /** `current` by default. `previous` has each key's previous period. */
   period?: 'current' | 'previous' | 'all';
-  /** Only keys that have used at least this much of their capacity, like 80. */
+  /** Only keys that have used at least this much of their included tokens, like 80. */
   min_percent?: number;
   ended_after?: string | Date;
   ended_before?: string | Date;
@@ -127,6 +147,8 @@ export interface UsageQuery {
   sort?: 'key' | 'used' | 'percent';
   /** Lists the rows that the node has, even if usage is missing. */
   allow_incomplete?: boolean;
+  /** Lists the rows that are left, even if some of the selected ones have expired. */
+  allow_expired?: boolean;
 }
 
 /** The least that a key has used in its running period. */
@@ -162,10 +184,48 @@ export interface Settings {
   timezone?: string;
   starts?: string;
   expires_at?: string;
+  scheduled?: ScheduledChange;
+}
+
+/** The plan, or the rate, that a key gets at a later time. Without either, it then has the limit's own rate. */
+export interface ScheduledChange extends Pick<Settings, 'plan' | 'rate' | 'burst' | 'concurrency'> {
+  from: string;
 }
 
 /** The settings that `updateKey` changes. `null` removes one. */
-export type SettingChanges = { [Name in keyof Settings]: Settings[Name] | null };
+export type SettingChanges = { [Name in keyof Settings]: Settings[Name] | null } & {
+  /** When the plan or the rate takes effect: a time in the form of RFC 3339, or `period-end`. */
+  from?: string;
+};
+
+/** What `updateCustomer` changes. `null` removes a setting. `starts: 'now'` ends the running period. */
+export type CustomerChanges = Pick<SettingChanges, 'plan' | 'timezone' | 'starts' | 'expires_at' | 'from'>;
+
+/** A key under all limits that have plans, as docs/reference/routes.md describes it. */
+export interface Customer {
+  key: string;
+  plan: string | null;
+  timezone: string | null;
+  starts: string | null;
+  expires_at: string | null;
+  /** The change that waits for its time. At the end of a trial, that is the return to the former plan. */
+  scheduled: ScheduledChange | null;
+  limits: CustomerLimit[];
+}
+
+/** What a customer has under one limit, at all nodes. */
+export interface CustomerLimit {
+  limit: string;
+  plan: string | null;
+  rate: string;
+  /** With a top-up; null if the rate is unlimited. */
+  capacity: number | null;
+  used: number;
+  remaining: number | null;
+  /** The tokens that are no overage; null if they are unlimited, or if the limit is not metered. */
+  included: number | null;
+  resets_at: string | null;
+}
 
 export interface KeySettings extends Settings {
   key: string;
@@ -180,6 +240,8 @@ export interface KeysSet {
   room: number;
   /** Whether the change is on the node's disk. Absent in a dry run. */
   persistent?: boolean;
+  /** The keys that keep a scheduled change which their items don't name. */
+  temporary?: string[];
   warnings?: Warning[];
 }
 

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Refused, type Client, type Limit, type Options } from './index.js';
+import { Refused, type CheckOptions, type Client, type Limit } from './index.js';
 
 /** As in the stores, a key can be anything, such as a number or a header that is missing. */
-type Wanted = (Options & { limit: Limit; key: unknown }) | undefined;
+type Wanted = (CheckOptions & { limit: Limit; key: unknown }) | undefined;
 
 /**
  * Returns a function for Hono, Next.js and other frameworks with web-standard requests. It resolves to a response with

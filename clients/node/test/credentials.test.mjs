@@ -41,6 +41,7 @@ test('an error does not repeat the key of its path', async (t) => {
     assert.match(error.message, /tokens.*…cdef/, method);
     assertHasNoCredential(error);
   }
+  assertHasNoCredential(await client.getCustomer(KEY).catch((thrown) => thrown));
 });
 
 test('a settlement that is given up has a masked key', async (t) => {

@@ -145,6 +145,12 @@ test('a new limit of Express keeps the counts only if it is a function', async (
   }
 });
 
+test('the example of a customer schedules a downgrade', async (t) => {
+  const { url } = await daemonWith(t, '[[limit]]\nname = "monthly"\nrate = "9/month"\nplan = [{ name = "free" }, { name = "pro" }]');
+  const code = `${example('updateCustomer')} return [plan, scheduled.plan, limits.length];`;
+  assert.deepEqual(await run(code, { spillgate: new Client({ url }) }), ['pro', 'free', 1]);
+});
+
 test('the matcher for Next.js leaves out the pages, which are prefetched', async () => {
   const matcher = await run(`${example('matcher')} return config.matcher;`, { limit: undefined });
   const patterns = [matcher].flat().map((pattern) => new RegExp(`^${pattern.replace('/:path*', '(/.*)?')}$`));

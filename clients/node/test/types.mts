@@ -26,6 +26,11 @@ export const isBanned: boolean = (await client.check('api', 'ann', { plan: 'gold
 export const byNumber: Decision = await client.check('api', 42);
 export const missed: number = client.unavailableCount + spillgateStore({ onUnavailable: (error) => error.message }).unavailableCount;
 for await (const row of client.listUsage('monthly', { ended_after: new Date() })) await client.raiseUsages('copy', [row]);
+export const next: string | undefined = (await client.updateCustomer('acme', { plan: 'free', from: 'period-end', expires_at: null })).scheduled?.plan;
+export const left: (number | null)[] = (await client.getCustomer(42)).limits.map(({ remaining }) => remaining);
+await client.updateKey('monthly', 'acme', { plan: 'free', from: 'period-end', scheduled: null });
+await client.check('api', 'ann', { idempotency_key: 'job' });
+await client.checks([{ limit: 'api', key: 'ann' }], 'all', { idempotency_key: 'job' });
 await using lease = await client.lease('tokens', 'acme', { cost: 4000 });
 await lease.settle(1200);
 createApp().use(holdLease(client, (request: Request) => ({ limit: 'streams', key: request.get('x-customer') ?? '' })));

@@ -1,6 +1,7 @@
 """Starts real daemons for the tests that need them."""
 
 import asyncio
+import functools
 import json
 import os
 import re
@@ -262,6 +263,31 @@ def checker(request, run) -> Callable[..., SimpleNamespace]:
         return SimpleNamespace(client=client, check=check, many=lambda checks: run(many(checks)))
 
     return of_threads if request.param == "threads" else of_asyncio
+
+
+class AwaitedClient:
+    """An AsyncClient whose methods can be called like those of a Client."""
+
+    def __init__(self, runner, *arguments, **options):
+        self.runner = runner
+        self.client = AsyncClient(*arguments, **options)
+
+    def __getattr__(self, name):
+        async def call(*arguments, **options):
+            result = getattr(self.client, name)(*arguments, **options)
+            return [item async for item in result] if name.startswith("list_") else await result
+
+        return lambda *arguments, **options: self.runner.run(call(*arguments, **options))
+
+
+@pytest.fixture(params=[Client, AsyncClient])
+def client(request):
+    """Return a constructor for each of the two clients in turn."""
+    if request.param is Client:
+        yield Client
+    else:
+        with asyncio.Runner() as runner:
+            yield functools.partial(AwaitedClient, runner)
 
 
 class Awaited:

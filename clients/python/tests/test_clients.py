@@ -1,38 +1,11 @@
 """Tests both clients: each test runs once with Client and once with AsyncClient."""
 
-import asyncio
-import functools
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 
 import pytest
 
-from spillgate import AsyncClient, Client, Refused, SpillgateError
-
-
-class Awaited:
-    """An AsyncClient whose methods can be called like those of a Client."""
-
-    def __init__(self, runner, *arguments, **options):
-        self.runner = runner
-        self.client = AsyncClient(*arguments, **options)
-
-    def __getattr__(self, name):
-        async def call(*arguments, **options):
-            result = getattr(self.client, name)(*arguments, **options)
-            return [item async for item in result] if name.startswith("list_") else await result
-
-        return lambda *arguments, **options: self.runner.run(call(*arguments, **options))
-
-
-@pytest.fixture(params=[Client, AsyncClient])
-def client(request):
-    """Return a constructor for each of the two clients in turn."""
-    if request.param is Client:
-        yield Client
-    else:
-        with asyncio.Runner() as runner:
-            yield functools.partial(Awaited, runner)
+from spillgate import Refused, SpillgateError
 
 
 def test_checks_refunds_and_resets(daemon, client):

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::{IDEMPOTENCY_KEY, parse, unavailable};
 use crate::local::{Asked, Local};
@@ -23,6 +23,18 @@ impl Client {
         Ok(self.check_with_headers(check).await?.0)
     }
 
+    /// Like [`Client::check`], but safe to repeat at any node. An allowed check counts once in calls with the same
+    /// `idempotency_key`.
+    pub async fn check_once(&self, check: &Check, idempotency_key: &str) -> Result<Decision, Error> {
+        let checks = slice::from_ref(check);
+        let body = self.once(json!(check), idempotency_key);
+        let response = self.send_checks("/v1/check", checks, &body, self.timing(Lane::Checks, check.wait())).await;
+        self.or_decide(response.map(|(decision, _)| decision), |allowed| {
+            let counted = self.locally(|local| local.decide_once(checks, Mode::Each, idempotency_key).pop());
+            counted.flatten().unwrap_or_else(|| check.unanswered(allowed))
+        })
+    }
+
     /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
     pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
         let timing = self.timing(Lane::Checks, check.wait());
@@ -35,11 +47,28 @@ impl Client {
 
     /// Sends several checks in one request.
     pub async fn checks(&self, checks: &[Check], mode: Mode) -> Result<Decisions, Error> {
+        self.batch(checks, mode, None).await
+    }
+
+    /// Like [`Client::checks`], but safe to repeat at any node. An allowed check counts once in calls with the same
+    /// `idempotency_key`.
+    pub async fn checks_once(&self, checks: &[Check], mode: Mode, idempotency_key: &str) -> Result<Decisions, Error> {
+        self.batch(checks, mode, Some(idempotency_key)).await
+    }
+
+    async fn batch(&self, checks: &[Check], mode: Mode, idempotency_key: Option<&str>) -> Result<Decisions, Error> {
         let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
-        let body = json!({ "checks": checks, "mode": mode });
+        let mut body = json!({ "checks": checks, "mode": mode });
+        if let Some(idempotency_key) = idempotency_key {
+            body = self.once(body, idempotency_key);
+        }
+
         let response = self.send_checks("/v1/checks", checks, &body, timing).await;
         self.or_decide(response.map(|(decisions, _)| decisions), |allowed| {
-            let counted = self.locally(|local| local.decide_all(checks, mode));
+            let counted = self.locally(|local| match idempotency_key {
+                Some(idempotency_key) => local.decide_once(checks, mode, idempotency_key),
+                None => local.decide_all(checks, mode),
+            });
             let results = counted.unwrap_or_else(|| checks.iter().map(|check| check.unanswered(allowed)).collect());
             Decisions { allowed: allowed && results.iter().all(|result| result.allowed), results }
         })
@@ -116,6 +145,13 @@ impl Client {
     /// Calls `act` if the client counts by itself during an outage.
     pub(crate) fn locally<T>(&self, act: impl FnOnce(&mut Local<'_>) -> T) -> Option<T> {
         self.memory().map(|memory| act(&mut memory.lock(&self.prefix)))
+    }
+
+    /// Adds an idempotency key to the `body` of a check or a batch. An empty one stays empty, so that the daemon rejects it.
+    fn once(&self, mut body: Value, key: &str) -> Value {
+        let prefixed = if key.is_empty() { String::new() } else { self.prefix.before_idempotency_key(key) };
+        body["idempotency_key"] = prefixed.into();
+        body
     }
 
     async fn update<T: DeserializeOwned>(&self, path: &str, content: &impl Serialize) -> Result<T, Error> {

@@ -20,6 +20,11 @@ pub(crate) fn rest(request: &[u8], response: &Response<Bytes>, waited: Duration)
 
     let mut request: Value = serde_json::from_slice(request).ok()?;
     let is_whole = request["mode"] == "all";
+    // the nodes know the checks of an idempotency key by their positions, so such a batch moves only as a whole
+    if request.get("idempotency_key").is_some() && !is_whole && !results.iter().all(is_marked) {
+        return None;
+    }
+
     let longest = match request.get_mut("checks").and_then(Value::as_array_mut) {
         Some(checks) => {
             let mut results = results.iter();

@@ -13,7 +13,8 @@ use crate::message::fitting;
 use crate::transport::Lane;
 use crate::{Check, Client, Error};
 
-/// How much longer than a check these requests may take. They can be large, and the daemon writes them to its disk.
+/// How much longer than a check these requests may take. They can be large, and the daemon writes them to its disk. One that
+/// begins a new period also waits for up to two seconds.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of one key. `None` selects what the plan or the limit has.
@@ -39,12 +40,38 @@ pub struct KeySettings {
     /// Any start of one of its periods, in local time, like `2026-01-31T00:00`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starts: Option<String>,
-    /// When the settings end, in RFC 3339.
+    /// When the settings end, in RFC 3339. In [`Client::update_key`] with a plan or a rate, when the former one returns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// The change that waits for its time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<ScheduledChange>,
+    /// Only for [`Client::update_key`]: when the plan or the rate takes effect. That is a time in RFC 3339, or
+    /// `period-end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
-debug_with_masked_key!(KeySettings { key; plan, rate, burst, concurrency, timezone, starts, expires_at });
+debug_with_masked_key!(KeySettings { key; plan, rate, burst, concurrency, timezone, starts, expires_at, scheduled, from });
+
+/// The plan, or the rate, that a key gets at a later time. Without either, the key then has the limit's own rate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledChange {
+    /// When the change takes effect, in RFC 3339.
+    pub from: String,
+    /// The plan from then on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
+    /// The key's own rate from then on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<String>,
+    /// Its burst from then on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+    /// Its concurrency from then on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u64>,
+}
 
 impl KeySettings {
     /// Creates empty settings. The key is treated as in [`Check::new`](crate::Check::new).
@@ -100,11 +127,8 @@ impl Client {
     /// Changes the settings that are not `None`, and removes those that `unset` names, like `expires_at`. The key's other
     /// settings stay.
     pub async fn update_key(&self, limit: &str, settings: &KeySettings, unset: &[&str]) -> Result<KeySettings, Error> {
-        let mut patch = json!(settings);
-        for name in unset {
-            patch[name] = Value::Null;
-        }
-        self.manage(Method::PATCH, &key_path(limit, &self.prefix.before(&settings.key)), Some(patch)).await
+        let path = key_path(limit, &self.prefix.before(&settings.key));
+        self.manage(Method::PATCH, &path, Some(patch(settings, unset))).await
     }
 
     /// Like [`Client::set_key`] for up to 10,000 keys and 1 MiB of JSON. Sets all of them or none.
@@ -165,6 +189,15 @@ impl Client {
             Err(other) => Err(other),
         }
     }
+}
+
+/// The body of a request that makes a `change`, and removes the settings that `unset` names.
+pub(crate) fn patch(change: &impl Serialize, unset: &[&str]) -> Value {
+    let mut patch = json!(change);
+    for name in unset {
+        patch[name] = Value::Null;
+    }
+    patch
 }
 
 /// Whether a problem of status 404 says that the key has no settings.

@@ -13,6 +13,7 @@
 mod addresses;
 mod checks;
 mod client;
+mod customers;
 mod cut_short;
 mod error;
 mod keys;
@@ -32,11 +33,12 @@ mod usage;
 
 pub use addresses::{first_address, without_query};
 pub use client::{Client, Unavailable};
+pub use customers::{Customer, CustomerChange, CustomerLimit};
 pub use error::{Error, NoResponse};
-pub use keys::{Ban, BanPage, KeyPage, KeySettings};
+pub use keys::{Ban, BanPage, KeyPage, KeySettings, ScheduledChange};
 pub use layer::{RateLimit, RateLimited, address_key};
 pub use lease::{HoldLease, HoldingLease, Lease, LeaseRequest, Leased, LeasedBody};
 pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};
-pub use usage::{NewUsage, Periods, UsagePage, UsageQuery, UsageRaised, UsageRow, UsageSort};
+pub use usage::{NewUsage, Periods, PlanUsage, UsagePage, UsageQuery, UsageRaised, UsageRow, UsageSort};

@@ -18,7 +18,10 @@ pub(crate) fn shown(key: &str) -> String {
 /// Masks the key of a request's `path` in a text that may repeat it.
 pub(crate) fn without_key(mut text: String, path: &str) -> String {
     let segments: Vec<_> = path.split('/').collect();
-    let (["", "v1", "limits", _, "keys", segment] | ["", "v1", "usage" | "bans", _, segment, ..]) = segments[..] else {
+    let (["", "v1", "customers", segment]
+    | ["", "v1", "limits", _, "keys", segment]
+    | ["", "v1", "usage" | "bans", _, segment, ..]) = segments[..]
+    else {
         return text;
     };
 

@@ -29,9 +29,27 @@ pub struct UsageRow {
     /// Whether the period has ended, and `used` can't change any more.
     #[serde(rename = "final")]
     pub is_final: bool,
+    /// The tokens that are no overage, with `extra`; `None` if they are unlimited, or if the node is too old.
+    pub included: Option<u64>,
+    /// The used tokens beyond `included`; `None` only if the node is too old.
+    pub overage: Option<u64>,
+    /// What the key has used under each stored plan, the oldest first.
+    #[serde(default)]
+    pub plans: Vec<PlanUsage>,
 }
 
-debug_with_masked_key!(UsageRow { key; plan, starts_at, ends_at, used, capacity, extra, is_final });
+debug_with_masked_key!(UsageRow { key; plan, starts_at, ends_at, used, capacity, extra, is_final, included, overage, plans });
+
+/// What a key has used in one period while it had one plan.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct PlanUsage {
+    /// The plan in the key's settings; `None` while they had none.
+    pub plan: Option<String>,
+    /// When the key got the plan, in RFC 3339. The first part has the start of the period.
+    pub from: String,
+    /// The tokens.
+    pub used: u64,
+}
 
 /// A page of usage.
 #[derive(Clone, Deserialize)]
@@ -53,7 +71,7 @@ debug_with_masked_key!(UsagePage { next; usage, unnamed_keys, forgotten_tokens }
 pub enum Periods {
     /// Each key's running period.
     Current,
-    /// The rows that overlap each key's previous period.
+    /// Each key's previous period.
     Previous,
     /// All that are kept.
     All,
@@ -66,7 +84,7 @@ pub enum UsageSort {
     Key,
     /// The most tokens first.
     Used,
-    /// The largest part of the capacity first.
+    /// The largest part of the included tokens first.
     Percent,
 }
 
@@ -75,7 +93,7 @@ pub enum UsageSort {
 pub struct UsageQuery {
     /// The periods.
     pub period: Option<Periods>,
-    /// Only keys that have used at least this much of their capacity, like 80.
+    /// Only keys that have used at least this much of their included tokens, like 80.
     pub min_percent: Option<f64>,
     /// Only periods that ended after this time, in RFC 3339.
     pub ended_after: Option<String>,
@@ -85,6 +103,8 @@ pub struct UsageQuery {
     pub sort: Option<UsageSort>,
     /// Lists the rows that the node has, even if usage is missing.
     pub allow_incomplete: bool,
+    /// Lists the rows that are left, even if some of the selected ones have expired.
+    pub allow_expired: bool,
 }
 
 impl UsageQuery {
@@ -105,6 +125,7 @@ impl UsageQuery {
             parameter("ended_after", self.ended_after.as_deref()),
             parameter("ended_before", self.ended_before.as_deref()),
             parameter("sort", sort),
+            parameter("allow_expired", self.allow_expired.then_some("true")),
         ]
         .concat()
     }

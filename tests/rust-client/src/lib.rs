@@ -63,6 +63,11 @@ impl Daemon {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
     }
 
+    /// Starts a daemon with the limits in `tests/customers.toml`.
+    pub fn with_customers() -> Self {
+        Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/customers.toml")])
+    }
+
     /// Starts a daemon whose table has room for 1000 keys.
     pub fn with_small_table() -> Self {
         Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/small-table.toml")])
@@ -133,6 +138,11 @@ impl Daemon {
     /// Continues after [`Daemon::hang`].
     pub fn resume(&self) {
         assert!(Command::new("kill").args(["-CONT", &self.process.id().to_string()]).status().unwrap().success());
+    }
+
+    /// Lets the daemon stop, as a service manager does.
+    pub fn stop(&self) {
+        assert!(Command::new("kill").arg(self.process.id().to_string()).status().unwrap().success());
     }
 
     pub fn drain(&self) {

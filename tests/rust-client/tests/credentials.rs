@@ -51,6 +51,7 @@ async fn an_error_does_not_repeat_the_key_of_its_path() {
     for status in [StatusCode::NOT_FOUND, StatusCode::BAD_GATEWAY] {
         let client = client_of_stranger(status).await;
         assert_is_masked(&client.delete_key("quota", KEY).await.unwrap_err().to_string());
+        assert_is_masked(&client.customer(KEY).await.unwrap_err().to_string());
         assert_is_masked(&client.unban("quota", KEY).await.unwrap_err().to_string());
         assert_is_masked(&client.set_extra("quota", KEY, 1, None).await.unwrap_err().to_string());
     }

@@ -11,7 +11,7 @@ from . import calls, cut_short
 from .aio_lease import AsyncLease
 from .aio_pool import Pool
 from .base import Base
-from .calls import Call, body
+from .calls import Call, batch, body
 from .failover import Failover
 from .nodes import Node
 from .response import Response
@@ -20,6 +20,9 @@ from .types import (
     Check,
     Checked,
     Counted,
+    Customer,
+    CustomerChanges,
+    CustomerSet,
     Decision,
     Decisions,
     Key,
@@ -53,8 +56,12 @@ class AsyncClient(Base):
         wait_ms: int = 0,
         priority: str = "normal",
         plan: str | None = None,
+        idempotency_key: str | None = None,
     ) -> Checked:
-        """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state."""
+        """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state.
+
+        An allowed check counts once in calls with the same `idempotency_key`, at whichever nodes they arrive.
+        """
         check: Check = {
             "limit": limit,
             "key": key,
@@ -63,20 +70,22 @@ class AsyncClient(Base):
             "priority": priority,
             "plan": plan,
         }
+        content = body(check) if idempotency_key is None else calls.once(body(check), idempotency_key)
         try:
-            decision: Checked = await self._post("/v1/check", body(check), wait_ms)
+            decision: Checked = await self._post("/v1/check", content, wait_ms)
         except SpillgateError as error:
-            return self._decide(error, check)
+            return self._decide(error, check, idempotency_key)
         return decision
 
-    async def checks(self, checks: list[Check], mode: Literal["each", "all"] = "each") -> Decisions:
+    async def checks(
+        self, checks: list[Check], mode: Literal["each", "all"] = "each", *, idempotency_key: str | None = None
+    ) -> Decisions:
         """Send several checks in one request. With mode `all`, either all are granted or none."""
         wait_ms = max((check.get("wait_ms", 0) for check in checks), default=0)
-        content = {"checks": [*map(body, checks)], "mode": mode}
         try:
-            decisions: Decisions = await self._post("/v1/checks", content, wait_ms)
+            decisions: Decisions = await self._post("/v1/checks", batch(checks, mode, idempotency_key), wait_ms)
         except SpillgateError as error:
-            return self._decide_all(error, checks, mode)
+            return self._decide_all(error, checks, mode, idempotency_key)
         return decisions
 
     async def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
@@ -142,6 +151,16 @@ class AsyncClient(Base):
         """Give a key more tokens until its running period ends, in place of an earlier top-up."""
         row: UsageRow = await self._content(calls.set_extra(limit, key, tokens, plan))
         return row
+
+    async def get_customer(self, key: Key) -> Customer:
+        """Return a customer's plan, and what it has left under each limit that has plans."""
+        customer: Customer = await self._content(calls.customer("GET", key))
+        return customer
+
+    async def update_customer(self, key: Key, **changes: Unpack[CustomerChanges]) -> CustomerSet:
+        """Change a customer under all limits that have plans, or none. Each call with `starts="now"` ends a period."""
+        customer: CustomerSet = await self._content(calls.customer("PATCH", key, changes))
+        return customer
 
     async def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""

@@ -200,8 +200,8 @@ class Base:
     def _decide_lease(self, error: SpillgateError, request: LeaseRequest) -> Decision:
         return undecided(request, self._allows(error) and self._unavailable == "allow")
 
-    def _decide(self, error: SpillgateError, check: Check) -> Checked:
-        decisions = self._decide_all(error, [check], "each")
+    def _decide(self, error: SpillgateError, check: Check, idempotency_key: str | None = None) -> Checked:
+        decisions = self._decide_all(error, [check], "each", idempotency_key)
         return cast(Checked, {**decisions["results"][0], "headers": decisions["headers"]})
 
     def _decide_count(self, error: SpillgateError, check: Check) -> Counted:
@@ -209,11 +209,14 @@ class Base:
         verdict = self._local.decide(check, counts_denial=True) if self._local else {}
         return cast(Counted, {**decision, "used": 0, **verdict})
 
-    def _decide_all(self, error: SpillgateError, checks: list[Check], mode: str) -> Decisions:
+    def _decide_all(
+        self, error: SpillgateError, checks: list[Check], mode: str, idempotency_key: str | None
+    ) -> Decisions:
         allowed = self._allows(error)
         results = [undecided(check, allowed) for check in checks]
         if self._local:
-            for result, verdict in zip(results, self._local.decide_all(checks, mode), strict=True):
+            verdicts = self._local.decide_batch(checks, mode, idempotency_key)
+            for result, verdict in zip(results, verdicts, strict=True):
                 result.update(cast(Decision, verdict))
 
         waits = [result["retry_after_ms"] for result in results if not result["allowed"]]

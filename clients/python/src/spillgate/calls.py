@@ -12,6 +12,7 @@ from urllib.parse import quote, urlencode
 from .sharing import Lane, Late
 from .times import with_times
 from .types import (
+    CustomerChanges,
     Key,
     KeySettings,
     NewKeySettings,
@@ -27,7 +28,10 @@ from .types import (
 LONGEST_KEY = 1024
 USAGE_PAGE = 10_000
 MANAGEMENT_WAIT = 10
-"""How much longer than a check the management of keys and bans may take, in seconds. It can wait for a disk."""
+"""How much longer than a check the management of keys and bans may take, in seconds.
+
+It can wait for a disk, and two seconds for a new period.
+"""
 
 
 class Call(NamedTuple):
@@ -104,12 +108,24 @@ def body(check: Mapping[str, Any]) -> dict[str, Any]:
     return content
 
 
+def once(content: dict[str, Any], idempotency_key: object) -> dict[str, Any]:
+    """Return the content of a check or a batch that counts once."""
+    return {**content, "idempotency_key": str(idempotency_key)}
+
+
+def batch(checks: Iterable[Mapping[str, Any]], mode: str, idempotency_key: str | None) -> dict[str, Any]:
+    content = {"checks": [*map(body, checks)], "mode": mode}
+    return content if idempotency_key is None else once(content, idempotency_key)
+
+
 def usage(limit: str, key: Key) -> Call:
     return Call("GET", f"/v1/keys/{_name(limit)}/{{key}}", None, MANAGEMENT_WAIT, key=fitting(key))
 
 
 def list_usage(limit: str, query: UsageQuery, after: str) -> Call:
     given = {name: value for name, value in {**with_times(query), "after": after or None}.items() if value is not None}
+    if given.pop("allow_expired", False):  # older daemons reject the parameter
+        given["allow_expired"] = "true"
     return Call("GET", f"/v1/usage/{_name(limit)}?{urlencode({'n': USAGE_PAGE, **given})}", None, MANAGEMENT_WAIT)
 
 
@@ -157,10 +173,22 @@ def settings(method: str, limit: str, key: Key, content: Settings | SettingChang
     return Call(
         method,
         f"/v1/limits/{_name(limit)}/keys/{{key}}",
-        content and with_times(content),
+        content and _changes(content),
         MANAGEMENT_WAIT,
         key=fitting(key),
     )
+
+
+def customer(method: str, key: Key, changes: CustomerChanges | None = None) -> Call:
+    return Call(method, "/v1/customers/{key}", changes and _changes(changes), MANAGEMENT_WAIT, key=fitting(key))
+
+
+def _changes(given: Mapping[str, Any]) -> Mapping[str, Any]:
+    """`from` is a keyword, so the argument is `from_`."""
+    content = dict(given)
+    if (time := content.pop("from_", None)) is not None:
+        content["from"] = time
+    return with_times(content)
 
 
 def set_keys(limit: str, keys: Iterable[KeySettings | NewKeySettings], dry_run: bool) -> Call:

@@ -8,7 +8,7 @@ from typing import Any, Literal, Unpack
 
 from . import calls, cut_short
 from .base import Base
-from .calls import Call, body
+from .calls import Call, batch, body
 from .failover import Failover
 from .lease import Lease
 from .nodes import Node
@@ -19,6 +19,9 @@ from .types import (
     Check,
     Checked,
     Counted,
+    Customer,
+    CustomerChanges,
+    CustomerSet,
     Decision,
     Decisions,
     Key,
@@ -52,8 +55,12 @@ class Client(Base):
         wait_ms: int = 0,
         priority: str = "normal",
         plan: str | None = None,
+        idempotency_key: str | None = None,
     ) -> Checked:
-        """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state."""
+        """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state.
+
+        An allowed check counts once in calls with the same `idempotency_key`, at whichever nodes they arrive.
+        """
         check: Check = {
             "limit": limit,
             "key": key,
@@ -62,19 +69,22 @@ class Client(Base):
             "priority": priority,
             "plan": plan,
         }
+        content = body(check) if idempotency_key is None else calls.once(body(check), idempotency_key)
         try:
-            decision: Checked = self._post("/v1/check", body(check), wait_ms)
+            decision: Checked = self._post("/v1/check", content, wait_ms)
         except SpillgateError as error:
-            return self._decide(error, check)
+            return self._decide(error, check, idempotency_key)
         return decision
 
-    def checks(self, checks: list[Check], mode: Literal["each", "all"] = "each") -> Decisions:
+    def checks(
+        self, checks: list[Check], mode: Literal["each", "all"] = "each", *, idempotency_key: str | None = None
+    ) -> Decisions:
         """Send several checks in one request. With mode `all`, either all are granted or none."""
         wait_ms = max((check.get("wait_ms", 0) for check in checks), default=0)
         try:
-            decisions: Decisions = self._post("/v1/checks", {"checks": [*map(body, checks)], "mode": mode}, wait_ms)
+            decisions: Decisions = self._post("/v1/checks", batch(checks, mode, idempotency_key), wait_ms)
         except SpillgateError as error:
-            return self._decide_all(error, checks, mode)
+            return self._decide_all(error, checks, mode, idempotency_key)
         return decisions
 
     def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
@@ -140,6 +150,16 @@ class Client(Base):
         """Give a key more tokens until its running period ends, in place of an earlier top-up."""
         row: UsageRow = self._content(calls.set_extra(limit, key, tokens, plan))
         return row
+
+    def get_customer(self, key: Key) -> Customer:
+        """Return a customer's plan, and what it has left under each limit that has plans."""
+        customer: Customer = self._content(calls.customer("GET", key))
+        return customer
+
+    def update_customer(self, key: Key, **changes: Unpack[CustomerChanges]) -> CustomerSet:
+        """Change a customer under all limits that have plans, or none. Each call with `starts="now"` ends a period."""
+        customer: CustomerSet = self._content(calls.customer("PATCH", key, changes))
+        return customer
 
     def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""

@@ -16,6 +16,9 @@ def rest(call: Call, response: Response, waited: float) -> Call | None:
     checks = asked.get("checks", [asked])
     if "checks" in asked and asked["mode"] != "all":
         checks = [check for check, result in zip(checks, _results(response), strict=False) if _is_marked(result)]
+        # The nodes know the checks of an idempotency key by their positions, so such a batch moves only as a whole.
+        if "idempotency_key" in asked and len(checks) < len(asked["checks"]):
+            return None
 
     checks = [shortened(check, waited) for check in checks]
     if not any(check["wait_ms"] for check in checks):

@@ -23,6 +23,8 @@ Verdict = dict[str, Any]
 ENTRIES_MAX = 50_000
 DENIALS_MAX = 4
 """How many denials of one key are remembered, for different costs, plans and priorities."""
+REPEAT_TIME = 600
+"""For how many seconds a check with an idempotency key counts once, as at a node."""
 
 
 class Recent(Generic[T]):
@@ -67,6 +69,8 @@ class Local:
         self._counts = Recent[Count]()
         """The counts of the keys without a report."""
         self._idempotency_keys = Recent[bool]()
+        self._grants = Recent[float]()
+        """The allowed checks with an idempotency key, and until when they count once."""
         self.begin()
 
     def begin(self) -> None:
@@ -147,7 +151,26 @@ class Local:
                     self._counts.set(_id(check), count)
             return count.described(policy, cost, allowed) | ({"used": math.ceil(count.used)} if counts_denial else {})
 
-    def decide_all(self, checks: Sequence[Asked], mode: str) -> list[Verdict]:
+    def decide_batch(self, checks: Sequence[Asked], mode: str, idempotency_key: str | None) -> list[Verdict]:
+        """A check that the process has allowed under the same idempotency key is allowed again, and takes nothing."""
+        if idempotency_key in (None, ""):
+            return self._decide_all(checks, mode)
+
+        now = time.monotonic()
+        ids = [hash((str(idempotency_key), i, _id(check), check.get("cost", 1))) for i, check in enumerate(checks)]
+        with self.lock:
+            repeats = {i for i, grant in enumerate(ids) if now < self._grants.get(grant, 0)}
+            asked = [{**check, "cost": 0} if i in repeats else check for i, check in enumerate(checks)]
+            verdicts = self._decide_all(asked, mode)
+
+            for i, verdict in enumerate(verdicts):
+                if i in repeats:
+                    verdict.update(allowed=True, reason="unavailable", retry_after_ms=0)
+                elif verdict.get("allowed"):
+                    self._grants.set(ids[i], now + REPEAT_TIME)
+            return verdicts
+
+    def _decide_all(self, checks: Sequence[Asked], mode: str) -> list[Verdict]:
         with self.lock:
             verdicts = [self.decide(check) for check in checks]
             if mode != "all" or all(verdict.get("allowed", True) for verdict in verdicts):

@@ -41,6 +41,8 @@ def with_prefix(prefix: str, content: Mapping[str, Any]) -> dict[str, Any]:
     copy = dict(content)
     if "key" in copy:
         copy["key"] = prefixed(prefix, copy["key"])
+    if copy.get("idempotency_key"):  # An empty one stays empty, so that the daemon rejects it.
+        copy["idempotency_key"] = prefixed_idempotency_key(prefix, copy["idempotency_key"])
     for name in LISTS.intersection(copy):
         copy[name] = [with_prefix(prefix, item) for item in copy[name]]
     return copy
@@ -50,6 +52,8 @@ def remove_prefix(prefix: str, content: dict[str, Any]) -> None:
     """Remove the prefix from the keys in a response, and other keys from its lists. A masked key may be anyone's."""
     if "key" in content:
         content["key"] = content["key"].removeprefix(prefix)
+    elif "temporary" in content:
+        content["temporary"] = [key.removeprefix(prefix) for key in content["temporary"]]
     for name in LISTS.intersection(content):
         content[name] = [item for item in content[name] if item["key"].startswith((prefix, "…"))]
         for item in content[name]:

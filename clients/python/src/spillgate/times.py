@@ -10,7 +10,9 @@ def with_times(content: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a rule, settings or a query with its times as text."""
     if isinstance(starts := content.get("starts"), date):
         content = {**content, "starts": _local(starts, content.get("timezone"))}
-    for name in ("expires_at", "ended_after", "ended_before"):
+    if isinstance(scheduled := content.get("scheduled"), Mapping):
+        content = {**content, "scheduled": with_times(scheduled)}
+    for name in ("expires_at", "from", "ended_after", "ended_before"):
         if isinstance(time := content.get(name), date):
             content = {**content, name: _instant(name, time)}
     return content

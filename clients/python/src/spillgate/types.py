@@ -108,6 +108,10 @@ class Usage(TypedDict):
     banned_until: str | None
 
 
+PlanUsage = TypedDict("PlanUsage", {"plan": str | None, "from": str, "used": int})
+"""What a key has used in one period while it had one plan."""
+
+
 class UsageRow(TypedDict):
     """What a key has used in one period of a metered limit; docs/reference/routes.md explains the fields."""
 
@@ -119,6 +123,10 @@ class UsageRow(TypedDict):
     capacity: int | None
     extra: int
     final: bool
+    included: NotRequired[int | None]
+    """The tokens that are no overage, or None if they are unlimited. An older node lacks this and the next two."""
+    overage: NotRequired[int]
+    plans: NotRequired[list[PlanUsage]]
 
 
 class UsageQuery(TypedDict, total=False):
@@ -129,6 +137,7 @@ class UsageQuery(TypedDict, total=False):
     ended_after: str | datetime
     ended_before: str | datetime
     sort: Literal["key", "used", "percent"]
+    allow_expired: bool
 
 
 class NewUsage(TypedDict):
@@ -153,11 +162,26 @@ class ChangeWarning(TypedDict):
     items: NotRequired[int]
 
 
-class _Terms(TypedDict, total=False):
+class _Rate(TypedDict, total=False):
     plan: str
     rate: str
     burst: int
     concurrency: int
+
+
+_From = TypedDict("_From", {"from": str})
+_NewFrom = TypedDict("_NewFrom", {"from": str | datetime})
+
+
+class ScheduledChange(_Rate, _From):
+    """The plan, or the rate, that a key gets `from` a later time. Without either, it then has the limit's own rate."""
+
+
+class NewScheduledChange(_Rate, _NewFrom):
+    """A scheduled change, as a request takes it."""
+
+
+class _Terms(_Rate, total=False):
     timezone: str
 
 
@@ -166,18 +190,28 @@ class Settings(_Terms, total=False):
 
     starts: str | datetime
     expires_at: str | datetime
+    scheduled: ScheduledChange | NewScheduledChange
 
 
-class SettingChanges(TypedDict, total=False):
-    """The settings that `update_key` changes. None removes one."""
+class CustomerChanges(TypedDict, total=False):
+    """The settings that `update_customer` changes. None removes one."""
 
     plan: str | None
+    timezone: str | None
+    starts: str | datetime | None
+    """`now` ends the running period."""
+    expires_at: str | datetime | None
+    from_: str | datetime | None
+    """When the plan or the rate takes effect: a time, or `period-end`. None means at once."""
+
+
+class SettingChanges(CustomerChanges, total=False):
+    """The settings that `update_key` changes. None removes one."""
+
     rate: str | None
     burst: int | None
     concurrency: int | None
-    timezone: str | None
-    starts: str | datetime | None
-    expires_at: str | datetime | None
+    scheduled: ScheduledChange | NewScheduledChange | None
 
 
 class NewKeySettings(Settings):
@@ -192,6 +226,7 @@ class KeySettings(_Terms):
     key: str
     starts: NotRequired[str]
     expires_at: NotRequired[str]
+    scheduled: NotRequired[ScheduledChange]
 
 
 class KeySet(KeySettings):
@@ -204,6 +239,37 @@ class KeysSet(TypedDict):
     new: int
     room: int
     persistent: NotRequired[bool]
+    temporary: NotRequired[list[str]]
+    warnings: NotRequired[list[ChangeWarning]]
+
+
+class CustomerLimit(TypedDict):
+    """What a customer has under one limit, at all nodes."""
+
+    limit: str
+    plan: str | None
+    rate: str
+    capacity: int | None
+    used: int
+    remaining: int | None
+    included: int | None
+    resets_at: str | None
+
+
+class Customer(TypedDict):
+    """A key under all limits that have plans; docs/reference/routes.md explains the fields."""
+
+    key: str
+    plan: str | None
+    timezone: str | None
+    starts: str | None
+    expires_at: str | None
+    scheduled: ScheduledChange | None
+    limits: list[CustomerLimit]
+
+
+class CustomerSet(Customer):
+    persistent: bool
     warnings: NotRequired[list[ChangeWarning]]
 
 

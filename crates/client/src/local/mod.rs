@@ -1,6 +1,7 @@
 //! Counts in the process while no node responds. Nothing of that is sent afterwards.
 
 mod count;
+mod grants;
 mod leases;
 mod policy;
 mod recent;
@@ -42,6 +43,8 @@ struct State {
     /// The slots that the requests of each key hold in a layer, whoever has granted them.
     held: HashMap<u64, u64>,
     idempotency_keys: Recent<()>,
+    /// When the checks with an idempotency key were allowed.
+    grants: Recent<Instant>,
 }
 
 #[derive(Clone, Copy, Default)]
