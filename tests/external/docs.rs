@@ -1,6 +1,7 @@
 //! Runs the commands that the README and the pages under docs/ show.
 
 mod crawlers;
+mod invoices;
 mod receivers;
 mod shell;
 mod steps;

@@ -23,7 +23,7 @@ def block(language):
 
 
 def recipe():
-    return run_code(block("python"), find_user=USERS.get, verify=verify)
+    return run_code(block("python"), find_user=USERS.get, verify=verify, SECRET=b"shared")
 
 
 def verify(user, password):
@@ -75,6 +75,7 @@ def test_guesses_at_once_get_five_attempts_in_all_spellings(clients, names):
 
     until("each node has the ban", lambda: all(list(client.list_bans("login")) for client in clients))
     assert attempt(clients[0], emails[0], "right") == "denied"
+    assert not [ban for ban in clients[0].list_bans("login") if names[0] in ban["key"]]
 
 
 def test_in_an_outage_right_logins_pass_and_guesses_stay_limited(configured, monkeypatch):

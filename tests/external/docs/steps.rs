@@ -104,7 +104,7 @@ pub fn of_guide(page: &Path) -> Vec<Step> {
 }
 
 /// The commands of a block that has them after a prompt, each followed by its output.
-fn console(page: &Path, block: &str) -> Vec<Step> {
+pub fn console(page: &Path, block: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     for line in block.lines() {
         match line.strip_prefix("$ ") {

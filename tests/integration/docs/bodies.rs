@@ -18,7 +18,7 @@ const ABSENT_IF_EMPTY: &str = " It is absent if there are none.";
 /// This type has the fields of two others, and its description says so.
 const COMBINED: &str = "ConfiguredLimit";
 /// Types that have all fields of another one, although their schemas don't refer to it.
-const EXTENDED: [(&str, &str); 3] = [("LeaseRequest", "Check"), ("Limit", "Rate"), ("NewKeyUsage", "NewUsage")];
+const EXTENDED: [(&str, &str); 2] = [("Limit", "Rate"), ("NewKeyUsage", "NewUsage")];
 /// Types that only one field has, and whose descriptions add nothing to that field's. They are listed below it.
 const NESTED: [&str; 22] = [
     "BanRule",

@@ -28,13 +28,14 @@ const USUAL_ERRORS: [(&str, &[&str]); 3] = [
     ("a route with a body", &["408", "413", "415"]),
 ];
 /// The topics in the order of the page, each with how its paths begin. The longest match counts.
-const TOPICS: [(&str, &[&str]); 11] = [
+const TOPICS: [(&str, &[&str]); 12] = [
     ("checks", &["/v1/check", "/v1/count"]),
     ("charges, refunds and resets", &["/v1/charge", "/v1/refund", "/v1/reset"]),
     ("leases", &["/v1/leases"]),
     ("gateways", &["/v1/allow", "/v1/report", "/v1/rules"]),
-    ("limits", &["/v1/limits", "/v1/inline-limits"]),
+    ("limits", &["/v1/limits", "/v1/inline-limits", "/v1/config"]),
     ("the state and settings of keys", &["/v1/keys", "/v1/limits/{name}/keys"]),
+    ("customers", &["/v1/customers"]),
     ("bans", &["/v1/ban"]),
     ("usage for billing", &["/v1/usage"]),
     ("traffic and changes", &["/v1/top", "/v1/history", "/v1/denials", "/v1/changes", "/v1/recordings"]),
