@@ -216,6 +216,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     results.fields = reader.sources.clone();
     results.skipped = reader.skipped;
     results.notes.extend(reader.skipped_note());
+    results.notes.extend(reader.key_note.take());
     if cache_hits > 0 {
         let hits = counted(usize::try_from(cache_hits).unwrap_or(usize::MAX), "cache hit");
         results.notes.push(format!("Left out {hits} of the CDN, which no gateway sees."));
@@ -227,11 +228,6 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
 
     let routed = router.finish(&reader, &mut results.notes);
     ensure!(routed.first <= routed.last, "the log has no request");
-    // the years 2009 to 2064, as a spreadsheet numbers its days
-    if routed.first >= Nanos::from_secs(40_000) && routed.last < Nanos::from_secs(60_000) {
-        let text = "The times are read as seconds. If they are a spreadsheet's days, format their column as dates.";
-        results.notes.push(text.to_owned());
-    }
     results.set_times(routed.first, routed.last);
     Ok(routed)
 }

@@ -23,8 +23,20 @@ async fn unknown_columns_are_named_together_or_left_out() {
     subject
         .import("api", "Customer ID,Tier\ncus_1,gold\n", &flags)
         .await
-        .assert_fails(2, &["needs a column named plan or"]);
+        .assert_fails(2, &["needs one of the columns plan, rate,", "expires_at, scheduled_*: rename one"]);
     subject.import("api", "Customer ID,Name,Plan\ncus_1,Acme, Inc,gold\n", &flags).await.assert_fails(2, &["column 4"]);
+}
+
+#[tokio::test]
+async fn of_a_billing_export_only_the_columns_that_mean_a_setting_get_a_hint() {
+    let subject = Subject::start().await;
+    let file = "key,Status,currency,Date,Plan Amount,Plan Name,Start Date (UTC),Timezone,Time Zone Name\n";
+
+    let outcome = subject.import("api", file, &[]).await;
+
+    let hints = Vec::from_iter(outcome.err.lines().filter(|line| line.contains("did you mean")));
+    let plan = "spillgate: for \"Plan Name\", did you mean \"plan\"?";
+    assert_eq!(hints, [plan, "spillgate: for \"Start Date (UTC)\", did you mean \"starts\"?"]);
 }
 
 #[tokio::test]

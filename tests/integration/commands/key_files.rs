@@ -103,12 +103,13 @@ async fn dates_are_read_as_spreadsheets_write_them() {
 #[tokio::test]
 async fn an_import_error_names_its_line_and_changes_nothing() {
     let subject = Subject::start().await;
-    let rows: [(&[u8], &str); 14] = [
+    let rows: [(&[u8], &str); 15] = [
         (b"b,lead", "lead"),
         (b"b,,fast", "fast"),
         (b"b,,1/h,1.5", "burst \"1.5\" must be a whole number"),
         (b"b,,1/h,1.000", "burst \"1.000\" must be a whole number"),
         (b"b,,,,1/2/2026", "with the day or with the month first"),
+        (b"b,,,,46031.5208", "starts \"46031.5208\" seems to be a spreadsheet's number for a date: format"),
         (b"b,,,,1/13/26", "no year of four digits"),
         (b"b,,1/h,1,,000", "\"000\" is in column 6, which has no name"),
         (b",gold", "the key is missing"),
@@ -142,6 +143,35 @@ async fn an_import_error_names_its_line_and_changes_nothing() {
     let tried = subject.import("bucket", "key,plan\na,gold\n", &["--dry-run"]).await.good();
     assert_eq!(tried, "would set 1 key, 1 of them new\n");
     assert_eq!(subject.keys("bucket").await, json!([]));
+}
+
+#[tokio::test]
+async fn an_invisible_character_does_not_silently_make_another_key() {
+    let subject =
+        Subject::with("[[limit]]\nname = 'api'\nrate = '9/month'\nplan = [{ name = 'gold', rate = '99/month' }]").await;
+    let imports =
+        [("key import api", "plan", "gold"), ("customer import", "plan", "gold"), ("usage import api", "used", "1")];
+
+    for (command, column, value) in imports {
+        let import = async |cell: &str| {
+            std::fs::write(subject.0.directory.path().join("k.csv"), format!("key,{column}\n{cell},{value}\n"))
+                .unwrap();
+            subject.line(&format!("{command} k.csv")).await
+        };
+        for cell in ["a b\u{a0}", "\"a b\"\u{a0}", " \"a b\u{a0}\"", "\u{a0}\"a b\""] {
+            import(cell).await.good();
+            assert_eq!(subject.keys("api").await, json!([{"key": "a b", "plan": "gold"}]), "{command}: {cell:?}");
+        }
+        for (cell, cause) in
+            [("a\u{a0}b", "a no-break space"), ("a b\u{202c}", "U+202C"), ("a b\0", "U+0000"), ("u\u{308}", "in parts")]
+        {
+            import(cell).await.assert_fails(2, &["k.csv:2: the key", cause, "apostrophe", "nothing was changed"]);
+        }
+    }
+    assert_eq!(subject.json("usage list api").await["usage"].as_array().unwrap().len(), 1);
+
+    let marked = subject.import("api", "key,plan\n'007\u{a0},gold\n", &[]).await;
+    marked.assert_fails(0, &["k.csv:2: the key \"007\\u{a0}\" has a no-break space", "stay as they are"]);
 }
 
 #[tokio::test]
@@ -190,7 +220,11 @@ async fn an_export_is_safe_in_a_spreadsheet_and_imports_unchanged() {
         ("42", "42"),
         ("192.0.2.7", "192.0.2.7"),
         ("key", "key"),
-        ("😀\0", "😀\0"),
+        ("😀", "😀"),
+        ("😀\0", "'😀\0"),
+        ("a\u{a0}", "'a\u{a0}"),
+        ("a\u{a0}b", "'a\u{a0}b"),
+        ("a\u{200e}", "'a\u{200e}"),
     ];
 
     let mut keys: Vec<Value> = cells.iter().map(|(key, _)| json!({"key": key, "plan": "gold"})).collect();
@@ -208,6 +242,6 @@ async fn an_export_is_safe_in_a_spreadsheet_and_imports_unchanged() {
 
     let mut import = command(&["key", "import", "api", "-", "--addr", &to.0.http.to_string()]);
     import.stdin(std::fs::File::open(path).unwrap());
-    assert_eq!(finish(import).await.good(), "set 23 keys, 23 of them new\n");
+    assert_eq!(finish(import).await.good(), "set 27 keys, 27 of them new\n");
     assert_eq!(to.keys("api").await, from.keys("api").await);
 }

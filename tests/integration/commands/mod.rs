@@ -13,6 +13,7 @@ mod losses;
 mod messages;
 mod replay;
 mod replay_formats;
+mod replay_proxies;
 mod run;
 mod simulate;
 mod slips;

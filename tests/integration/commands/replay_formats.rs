@@ -114,6 +114,67 @@ async fn unix_times_fractions_and_a_short_span_need_no_unit() {
     }
 }
 
+#[tokio::test]
+async fn a_spreadsheets_numbers_for_dates_are_not_taken_for_seconds() {
+    for log in [
+        "time,key\n46031.5208,k\n46031.5215,k\n",
+        "46031,5208;k\n46032,5215;k\n",
+        "Date,key\n46031,k\n46031.5215,k\n92062.5215,\n",
+        "date,time,key\n46031,0.5208,k\n46031,0.5215,k\n",
+    ] {
+        let folder = Folder::with(&[("log", log), ("unix", &format!("{START}.5,k")), ("a.toml", &scenario(""))]);
+        for command in ["replay log --limit api=1/s", "replay log unix --limit api=1/s", "simulate a.toml"] {
+            folder.run(command).await.assert_fails(2, &["near 46031", "a spreadsheet's dates", "--time-unit s"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn seconds_that_are_as_large_as_a_spreadsheets_dates_are_read() {
+    let late = "46031.5,k\n46040.5,k\n";
+    let folder = Folder::with(&[
+        ("late", late),
+        ("early", "0.5,k\n"),
+        ("named", &format!("time_s,key\n{late}")),
+        ("hours", &format!("41000,k\n{late}")),
+        ("dated", "date,time,key\n46031,0.5,k\n46031,46040.5,k\n"),
+    ]);
+
+    for logs in ["late --time-unit s", "late early", "named", "hours", "dated --time-unit s"] {
+        let results = folder.replay(&format!("{logs} --limit api=1/s")).await;
+        assert_eq!(results["until"], "46040.5 s", "{logs}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_looks_like_another_one_is_the_same_or_is_reported() {
+    let json = |key: &str| format!("{}\n", json!({"time": 1, "key": key}));
+    let logs: [(Vec<u8>, Option<&str>); 7] = [
+        ("1,a b\n1,a b\u{a0}\n".into(), None),
+        ("1,a b\n1, \"a b\u{a0}\"\n".into(), None),
+        ("1,a b\n1,a\u{a0}b\n".into(), Some("a no-break space")),
+        ("1,a b\n1,a b\u{200e}\n".into(), Some("the invisible character U+200E")),
+        ("1,'007\n1,'007\u{a0}\n".into(), Some("a no-break space")),
+        ((json("a") + &json("a\u{a0}")).into(), Some("a no-break space")),
+        (b"1,a\n1,a\xa0\n".into(), Some("invalid bytes")),
+    ];
+    let folder = Folder::with(&[("a.toml", &rule_with_key("'header:x-api-key'"))]);
+
+    for (log, cause) in logs {
+        folder.write("log", &log);
+        let results = folder.replay("log --limit api=1/h").await;
+        let notes = results["notes"].to_string();
+        let said = format!("In log:2, and perhaps in later lines, the key has {}", cause.unwrap_or_default());
+        assert_eq!(notes.contains(&said), cause.is_some(), "{}: {notes}", log.escape_ascii());
+        assert_eq!(results["limits"][0]["keys"], 1 + u64::from(cause.is_some()), "{}", log.escape_ascii());
+    }
+    assert_eq!(folder.replay("log --limit api=1/h --encoding windows-1252").await["limits"][0]["keys"], 1);
+
+    folder.write("log", json("a\u{a0}").replace("key", "x_api_key").as_bytes());
+    let notes = folder.replay("log --config a.toml").await["notes"].to_string();
+    assert!(notes.contains("the header x-api-key has a no-break space"), "{notes}");
+}
+
 /// A scenario with the file `log` as its trace.
 fn scenario(workload: &str) -> String {
     format!("duration = '100s'\n[[limit]]\nrate = '5/m'\n[[workload]]\ntrace = 'log'\n{workload}")

@@ -7,6 +7,7 @@ mod args;
 mod captures;
 mod fields;
 mod json;
+mod lookalikes;
 mod request;
 mod search;
 mod source;
@@ -43,7 +44,7 @@ pub use self::sources::Sources;
 use self::table::Table;
 use self::time::{GROUPED, Times};
 use self::w3c::W3c;
-use crate::sheet::{NEEDS_DATE_ORDER, cells};
+use crate::sheet::{NEEDS_DATE_ORDER, cells, is_serial};
 
 /// How many characters of a line that can't be read are shown.
 const LINE_CHARS_SHOWN: usize = 160;
@@ -102,6 +103,8 @@ pub struct Reader<'o> {
     pub skipped: u64,
     /// The place of the first line that was skipped, with the cause.
     first_skipped: Option<String>,
+    /// Names the first line whose key may look like another one.
+    pub key_note: Option<String>,
     /// Whether any time has a fraction of a second.
     pub has_fractions: bool,
     /// Whether any file is CSV or TSV.
@@ -128,6 +131,7 @@ impl<'o> Reader<'o> {
             requests: 0,
             skipped: 0,
             first_skipped: None,
+            key_note: None,
             has_fractions: false,
             has_table: false,
             has_other_last_hop: false,
@@ -158,10 +162,12 @@ impl<'o> Reader<'o> {
             }
             source.advance(used).with_context(|| format!("{failure} after line {}", source.line() - 1))?;
         }
-        self.times.guesses.finish_file().map_err(|why| {
-            let in_scenario = if self.options.is_trace { ", or with the workload's time_unit" } else { "" };
-            anyhow!("{}: {why}{in_scenario}", self.file)
-        })
+        self.times.guesses.finish_file().map_err(|why| anyhow!("{}: {why}{}", self.file, self.unit_advice()))
+    }
+
+    /// What to add to a sentence that ends with `--time-unit`.
+    const fn unit_advice(&self) -> &'static str {
+        if self.options.is_trace { ", or with the workload's time_unit" } else { "" }
     }
 
     /// Sets the values from a line of JSON or text.
@@ -211,6 +217,9 @@ impl<'o> Reader<'o> {
     ) -> anyhow::Result<()> {
         let Err(cause) = split.and_then(|()| self.pass_on(take)) else {
             self.requests += 1;
+            if self.key_note.is_none() {
+                self.key_note = lookalikes::note(&self.values, self.options.headers, (&self.file, number));
+            }
             return Ok(());
         };
 
@@ -233,7 +242,8 @@ impl<'o> Reader<'o> {
         Ok(())
     }
 
-    /// The time of a line. A small number under a name like `time_ms` is a duration if the log has another time.
+    /// The time of a line. A small number under a name like `time_ms` is a duration if the log has another time. Beside a
+    /// spreadsheet's number for a date, one without a unit may be a part of that day, so the date stands for both.
     fn logged_time<'v>(&self, values: &'v Values) -> Option<time::Logged<'v>> {
         let (date, unit) = (values.get(Field::Date), values.time_unit());
         let is_duration = |text| {
@@ -241,7 +251,13 @@ impl<'o> Reader<'o> {
                 && unit.is_some_and(|unit| !time::is_absolute(text, unit))
                 && (self.has_plain_times || date.is_some_and(time::has_time_of_day))
         };
-        time::Logged::of(date, values.get(Field::Time).filter(|text| !is_duration(text)), unit)
+        let is_part_of_day = |text| {
+            self.options.args.time.is_none()
+                && unit.or(self.options.args.time_unit).is_none()
+                && date.is_some_and(is_serial)
+                && !time::is_absolute(text, Nanos::SECOND)
+        };
+        time::Logged::of(date, values.get(Field::Time).filter(|text| !is_duration(text) && !is_part_of_day(text)), unit)
     }
 
     fn pass_on(&mut self, take: &mut Take<'_>) -> Result<(), String> {
@@ -266,11 +282,11 @@ impl<'o> Reader<'o> {
         if self.times.is_grouped(&text, unit, values.decimal_mark) {
             return Err(format!("the time{} {GROUPED}", quoted(&text)));
         }
-        let time = self.times.read(&text, unit).map_err(|why| format!("the time{} {why}", quoted(&text)))?;
+        let logged = self.times.read(&text, unit).map_err(|why| format!("the time{} {why}", quoted(&text)))?;
         self.has_plain_times |= unit.is_none();
         let duration =
-            if self.options.args.time.is_none() { sources::duration(values, &self.names, time) } else { None };
-        let time = time.since(duration.unwrap_or(Nanos::ZERO));
+            if self.options.args.time.is_none() { sources::duration(values, &self.names, logged) } else { None };
+        let time = logged.since(duration.unwrap_or(Nanos::ZERO));
 
         let action = action(values)?;
         if self.options.is_trace && !matches!(action, Action::Check | Action::Count | Action::Charge | Action::Report) {
@@ -298,6 +314,7 @@ impl<'o> Reader<'o> {
         }
 
         take(&request)?;
+        self.times.guesses.confirm(logged);
         self.sources.add(&request, &self.names, time_field, duration.is_some());
         self.has_other_last_hop |= last_hop(values).is_some_and(|hop| Some(hop) != request.client());
         self.has_fractions |= !time.0.is_multiple_of(Nanos::SECOND.0);
@@ -332,8 +349,10 @@ impl<'o> Reader<'o> {
         self.first_skipped.as_deref()
     }
 
-    /// Fails if the logs have lines, but none was of use, or none has a field that a flag names.
+    /// Fails if the logs have lines, but none was of use, or none has a field that a flag names, or their times may be days.
     pub fn require_usable(&self) -> anyhow::Result<()> {
+        self.times.guesses.reject_serials().map_err(|why| anyhow!("{why}{}", self.unit_advice()))?;
+
         let lacking = self.options.args.named().find(|(field, ..)| !self.has_seen(*field));
         if let Some((_, flag, name)) = lacking
             && (self.has_seen(Field::Time) || self.requests > 0)

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use spillgate_core::time::Nanos;
 
-use crate::sheet::plain;
+use crate::sheet::{SERIALS, plain};
 
 /// How the names of fields spell each unit. `msec` is missing, because NGINX writes seconds under that name.
 const SPELLINGS: [(&str, Nanos); 4] = [
@@ -71,6 +71,9 @@ pub(super) struct Guesses {
     file_has_fractions: bool,
     /// Those of the earlier files that have only whole numbers.
     whole: Option<RangeInclusive<Nanos>>,
+    latest: Option<Nanos>,
+    /// Those of all requests that are no Unix times. A title or a row of sums is no request.
+    offsets: Option<RangeInclusive<Nanos>>,
 }
 
 fn widen(range: &mut Option<RangeInclusive<Nanos>>, time: Nanos) {
@@ -81,6 +84,28 @@ impl Guesses {
     pub fn add(&mut self, time: Nanos, is_whole: bool) {
         widen(&mut self.of_file, time);
         self.file_has_fractions |= !is_whole;
+        self.latest = Some(time);
+    }
+
+    /// Notes that the latest line was a request with this `time`, which need not have been a guess.
+    pub fn confirm(&mut self, time: Nanos) {
+        if self.latest.take() == Some(time) && time < LOG_START_MIN {
+            widen(&mut self.offsets, time);
+        }
+    }
+
+    /// Fails if the times of all files may as well be a spreadsheet's days.
+    pub fn reject_serials(&self) -> Result<(), String> {
+        let Some(offsets) = &self.offsets else { return Ok(()) };
+        let [first, last] = [offsets.start(), offsets.end()].map(|time| time.0 / Nanos::SECOND.0);
+        if !SERIALS.contains(&first) || !SERIALS.contains(&last) || DAY.times(last - first) > LOG_SPAN_MAX {
+            return Ok(());
+        }
+
+        Err(format!(
+            "the times are numbers near {first}, which may be a spreadsheet's dates: format their column like \
+             2026-01-31 09:30:07; if they are seconds, say so with --time-unit s"
+        ))
     }
 
     /// Fails if the whole numbers of the files so far may as well have a smaller unit.

@@ -1,5 +1,7 @@
 //! Reads dates and times as spreadsheets, databases and billing systems write them.
 
+use std::ops::Range;
+
 use clap::ValueEnum;
 use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::Offset;
@@ -39,6 +41,10 @@ const OFFSETS: &[&str] = &["%z", "%:::z"];
 
 pub const NEEDS_DATE_ORDER: &str = "can be read with the day or with the month first: add --date-order dmy or mdy";
 pub const NO_DATE: &str = "is not a date like 2026-01-31, 17 Mar 2026 or 2026-01-31T09:30:00Z";
+const SERIAL: &str = "seems to be a spreadsheet's number for a date: format its column as dates, like 2026-01-31 09:30";
+
+/// The years 2009 to 2064, as a spreadsheet numbers its days.
+pub const SERIALS: Range<u64> = 40_000..60_000;
 
 /// The order of day and month in a date like `1/2/2026`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -122,6 +128,9 @@ impl DateOrders {
         if let Some(time) = of_iso(text) {
             return Ok(time);
         }
+        if is_serial(text) {
+            return Err(SERIAL);
+        }
 
         let text = normalized(text);
         let (date, rest) = match date(DATES, &text) {
@@ -159,6 +168,12 @@ impl DateOrders {
                                  write its dates like 2026-01-31"),
         }
     }
+}
+
+/// Whether a text is like `46031.5208`, which a spreadsheet saves for a date whose cell has the format of a number.
+pub fn is_serial(text: &str) -> bool {
+    let (days, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
+    days.parse().is_ok_and(|days| SERIALS.contains(&days)) && fraction.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Reads ISO 8601.

@@ -1,10 +1,10 @@
 //! Finds the separator and the header of a CSV file, and what each column holds.
 
 use spillgate_text::{note, printable};
-use spillgate_toml::nearest;
 
 use super::args::SheetArgs;
 use super::decode::LineError;
+use super::hints::hint_for;
 use super::rows::Rows;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -21,6 +21,21 @@ pub struct Layout {
     pub dates: &'static [&'static str],
     /// The one that a file must have.
     pub required: Option<&'static str>,
+}
+
+impl Layout {
+    /// The columns, for a message. Those with the same first word are one entry, like `scheduled_*`.
+    fn listed(&self) -> String {
+        let entry = |column: &&str| match column.split_inclusive('_').next() {
+            Some(start) if start != *column && self.columns.iter().filter(|one| one.starts_with(start)).count() > 1 => {
+                format!("{start}*")
+            }
+            _ => (*column).to_owned(),
+        };
+        let mut entries = Vec::from_iter(self.columns.iter().map(entry));
+        entries.dedup();
+        entries.join(", ")
+    }
 }
 
 /// What a column holds.
@@ -40,7 +55,7 @@ pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Resu
     let (separator, rows) = first.ok_or_else(|| {
         let key = printable(&args.key_column);
         let example = layout.columns[0];
-        let known = layout.columns.join(", ");
+        let known = layout.listed();
         let text = format!(
             "there is no header with the column {key:?}: add a row like \"{key},{example}\", with any of {known}\n\
              if the column of the keys has another name, give it with --key-column"
@@ -90,22 +105,26 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         columns.push(column);
     }
 
-    let absent = || layout.columns.iter().copied().filter(|known| !columns.contains(&Column::Known(known)));
+    let lacks = |known: &&'static str| !columns.contains(&Column::Known(known));
+    let hint = |name: &&str| Some((printable(name), hint_for(name, layout.columns).filter(lacks)?));
+    let hints = unknown.iter().take(NAMED_MAX).filter_map(hint);
     if !args.only_known_columns && !unknown.is_empty() {
-        return Err(header.error(unknown_columns(&unknown, layout, &absent().collect::<Vec<_>>())));
+        return Err(header.error(unknown_columns(&unknown, layout, hints)));
     }
-    for name in unknown.iter().take(NAMED_MAX) {
-        if let Some(known) = hint_for(name, absent()) {
-            note(&format!("the column {:?} is left out; did you mean \"{known}\"?", printable(name)));
-        }
+    for (name, known) in hints {
+        note(&format!("the column {name:?} is left out; did you mean \"{known}\"?"));
     }
-    if layout.required.is_none() && !unknown.is_empty() && absent().any(|known| known == "plan") {
+    if layout.required.is_none() && !unknown.is_empty() && lacks(&"plan") {
         note("no column is named plan, so this file sets no plans; if a column has their plans, rename it");
     }
 
     let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);
-    if needed.iter().all(|needed| !columns.contains(&Column::Known(needed))) {
-        return Err(header.error(format!("the header needs a column named {}: rename one", needed.join(" or "))));
+    if needed.iter().all(lacks) {
+        let needed = match layout.required {
+            Some(name) => format!("a column named {name}"),
+            None => format!("one of the columns {}", layout.listed()),
+        };
+        return Err(header.error(format!("the header needs {needed}: rename one")));
     }
     Ok(columns)
 }
@@ -116,37 +135,15 @@ pub fn plain(name: &str) -> String {
     if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
-/// The `known` column that is close to `name`, or to its first word, as `starts` is to `Start Date`.
-fn hint_for(name: &str, known: impl Iterator<Item = &'static str> + Clone) -> Option<&'static str> {
-    let first_word = name.split([' ', '_', '-']).next().unwrap_or(name);
-    nearest(name, known.clone()).or_else(|| nearest(first_word, known))
-}
-
-fn unknown_columns(names: &[&str], layout: &Layout, absent: &[&'static str]) -> String {
+fn unknown_columns(names: &[&str], layout: &Layout, hints: impl Iterator<Item = (String, &'static str)>) -> String {
     let named = names.iter().take(NAMED_MAX);
-    let list = named.clone().map(|name| format!("{:?}", printable(name))).collect::<Vec<_>>().join(", ");
+    let list = named.map(|name| format!("{:?}", printable(name))).collect::<Vec<_>>().join(", ");
     let more = if names.len() > NAMED_MAX { format!(" and {} more", names.len() - NAMED_MAX) } else { String::new() };
     let subject = if names.len() == 1 { format!("column {list} is") } else { format!("columns {list}{more} are") };
-    let hint = |name: &&str| {
-        hint_for(name, absent.iter().copied())
-            .map(|known| format!("\nfor {:?}, did you mean \"{known}\"?", printable(name)))
-    };
-    let near: String = named.filter_map(hint).collect();
+    let near: String = hints.map(|(name, known)| format!("\nfor {name:?}, did you mean \"{known}\"?")).collect();
     format!(
         "the {subject} none of key, {}{near}\n\
          to leave a column out, name it with --skip-column; --only-known-columns leaves out all of these",
-        layout.columns.join(", ")
+        layout.listed()
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_column_gets_a_hint_for_its_name_or_its_first_word() {
-        let hint = |name| hint_for(name, ["plan", "rate", "starts"].into_iter());
-        assert_eq!(["Strats", "Start Date", "plan_name"].map(hint), ["starts", "starts", "plan"].map(Some));
-        assert_eq!(["Email", "Created Date"].map(hint), [None, None]);
-    }
 }

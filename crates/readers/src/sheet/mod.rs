@@ -6,6 +6,7 @@ pub mod cells;
 mod dates;
 mod decode;
 mod header;
+mod hints;
 mod rows;
 mod table;
 
@@ -14,12 +15,13 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
+use spillgate_text::note;
 
 pub use self::args::SheetArgs;
 pub(crate) use self::args::encoding;
 pub use self::cells::write as write_cell;
 pub use self::dates::{DateOrder, Time};
-pub(crate) use self::dates::{DateOrders, NEEDS_DATE_ORDER, NO_DATE};
+pub(crate) use self::dates::{DateOrders, NEEDS_DATE_ORDER, NO_DATE, SERIALS, is_serial};
 pub(crate) use self::decode::other_format;
 use self::decode::{LineError, decode};
 pub use self::header::Layout;
@@ -53,8 +55,28 @@ impl SheetArgs {
     }
 
     /// The last step: reads the rows.
-    pub fn read_rows(&self, table: Table<'_>, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
-        table.read(each).map_err(|error| self.explain(&error))
+    pub fn read_rows(
+        &self,
+        table: Table<'_>,
+        mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
+    ) -> anyhow::Result<()> {
+        // a key that needs its apostrophe anyway may have got such a character by mistake
+        let mut first_invisible = None;
+        let read = table.read(|row| {
+            if first_invisible.is_none() && cells::is_marked_anyway(row.key) {
+                first_invisible = row.invisible_in_key().map(|text| (row.line, text));
+            }
+            each(row)
+        });
+        read.map_err(|error| self.explain(&error))?;
+
+        if let Some((line, text)) = first_invisible {
+            note(&format!(
+                "{}: {text}; this and any later such keys stay as they are, because of their apostrophe",
+                self.place(line)
+            ));
+        }
+        Ok(())
     }
 
     fn explain(&self, LineError { line, text }: &LineError) -> anyhow::Error {

@@ -124,6 +124,9 @@ impl Format {
 
         let key = rows.cells.get(self.key).map_or("", cells::read);
         let row = Row { line: rows.line, key, cells: &rows.cells, format: self };
+        if let Some(text) = row.invisible_in_key().filter(|_| cells::marked(&rows.cells[self.key]).is_none()) {
+            return Err(format!("{text}: type the key again, or write an apostrophe before it to keep it as it is"));
+        }
         if !key.is_empty() {
             return Ok(Some(row));
         }
@@ -166,6 +169,12 @@ impl<'r> Row<'r> {
     /// Whether the row has a cell in that column, even an empty one. The last row of a file that was cut off may not.
     pub fn reaches(&self, column: &str) -> bool {
         self.format.known.iter().any(|(place, name)| *name == column && *place < self.cells.len())
+    }
+
+    /// Says which character makes the key look like another one.
+    pub(super) fn invisible_in_key(&self) -> Option<String> {
+        let name = cells::name_of_invisible(cells::invisible(self.key)?);
+        Some(format!("the key \"{}\" has {name}", printable(self.key)))
     }
 
     /// Rejects a row whose key is a label like `Total`.
