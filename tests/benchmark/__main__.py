@@ -27,6 +27,7 @@ import nodes
 import page
 import peers
 import php
+import plans
 import recording
 import replay
 import scripts
@@ -52,6 +53,7 @@ MODULES = (
     customers,
     settings,
     usage,
+    plans,
     nodes,
     shared,
     stores,
@@ -74,6 +76,7 @@ NEED_ONLY_THE_DAEMON = {
     "nodes",
     "peers",
     "php",
+    "plans",
     "recording",
     "replay",
     "settings",

@@ -327,7 +327,7 @@ fn bills(health: &Health) -> Option<Check> {
     for route in &health.idempotency_key_ignored_by {
         findings.push(Finding::new(
             format!("requests to {} have an Idempotency-Key, which has no effect there", printable(route)),
-            "A retry of such a request counts again. Use /v1/leases or /v1/charge, or leave the header out.",
+            "A retry of such a request counts again. Give a check the field idempotency_key, or leave the header out.",
         ));
     }
     for limit in &health.unprotected_limits {

@@ -25,6 +25,7 @@ pub(super) fn read(trace: TraceFile<'_>, args: &LogArgs) -> Result<Vec<RecordedR
     {
         return Err(error.to_owned());
     }
-    reader.skipped_note().into_iter().chain(reader.unit_note()).for_each(|text| note(&text));
+    let notes = [reader.skipped_note(), reader.unit_note(), reader.key_note.take()];
+    notes.into_iter().flatten().for_each(|text| note(&text));
     Ok(requests)
 }

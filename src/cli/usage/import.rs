@@ -5,7 +5,7 @@ use anyhow::anyhow;
 use futures_util::StreamExt as _;
 use serde::Serialize;
 use serde_json::json;
-use spillgate_core::limit::CAPACITY_MAX;
+use spillgate_core::limit::{CAPACITY_MAX, format_instant};
 use spillgate_core::metering::USAGE_MAX;
 use spillgate_readers::sheet::{Layout, Row};
 use spillgate_responses::{Limit, Plan, UsageRaised};
@@ -35,13 +35,15 @@ struct Item<'r> {
     used: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     plan: Option<&'r str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ends_at: Option<String>,
 }
 
 /// What a file says.
 #[derive(Default)]
 struct Contents<'l> {
-    /// The usage of running periods, by the key and the plan that has a count of its own.
-    batches: Batches<(Box<str>, Option<&'l str>)>,
+    /// The usage, by the key, the plan that has a count of its own, and the end of a period that is over.
+    batches: Batches<(Box<str>, Option<&'l str>, Option<u64>)>,
     /// Key, plan and tokens.
     top_ups: Vec<(String, Option<&'l str>, u64)>,
     /// The line of the first row of an ended period, and the number of such rows.
@@ -127,7 +129,10 @@ async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&s
     Ok(())
 }
 
-/// Reads all rows. If the import `adds`, a repeated row may be meant to count twice, and is an error.
+/// Reads all rows.
+///
+/// If the import `adds`, a repeated row may be meant to count twice, and is an error. And the daemon gets the rows of ended
+/// periods too, so that it knows the file again after a period has ended.
 fn read<'l>(args: &ImportArgs, limit: &'l Limit, adds: bool) -> anyhow::Result<Contents<'l>> {
     let zone = zone_of(None, limit).map_err(anyhow::Error::msg)?;
     let now = now_millis();
@@ -135,10 +140,18 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit, adds: bool) -> anyhow::Result<C
     let mut all = Contents::default();
     let has_several_counts = limit.plans.iter().any(has_other_period);
 
-    args.sheet.read(&LAYOUT, |row| {
-        if row.time("ends_at")?.is_some_and(|end| end.instant(&zone) <= now) {
+    let text = args.sheet.text()?;
+    let table = args.sheet.open(&text, &LAYOUT)?;
+    let has_plans = table.has("plan");
+
+    args.sheet.read_rows(table, |row| {
+        let ends = row.time("ends_at")?.map(|end| end.instant(&zone));
+        let ended = ends.filter(|ends| *ends <= now);
+        if ended.is_some() {
             all.ended.get_or_insert((row.line, 0)).1 += 1;
-            return Ok(());
+            if !adds {
+                return Ok(());
+            }
         }
         if row.text("starts_at").is_some() && row.text("ends_at").is_none() {
             return Err("the row has starts_at but no ends_at, so its period may have ended: add ends_at, or use \
@@ -147,24 +160,26 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit, adds: bool) -> anyhow::Result<C
         }
         row.reject_sums()?;
 
-        let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;
+        let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose();
+        let plan = if ended.is_some() { plan.unwrap_or_default() } else { plan? };
         let name = plan.map(|plan| plan.name.as_str());
         let has_own_count = plan.is_some_and(has_other_period);
         // if the row named no plan, its usage would go to the count of the key's last check
-        let name = name.or_else(|| (has_several_counts && row.reaches("plan")).then_some(""));
+        let name = name.or_else(|| (has_several_counts && has_plans).then_some(""));
 
-        let item = Item { key: row.key, used: used_in(row)?, plan: name };
+        let ends_at = if adds { ends.map(format_instant) } else { None };
+        let item = Item { key: row.key, used: used_in(row)?, plan: name, ends_at };
         let before = all.batches.len();
         let counted_plan = if has_own_count { name } else { None };
-        all.batches.push(row.line, (row.key.into(), counted_plan), &item).map_err(|first| {
+        all.batches.push(row.line, (row.key.into(), counted_plan, ended), &item).map_err(|first| {
             format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))
         })?;
         if adds && all.batches.len() == before {
             return Err(format!("the key {:?} has an earlier row: add its rows up to one", printable(row.key)));
         }
-        if let Some(extra) =
-            tokens_in(row, "extra", CAPACITY_MAX)?.filter(|extra| *extra > 0 && all.batches.len() > before)
-        {
+
+        let is_new = ended.is_none() && all.batches.len() > before;
+        if let Some(extra) = tokens_in(row, "extra", CAPACITY_MAX)?.filter(|extra| *extra > 0 && is_new) {
             all.top_ups.push((row.key.to_owned(), name, extra));
         }
         Ok(())

@@ -17,6 +17,12 @@ async fn plan(node: &Daemon, key: &str) -> Value {
     node.get_raw(&format!("/v1/limits/api/keys/{key}")).await.json()["plan"].take()
 }
 
+/// Runs a command that must succeed. It may warn, because the nodes keep no data.
+async fn change(node: &Daemon, line: &str) {
+    let outcome = node.command(line).await;
+    assert_eq!(outcome.code, 0, "{outcome:?}");
+}
+
 async fn charge(node: &Daemon, cost: u64) {
     node.post("/v1/charge", json!({"limit": "api", "key": "k", "cost": cost})).await.unwrap();
 }
@@ -25,13 +31,13 @@ async fn charge(node: &Daemon, cost: u64) {
 async fn beside_an_old_node_no_change_waits_and_a_trial_expires() {
     let nodes = old_and_new(LIMITS).await;
     let [old, new] = &nodes[..] else { unreachable!() };
-    new.command("customer set k --plan pro").await.good();
+    change(new, "customer set k --plan pro").await;
 
     new.command("customer set k --plan top --from period-end").await.assert_fails(2, &["too old"]);
     new.command("customer set k --plan top --for 2s").await.assert_fails(2, &["would not return"]);
     new.command("limit set api 100/100years --included 50").await.assert_fails(2, &["too old"]);
 
-    new.command("customer set other --plan top --for 3s").await.good();
+    change(new, "customer set other --plan top --for 3s").await;
     until("the old node has the trial", async || plan(old, "other").await == "top").await;
     until("the trial ends", async || plan(old, "other").await.is_null() && plan(new, "other").await.is_null()).await;
     assert_eq!([plan(old, "k").await, plan(new, "k").await], ["pro", "pro"]);
@@ -43,11 +49,11 @@ async fn a_change_at_an_old_node_divides_the_row() {
     let [old, new] = &nodes[..] else { unreachable!() };
     let row = async || new.get("/v1/usage/api/k").await["usage"][0].take();
 
-    old.command("key set api k --plan top").await.good();
+    change(old, "key set api k --plan top").await;
     charge(old, 500).await;
     until("the new node has the usage", async || row().await["used"] == 500).await;
 
-    old.command("key set api k --plan pro").await.good();
+    change(old, "key set api k --plan pro").await;
     until("the row has two parts", async || row().await["plans"][1]["plan"] == "pro").await;
     assert_eq!(row().await["plans"][0]["used"], 500);
 }
@@ -55,14 +61,14 @@ async fn a_change_at_an_old_node_divides_the_row() {
 #[tokio::test]
 async fn a_trial_ends_at_an_old_node_that_joins_during_it_and_changes_the_key() {
     let new = start_cluster(1, LIMITS).await.remove(0);
-    new.command("customer set k --plan pro").await.good();
-    new.command("customer set k --plan top --for 12s").await.good();
+    change(&new, "customer set k --plan pro").await;
+    change(&new, "customer set k --plan top --for 12s").await;
 
     let seeds = vec![new.cluster.unwrap().to_string()];
     let setup = Setup { name: "old".to_owned(), seeds, program: last_release(), ..new.setup.clone() };
     let nodes = [Daemon::start(&new.directory, setup).await, new];
     meet(&nodes).await;
-    nodes[0].command("key set api k --timezone Asia/Tokyo").await.good();
+    change(&nodes[0], "key set api k --timezone Asia/Tokyo").await;
 
     let returned = json!({"key": "k", "plan": "pro", "timezone": "Asia/Tokyo"});
     for node in &nodes {

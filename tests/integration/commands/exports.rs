@@ -47,7 +47,7 @@ async fn an_export_fails_while_a_node_that_may_have_whole_rows_is_cut_off() {
 
     relay.heal();
     until("the export succeeds", async || daemons[0].command(&export).await.code == 0).await;
-    assert!(fs::read_to_string(&file).unwrap().ends_with("Z,7,1000,0,true\n"));
+    assert!(fs::read_to_string(&file).unwrap().ends_with("Z,7,1000,0,true,1000,0\n"));
 }
 
 #[tokio::test]
@@ -62,12 +62,12 @@ async fn an_export_waits_for_a_lease_of_an_ended_period() {
 
     let settle = async {
         let listed = subject.line("usage export api --period all --allow-incomplete").await;
-        assert!(listed.out.ends_with("Z,5,1000,0,false\n"), "{listed:?}");
+        assert!(listed.out.ends_with("Z,5,1000,0,false,1000,0\n"), "{listed:?}");
         let path = format!("/v1/leases/{}/settle", lease["lease"].as_str().unwrap());
         subject.0.post(&path, json!({"cost": 3})).await.unwrap();
     };
     let (export, ()) = tokio::join!(subject.line("usage export api --period all"), settle);
-    assert!(export.good().ends_with("Z,3,1000,0,true\n"));
+    assert!(export.good().ends_with("Z,3,1000,0,true,1000,0\n"));
 }
 
 #[tokio::test]
@@ -95,7 +95,8 @@ async fn lost_usage_fails_the_exports_of_its_period_and_of_no_other() {
         "--ended-before=2027-02-01",
         "--ended-after=2027-02-01",
     ];
-    for (month, codes) in [(1, [2, 0, 2, 0, 0]), (2, [0, 2, 2, 2, 0]), (3, [0, 0, 2, 2, 0]), (4, [0; 5])] {
+    // in April, the range fails because its rows have expired
+    for (month, codes) in [(1, [2, 0, 2, 0, 0]), (2, [0, 2, 2, 2, 0]), (3, [0, 0, 2, 2, 0]), (4, [0, 0, 0, 2, 0])] {
         daemon.stop().await;
         world.set_time(&format!("2027-0{month}-21T00:00:00Z"));
         daemon = Daemon::start(&daemon.directory, daemon.setup.clone()).await;
@@ -131,7 +132,7 @@ async fn final_rows_are_exported_although_a_node_is_missing_after_all_have_stopp
     fleet.daemons.pop();
     fleet.start_again(0..2, program).await;
     for daemon in &fleet.daemons {
-        assert!(daemon.command(&export).await.good().ends_with("Z,7,1000,0,true\n"));
+        assert!(daemon.command(&export).await.good().ends_with("Z,7,1000,0,true,1000,0\n"));
     }
 }
 

@@ -181,9 +181,13 @@ async fn no_temporary_change_ends_a_lasting_plan() {
     let part = "the key's plan Gold lasts beyond";
     subject.line("key set m k --plan gold").await.good();
 
-    for flags in ["--plan flex", "--plan gold", "--rate unlimited"] {
-        subject.line(&format!("key set m k {flags} --for 2h")).await.assert_fails(2, &[part]);
+    for flags in ["--plan flex", "--rate unlimited"] {
+        subject.line(&format!("key set m k {flags} --expires-at {LATER}")).await.good();
+        assert_eq!(subject.0.get(KEY).await["scheduled"], json!({"from": LATER, "plan": "Gold"}));
+        subject.line("key set m k --plan gold").await.good();
     }
+
+    subject.line("key set m k --plan gold --for 2h").await.assert_fails(2, &[part]);
     let trial = json!({"plan": "flex", "expires_at": LATER});
     subject.0.send("PUT", KEY, trial).await.assert_problem(422, "invalid-value", &[part]);
     subject

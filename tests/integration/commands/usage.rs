@@ -13,7 +13,7 @@ const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '100/100 years'\n\
     plan = [{ name = 'gold', rate = '5000/100 years' }, { name = 'other', rate = '70/99 years' }]\n\
     [[limit]]\nname = 'brief'\nrate = '100/s'\nalgorithm = 'calendar-window'\nhistory = 36\n\
     [[limit]]\nname = 'bucket'\nrate = '1/h'\n";
-const HEADER: &str = "key,plan,starts_at,ends_at,used,capacity,extra,final";
+const HEADER: &str = "key,plan,starts_at,ends_at,used,capacity,extra,final,included,overage";
 const PERIOD: &str = "2024-01-01T00:00:00Z,2124-01-01T00:00:00Z";
 
 impl Subject {
@@ -54,8 +54,8 @@ async fn usage_is_charged_listed_and_topped_up() {
     subject.line("check api a/b --cost 500").await.good();
     assert_eq!(
         subject.line("usage get api a/b").await.good(),
-        "KEY  PLAN  USED  CAPACITY  EXTRA  PERCENT  STARTS                ENDS                  FINAL\n\
-         a/b  -     620   100       1000   56       2024-01-01T00:00:00Z  2124-01-01T00:00:00Z  no\n"
+        "KEY  PLAN  USED  CAPACITY  EXTRA  PERCENT  STARTS                ENDS                  FINAL  OVERAGE\n\
+         a/b  -     620   100       1000   56       2024-01-01T00:00:00Z  2124-01-01T00:00:00Z  no     0\n"
     );
     for (line, part) in [
         ("usage list bucket", "metered"),
@@ -76,7 +76,7 @@ async fn ended_periods_are_exported_and_left_out_of_an_import() {
     let is_final = async || subject.json("usage list brief --period all").await["usage"][0]["final"] == true;
     until("the period is final", is_final).await;
     let ended = subject.exported("brief --period all").await;
-    assert!(ended.len() == 1 && ended[0].ends_with("Z,7,100,0,true"), "{ended:?}");
+    assert!(ended.len() == 1 && ended[0].ends_with("Z,7,100,0,true,100,0"), "{ended:?}");
     assert_eq!(subject.exported("brief --ended-after 2020-01-01 --ended-before 2100-01-01T00:00:00Z").await, ended);
     assert!(subject.exported("brief --ended-before 2020-01-01").await.is_empty());
 
@@ -93,8 +93,8 @@ async fn an_export_moves_usage_plans_and_top_ups_to_another_node() {
     }
     from.line("charge api =1+1 --cost 2 --plan other").await.good();
     let rows = from.exported("api").await;
-    assert!(rows.contains(&format!("'=1+1,,{PERIOD},5,100,50,false")), "{rows:?}");
-    assert_eq!(rows[2], format!("'Total,gold,{PERIOD},9,5000,0,false"));
+    assert!(rows.contains(&format!("'=1+1,,{PERIOD},5,100,50,false,150,0")), "{rows:?}");
+    assert_eq!(rows[2], format!("'Total,gold,{PERIOD},9,5000,0,false,5000,0"));
     let file = from.line("usage export api").await.good();
     assert_eq!(
         to.import_usage(&file, &["--dry-run"]).await.good(),
@@ -150,5 +150,5 @@ async fn the_usage_of_a_suspended_customer_is_imported_and_counts_when_the_suspe
     subject.import_usage("key,used,extra\nk,60,7\n", &[]).await.good();
     assert_eq!(subject.listed("api").await, json!([["k", 60]]));
     subject.line("key delete api k").await.good();
-    assert_eq!(subject.exported("api").await, [format!("k,,{PERIOD},60,100,7,false")]);
+    assert_eq!(subject.exported("api").await, [format!("k,,{PERIOD},60,100,7,false,107,0")]);
 }

@@ -1,9 +1,9 @@
 //! `usage import --add` adds a file once.
 
 use serde_json::json;
-use spillgate_harness::daemon::start_cluster;
+use spillgate_harness::daemon::{start_cluster, until};
 
-use super::{LIMITS, all_bill, charge, rows, with_disk, write};
+use super::{LIMITS, all_bill, charge, rows, soon, with_disk, write};
 
 #[tokio::test]
 async fn a_file_is_added_once_at_whichever_node_and_however_it_is_saved() {
@@ -32,6 +32,19 @@ async fn an_added_file_survives_a_crash_and_is_not_added_again() {
     assert_eq!(rows(&daemon).await[0]["used"], 250);
     daemon.command(&line).await.good();
     assert_eq!(rows(&daemon).await[0]["used"], 250);
+}
+
+#[tokio::test]
+async fn a_file_is_not_added_again_after_one_of_its_periods_has_ended() {
+    let daemon = with_disk(LIMITS).await;
+    let ends = soon(3);
+    let file = write(&daemon, "a.csv", &format!("key,used,ends_at\nacme,7,2040-01-01T00:00:00Z\nglobex,5,{ends}\n"));
+    let add = async || daemon.command(&format!("usage import quota {file} --add")).await;
+
+    assert_eq!(add().await.code, 0);
+    until("the period has ended", async || soon(0) > ends).await;
+    add().await.assert_fails(0, &["left out 1 row"]);
+    assert_eq!(rows(&daemon).await[0]["used"], 7);
 }
 
 #[tokio::test]

@@ -15,13 +15,13 @@ async fn one_request_sets_the_plan_under_all_limits_and_all_nodes_show_what_is_l
     charge(&daemons[1], 30).await;
     all_bill(&daemons, 30).await;
     let quota = json!({
-        "limit": "quota", "plan": "pro", "rate": "10000/100 years", "capacity": 10_000, "used": 30, "remaining": 9970,
+        "limit": "quota", "plan": "pro", "rate": "10000/1200months", "capacity": 10_000, "used": 30, "remaining": 9970,
         "included": 1000, "resets_at": "2126-03-17T00:00:00Z",
     });
     let limits = daemons[2].get(CUSTOMER).await["limits"].take();
     assert_eq!((&limits[0], column(&limits, "limit")), (&quota, json!(["quota", "speed"])));
 
-    daemons[2].command("customer set acme --unset plan").await.good();
+    assert_eq!(daemons[2].command("customer set acme --unset plan").await.code, 0);
     all_have(&daemons, json!([100, 5])).await;
 }
 

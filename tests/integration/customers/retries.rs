@@ -8,7 +8,7 @@ use spillgate_harness::daemon::{Daemon, Setup, start_cluster};
 use spillgate_harness::http1::{Response, request};
 use tempfile::TempDir;
 
-use super::{CUSTOMER, LIMITS, all_bill, column, rows, with_disk};
+use super::{CUSTOMER, LIMITS, all_bill, all_have, column, rows, set, with_disk};
 
 fn check(limit: &str, cost: u64) -> Value {
     json!({"limit": limit, "key": "acme", "cost": cost})
@@ -58,8 +58,8 @@ async fn a_denied_check_is_decided_anew_and_a_charge_may_share_its_id() {
 #[tokio::test]
 async fn a_batch_that_all_nodes_get_at_once_is_billed_once() {
     let daemons = start_cluster(3, LIMITS).await;
-    daemons[0].command("customer set acme --plan top").await.good();
-    super::all_have(&daemons, json!([1_000_000, 500])).await;
+    set(&daemons[0], json!({"plan": "top"})).await;
+    all_have(&daemons, json!([1_000_000, 500])).await;
 
     let batch = json!({"mode": "all", "checks": [check("quota", 2), check("speed", 1)]});
     for id in 0..10 {
@@ -74,7 +74,7 @@ async fn a_batch_that_all_nodes_get_at_once_is_billed_once() {
 async fn checks_leave_half_of_the_idempotency_keys_to_charges() {
     let setup = Setup { node: "max_idempotency_keys = 1000".to_owned(), ..Setup::single(LIMITS) };
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
-    daemon.command("customer set acme --plan top").await.good();
+    set(&daemon, json!({"plan": "top"})).await;
 
     let batch = json!({"checks": vec![check("quota", 1); 800]});
     for _ in 0..2 {

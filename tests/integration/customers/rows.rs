@@ -154,7 +154,7 @@ async fn a_list_is_pending_while_the_only_node_with_a_row_is_cut_off() {
 
     relay.split(&["a", "b"], &["c"]);
     charge(&daemons[2], 30).await;
-    daemons[2].command("key set quota acme --starts now").await.good();
+    set(&daemons[2], json!({"starts": "now"})).await;
     until("the list is pending", async || list().await["pending"] == true).await;
 
     relay.heal();

@@ -66,7 +66,7 @@ async fn a_key_has_one_scheduled_change_which_a_plan_or_an_earlier_expiry_cancel
     for (change, expected) in [
         (json!({"timezone": "Asia/Tokyo"}), &waiting),
         (json!({"expires_at": "2041-01-01T00:00:00Z"}), &waiting),
-        (json!({"rate": "7/100 years", "from": FAR}), &json!({"from": FAR, "rate": "7/100 years"})),
+        (json!({"rate": "7/1200months", "from": FAR}), &json!({"from": FAR, "rate": "7/1200months"})),
         (json!({"scheduled": null}), &json!(null)),
         (json!({"expires_at": "2039-01-01T00:00:00Z"}), &json!(null)),
         (json!({"plan": "pro"}), &json!(null)),
@@ -103,7 +103,7 @@ async fn starts_now_ends_the_row_under_its_own_plan() {
     all_have(&daemons, json!([10_000, 50])).await;
     charge(&daemons[1], 1200).await;
 
-    daemons[0].command("customer set acme --plan top --starts now").await.good();
+    set(&daemons[0], json!({"plan": "top", "starts": "now"})).await;
     assert_eq!(capacities(&daemons[0]).await, json!([1_000_000, 500]));
     charge(&daemons[0], 5).await;
     all_bill(&daemons, 5).await;

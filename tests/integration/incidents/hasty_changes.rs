@@ -81,7 +81,17 @@ async fn an_edit_that_a_set_limit_hides_is_a_finding_also_after_a_restart() {
 async fn a_temporary_rate_does_not_cut_a_plan_short() {
     let daemon = start("data_dir = 'data'", &format!("{SHOP}plan = [{{ name = 'gold', rate = '900/h' }}]")).await;
     assert!(daemon.command("key set shop acme --plan gold --for 14d").await.good().contains("expires_at"));
-    daemon.command("key set shop acme --rate unlimited --for 2h").await.assert_fails(2, &["plan gold lasts beyond"]);
+    let settings = async || daemon.get("/v1/limits/shop/keys/acme").await;
+    let ends = settings().await["expires_at"].take();
+
+    daemon.command("key set shop acme --rate unlimited --for 2h").await.good();
+    let during = settings().await;
+    assert_eq!([&during["scheduled"]["plan"], &during["expires_at"]], [&json!("gold"), &ends]);
+
+    // the plan must not return for ever
+    daemon.command("key set shop acme --rate unlimited --for 20d").await.good();
+    let extended = settings().await;
+    assert!(extended["scheduled"].is_null() && extended["expires_at"].as_str() > ends.as_str(), "{extended}");
 }
 
 #[tokio::test]

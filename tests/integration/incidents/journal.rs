@@ -121,7 +121,7 @@ async fn changes_have_their_values_and_survive_the_resets_of_applications() {
     for part in [
         "a.toml",
         "reload (rule:web): none -> deny \"192.0.2.0/24\"",
-        "reset api acme: 3 left -> 4 left",
+        "reset api acme: 1 used -> 0 used",
         "alice, no token, 127.0.0.1",
         "limit set api: token-bucket 4/h, burst 4 -> token-bucket 17/h, burst 17",
         "key set api acme: none -> rate 9/h",

@@ -80,8 +80,9 @@ impl Route {
             ("GET", "/v1/keys/{limit}/{key}" | "/v1/usage/{name}/{key}" | "/v1/leases" | "/openapi.json") => {
                 &["app", "read"]
             }
+            ("GET", "/v1/customers/{key}") => &["app", "read"],
             (_, pattern) if pattern.starts_with("/v1/leases") => &["app"],
-            ("GET", _) | ("POST", "/v1/recordings") => &["read"],
+            ("GET", _) | ("POST", "/v1/recordings" | "/v1/config/check") => &["read"],
             _ => &[],
         }
     }

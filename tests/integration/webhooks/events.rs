@@ -34,8 +34,8 @@ async fn a_cluster_sends_each_threshold_and_ban_once() {
         data.as_object_mut().unwrap().retain(|_, value| !value.as_str().is_some_and(|text| text.ends_with('Z')));
         data
     };
-    let row =
-        json!({"limit": "api", "key": "globex", "percent": 80, "plan": null, "used": 85, "capacity": 100, "extra": 0});
+    let row = json!({"limit": "api", "key": "globex", "percent": 80, "plan": null, "used": 85, "capacity": 100, "extra": 0,
+"included": 100, "overage": 0});
     assert_eq!(data("globex"), row);
     assert_eq!(data("mallory"), json!({"limit": "login", "key": "mallory", "inline": false, "automatic": true}));
     assert_eq!(data("203.0.113.0/24")["network"], true);

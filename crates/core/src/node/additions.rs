@@ -21,7 +21,7 @@ const ADDED_PER_LOCK: usize = 128;
 #[derive(Debug)]
 pub struct Addition<'a> {
     limit: &'a str,
-    /// A hash of the import's name and of its keys.
+    /// A hash of the import's name.
     id: u128,
     /// The keys that have usage, each with its index, its lease and its rule.
     keys: Vec<(usize, LeaseId, Import<'a>, Arc<Rule>)>,
@@ -32,7 +32,7 @@ pub struct Addition<'a> {
 #[doc(hidden)]
 impl Metering<'_> {
     /// Checks an import that is to add the usage of these `keys`, and changes nothing. Returns `None` if an import with that
-    /// `name` has added the same keys.
+    /// `name` is done.
     ///
     /// # Errors
     /// [`UsageError`], with the index of the first invalid key.
@@ -44,7 +44,7 @@ impl Metering<'_> {
         now: Now,
     ) -> Result<Option<Addition<'a>>, (Option<usize>, UsageError)> {
         let lease_of = |import: &Import<'_>| LeaseId::of_sum(&(name, limit, import.key, import.plan, import.used));
-        let id = keys.iter().fold(0, |sum: u128, import| sum.wrapping_add(lease_of(import).0));
+        let LeaseId(id) = LeaseId::of_sum(&name);
         let since = |step| self.0.records.since_addition(limit, id, step, now);
         if since(AdditionStep::Done).is_some() {
             return Ok(None);

@@ -67,11 +67,7 @@ async fn under(api: &Api, limit: &Limit, key: &str) -> Result<CustomerLimit, Pro
         capacity,
         used: usage.used,
         remaining: capacity.map(|capacity| capacity.saturating_sub(usage.used)),
-        included: if rule.rate().is_blocked() {
-            rule.is_metered().then_some(0)
-        } else {
-            row.and_then(|row| row.included())
-        },
+        included: row.and_then(|row| row.included()),
         resets_at: usage.resets_at.map(|wall| format_instant(Nanos(wall).as_millis_ceil())),
     })
 }

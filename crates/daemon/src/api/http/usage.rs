@@ -1,13 +1,14 @@
 //! `/v1/usage/{limit}/{key}`: the periods of one key, imported usage, and top-ups.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
 use parking_lot::Mutex;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use spillgate_core::internals::records::Source;
 use spillgate_core::limit::CAPACITY_MAX;
 use spillgate_core::metering::{Import, USAGE_MAX, UsageError};
@@ -17,7 +18,7 @@ use utoipa::openapi::{ArrayBuilder, Ref};
 
 use super::audit::Note;
 use super::idempotency::{checked_id, rejection};
-use super::key_settings::apply;
+use super::key_settings::{apply, instant};
 use super::parameters::{self, KEYS_MAX, PathResult, strip_top_up};
 use super::{HandlerResult, Shared, run_blocking};
 use crate::api::gate::Operation;
@@ -25,7 +26,7 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, checked_key, invalid};
 use crate::api::server::body;
 use crate::api::{Api, render};
-use crate::events::EventQuery;
+use crate::events::{EventQuery, Id};
 
 /// How long an import waits for a recount to end, and how often it looks.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,6 +65,9 @@ struct KeyUsedBody {
     used: Number,
     /// The plan that the key's requests name. The default is the plan of its last check. An empty text means no plan.
     plan: Option<String>,
+    /// The end of the period that has this usage, in RFC 3339. Once it has passed, the item changes nothing.
+    #[schema(example = "2027-02-01T00:00:00Z")]
+    ends_at: Option<String>,
 }
 
 /// The usage of many keys.
@@ -256,24 +260,51 @@ pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: 
     Ok(Note::imported(result.raised, render::json(&result)))
 }
 
+/// A checked [`KeyUsedBody`].
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Item {
+    key: String,
+    used: u64,
+    plan: Option<String>,
+    ends: Option<u64>,
+}
+
+impl Item {
+    fn of(KeyUsedBody { key, used, plan, ends_at }: KeyUsedBody) -> Result<Self, Problem> {
+        let ends = ends_at.map(|text| instant("ends_at", &text)).transpose()?;
+        Ok(Self { key: checked_key(key.into())?.into_owned(), used: used.whole("used", USAGE_MAX)?, plan, ends })
+    }
+
+    /// What the item imports at that millisecond.
+    fn import(&self, millis: u64) -> Import<'_> {
+        if self.ends.is_some_and(|ends| ends <= millis) {
+            return Import { key: &self.key, plan: None, used: 0 };
+        }
+        Import { key: &self.key, plan: self.plan.as_deref(), used: self.used }
+    }
+}
+
+/// The name under which the nodes remember an addition. It depends neither on the order of the `items`, nor on the time.
+fn name_with_items(name: &str, items: &[Item]) -> String {
+    let sorted = BTreeSet::from_iter(items);
+    Id::of(&json!([name, sorted]).to_string(), &[]).text()
+}
+
 fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {
     let ManyBody { usage, add } = request::read(body, r#"{"usage":[{"key":"acme","used":420}]}"#)?;
     if usage.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", usage.len())));
     }
     api.reject_unmetered(limit)?;
-    let checked = |Object(KeyUsedBody { key, used, plan })| -> Result<_, Problem> {
-        Ok((checked_key(key.into())?, used.whole("used", USAGE_MAX)?, plan))
-    };
-    let items = usage.into_iter().enumerate().map(|(i, item)| checked(item).map_err(|p| p.of_item("usage", i)));
+    let items = usage.into_iter().enumerate().map(|(i, item)| Item::of(item.0).map_err(|p| p.of_item("usage", i)));
     let items = items.collect::<Result<Vec<_>, _>>()?;
-    let keys: Vec<_> =
-        items.iter().map(|(key, used, plan)| Import { key, plan: plan.as_deref(), used: *used }).collect();
+    let now = api.driver.now().wall_millis();
+    let keys = Vec::from_iter(items.iter().map(|item| item.import(now)));
 
     let raised = match add {
         Some(name) => {
             reject_repeated(&keys)?;
-            api.add(limit, checked_id("add", &name)?, &keys)?
+            api.add(limit, &name_with_items(checked_id("add", &name)?, &items), &keys)?
         }
         None => api.import(limit, &keys).map_err(|(index, error)| match error {
             UsageError::Unavailable => api.usage_problem(&error),
@@ -286,7 +317,7 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
 /// Rejects two items for the same count, of which an addition would take the second for a repetition.
 fn reject_repeated(keys: &[Import<'_>]) -> Result<(), Problem> {
     let mut known = HashSet::new();
-    match keys.iter().position(|import| !known.insert((import.key, import.plan))) {
+    match keys.iter().position(|import| import.used > 0 && !known.insert((import.key, import.plan))) {
         Some(index) => Err(invalid("the key is given twice").of_item("usage", index)),
         None => Ok(()),
     }

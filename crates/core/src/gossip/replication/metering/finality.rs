@@ -134,7 +134,7 @@ impl Replication {
         if !may_lack_counts && !has_silent_member {
             *missed = now.wall.min(*missed);
             *wanted = (*missed).max(*wanted);
-        } else if table.catalog().limits.iter().any(|(_, limit)| limit.rule().is_metered()) {
+        } else if may_miss_rows(table, has_silent_member || peers.hears_node_outside(now.at)) {
             *missed = now.wall;
         }
         if may_lack_counts || is_incomplete {
@@ -195,4 +195,12 @@ impl Replication {
             self.report_all_soon();
         }
     }
+}
+
+/// Whether a missing node may have rows whose periods end at other times than those of their limits. That takes settings
+/// of keys. A node that `is_cut_off` may have some that this node lacks.
+fn may_miss_rows(table: &Table, is_cut_off: bool) -> bool {
+    let catalog = table.catalog();
+    let is_metered = catalog.limits.iter().any(|(_, limit)| limit.rule().is_metered());
+    is_metered && (is_cut_off || catalog.records.counts().settings > 0)
 }

@@ -159,7 +159,8 @@ fn prepare_all(
         }
         records.extend(prepared.records);
 
-        let drops_burst = names_rate && !patch.names("burst") && change.settings.burst.is_none();
+        let keeps_burst = change.settings.burst.is_some() || change.scheduled.is_some();
+        let drops_burst = names_rate && !patch.names("burst") && !keeps_burst;
         let dropped = if drops_burst { known.settings.burst.map(Warning::burst_dropped) } else { None };
         for warning in dropped.into_iter().chain(review::warnings(api, limit, &known, &change)) {
             if !warnings.contains(&warning) {
@@ -193,10 +194,13 @@ fn immediate(known: &Known, patch: &Patch, has_old_peer: bool, now: Now) -> Resu
 /// Turns a `change` that expires into one with a scheduled return. `None` if the expiry costs the key nothing.
 fn trial(known: &Known, change: &KeyChange, ends: u64, has_old_peer: bool) -> Result<Option<KeyChange>, Problem> {
     let is_same = known.has_rate_of(&change.settings) && known.settings.burst == change.settings.burst;
+    let outlasts = known.ends.is_none_or(|known_end| ends < known_end);
+
     let former = match &known.scheduled {
         _ if change.scheduled.is_some() => {
             return Err(invalid("a plan or a rate with expires_at is a trial: leave out scheduled"));
         }
+        Some(_) if is_same && !outlasts => return Ok(None),
         // the key keeps what it has for another time
         Some(scheduled) if is_same => scheduled.settings.clone(),
         Some(scheduled) => {
@@ -207,7 +211,6 @@ fn trial(known: &Known, change: &KeyChange, ends: u64, has_old_peer: bool) -> Re
             )));
         }
         None => {
-            let outlasts = known.ends.is_none_or(|known_end| ends < known_end);
             let former = known.settings.without_calendar();
             let has_nothing_to_keep = former.with_calendar_of(&change.settings) == KeySettings::default();
             let is_repeated = is_same && has_rate(&former);
