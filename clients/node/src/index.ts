@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { isUnavailable, SpillgateError } from './errors.js';
 import { body, idempotencyText, keyText } from './keys.js';
 import { take, type Lease } from './lease.js';
@@ -21,13 +22,16 @@ const MANAGEMENT_WAIT = 10_000;
 /** The most rows that the daemon puts on a page. */
 const USAGE_PAGE = 10_000;
 
-const CHANGE_OPTIONS = ['plan', 'idempotency_key'];
+/** For how many milliseconds a pending page of usage is requested again, and how often. */
+const FINAL_WITHIN = 5000;
+const ASK_EVERY = 200;
 
 interface UsagePage {
   usage: UsageRow[];
   next: string | null;
   unnamed_keys: number;
   forgotten_tokens: number;
+  pending: boolean;
 }
 
 type Work<T> = (lease: Lease) => T | Promise<T>;
@@ -77,7 +81,7 @@ export class Client {
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
   async charge(limit: Limit, key: Key, cost: number, options: ChangeOptions = {}): Promise<Decision> {
-    const { plan, idempotency_key } = checked(options, ...CHANGE_OPTIONS);
+    const { plan, idempotency_key } = changeOptions(options);
     const check = { limit, key, cost, plan };
     return this.#change<Decision>('/v1/charge', body(check), idempotency_key).catch((error: unknown) => {
       if (isUnavailable(error)) this.#transport.local?.charge(check, idempotency_key);
@@ -87,7 +91,7 @@ export class Client {
 
   /** Gives tokens back. */
   async refund(limit: Limit, key: Key, cost = 1, options: ChangeOptions = {}): Promise<Refund> {
-    const { plan, idempotency_key } = checked(options, ...CHANGE_OPTIONS);
+    const { plan, idempotency_key } = changeOptions(options);
     this.#transport.local?.refund({ limit, key, cost }, idempotency_key);
     return this.#change('/v1/refund', body({ limit, key, cost, plan }), idempotency_key);
   }
@@ -130,18 +134,15 @@ export class Client {
     return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${this.#transport.segment(key)}`);
   }
 
-  /** The usage of all keys under a metered limit. Throws if the node knows of usage that it can't list. */
+  /** The usage of all keys under a metered limit. Throws if some is missing, or if that of ended periods is not final within 5 s. */
   async *listUsage(limit: string, { allow_incomplete, ...query }: UsageQuery = {}): AsyncGenerator<UsageRow> {
     const parameters = new URLSearchParams({ n: String(USAGE_PAGE) });
-    for (const [name, value] of Object.entries(query) as [string, UsageQuery[keyof UsageQuery]][]) {
-      if (value !== undefined) parameters.set(name, value instanceof Date ? value.toISOString() : String(value));
+    for (const [name, value] of Object.entries(query) as [string, UsageQuery[keyof UsageQuery] | null][]) {
+      if (value !== undefined && value !== null) parameters.set(name, value instanceof Date ? value.toISOString() : String(value));
     }
     for (;;) {
-      const page = await this.#manage<UsagePage>('GET', `${usageOf(limit)}?${String(parameters)}`);
-      if (!allow_incomplete && page.unnamed_keys + page.forgotten_tokens > 0) {
-        const gaps = `${String(page.unnamed_keys)} or more keys without text, and ${String(page.forgotten_tokens)} forgotten tokens`;
-        throw new SpillgateError(`the usage of ${limit} lacks ${gaps}; pass allow_incomplete: true for the rows that the node has`, 200);
-      }
+      const path = `${usageOf(limit)}?${String(parameters)}`;
+      const page = await (allow_incomplete ? this.#manage<UsagePage>('GET', path) : this.#wholePage(limit, path));
       yield* page.usage;
       if (page.next === null) return;
       parameters.set('after', page.next);
@@ -234,8 +235,8 @@ export class Client {
   }
 
   /** The bans of the limit with that name, or of all limits. */
-  listBans(limit = ''): AsyncGenerator<Ban> {
-    return this.#list('/v1/bans', 'bans', { limit });
+  listBans(limit?: string): AsyncGenerator<Ban> {
+    return this.#list('/v1/bans', 'bans', { limit: limit ?? '' });
   }
 
   /** Closes the idle connections; the client can still be used. Warns of each settlement that is still open two seconds later. */
@@ -266,6 +267,16 @@ export class Client {
     return (await this.#transport.send<T>(method, path, content, MANAGEMENT_WAIT)).content;
   }
 
+  /** Reads a page of usage that is fit for a bill, or throws. */
+  async #wholePage(limit: string, path: string): Promise<UsagePage> {
+    const deadline = performance.now() + FINAL_WITHIN;
+    for (;;) {
+      const page = await this.#manage<UsagePage>('GET', path);
+      if (!page.pending || performance.now() >= deadline) return withoutGaps(limit, page);
+      await sleep(ASK_EVERY);
+    }
+  }
+
   async *#list<T>(path: string, field: 'keys' | 'bans', query: Record<string, string>): AsyncGenerator<T> {
     for (let after: string | null = ''; after !== null;) {
       const page: Record<typeof field, T[]> & { next: string | null } = await this.#manage('GET', `${path}?${String(new URLSearchParams({ ...query, after }))}`);
@@ -273,6 +284,21 @@ export class Client {
       after = page.next;
     }
   }
+}
+
+function withoutGaps(limit: string, page: UsagePage): UsagePage {
+  const isMissing = page.unnamed_keys + page.forgotten_tokens > 0;
+  if (!isMissing && !page.pending) return page;
+
+  const gap = isMissing
+    ? `lacks ${String(page.unnamed_keys)} or more keys without text, and ${String(page.forgotten_tokens)} forgotten tokens`
+    : 'is not final: a node has not sent its counts, or a lease is still held';
+  throw new SpillgateError(`the usage of ${limit} ${gap}; pass allow_incomplete: true for the rows that the node has`, 200);
+}
+
+function changeOptions(options: ChangeOptions): ChangeOptions {
+  const { plan, idempotency_key } = checked(options, 'plan', 'idempotency_key');
+  return { plan, idempotency_key: idempotencyText(idempotency_key) };
 }
 
 function planOf(options: Pick<Options, 'plan'> | undefined): string | undefined {

@@ -55,7 +55,7 @@ export function body<T extends { key: Key }>(content: T): T {
   return key === content.key ? content : { ...content, key };
 }
 
-/** The idempotency key of a check as the body has it. A number is the same key as its text, and null is none. */
+/** The text of an idempotency key. A number is the same key as its text, and null is none. */
 export function idempotencyText(key: string | number | bigint | null | undefined): string | undefined {
   return key === undefined || key === null ? undefined : String(key);
 }

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { BACKGROUND_TIMEOUT } from './connection.js';
 import { hasStatus, isUnavailable, LeaseLost, Refused, SpillgateError } from './errors.js';
-import { body } from './keys.js';
+import { body, idempotencyText } from './keys.js';
 import type { Ended } from './local.js';
 import { CONCURRENCY } from './policy.js';
 import { Settlement } from './settlement.js';
@@ -20,10 +20,11 @@ type Request = Check & LeaseOptions & { [COUNTED]?: true };
 type Grant = Reply<Decision & { lease?: string; expires_in_ms?: number }>;
 
 /** Requests a lease. One that is granted after the caller has stopped waiting is given back, unless a retry can get it. */
-export async function take(transport: Transport, { signal, idempotency_key: idempotencyKey, ...request }: Request): Promise<Lease> {
+export async function take(transport: Transport, { signal, idempotency_key, ...request }: Request): Promise<Lease> {
   signal?.throwIfAborted();
   const asked = performance.now();
   const giveBack = (grant: Grant) => { new Lease(transport, request, grant, asked).release().catch(() => undefined); };
+  const idempotencyKey = idempotencyText(idempotency_key);
   const late = idempotencyKey === undefined ? giveBack : undefined;
   const wait = Number(request.wait_ms) || 0;
   const local = request[COUNTED] && transport.local;

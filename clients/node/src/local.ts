@@ -86,7 +86,7 @@ export class Local {
 
   /** Decides a check. With `countsDenial`, its cost is taken in any case. */
   decide(check: Check, countsDenial = false): Verdict {
-    const { cost = 1 } = check;
+    const cost = check.cost ?? 1;
     const isDryRun = this.#limits.get(nameOf(check.limit))?.isDryRun;
     const denial = this.#denial(check);
     if (denial && (!isDryRun || denial.result.reason === 'banned')) return repeated(denial, cost, countsDenial);
@@ -129,7 +129,7 @@ export class Local {
     const { slots, isDryRun } = this.#limits.get(nameOf(check.limit)) ?? {};
     if (slots === undefined || isDryRun || this.#denial(check)) return this.decide(check);
 
-    const { cost = 1 } = check;
+    const cost = check.cost ?? 1;
     const free = Math.max(slots - (this.#held.get(idOf(check)) ?? 0), 0);
     if (cost > free) return { allowed: false, capacity: slots, remaining: free, retry_after_ms: cost > slots ? null : 1000 };
     return { capacity: slots, remaining: free - cost };

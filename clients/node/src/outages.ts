@@ -29,9 +29,9 @@ export class Outages implements NodeLog {
   /** Whether a node has decided a request since then. */
   #hasDecided = false;
 
-  constructor(unavailable: Unavailable, callback: ClientOptions['onUnavailable']) {
-    if (callback !== undefined && typeof callback !== 'function') throw new TypeError('onUnavailable must be a function');
-    this.#callback = callback;
+  constructor(unavailable: Unavailable, callback: ClientOptions['onUnavailable'] | null) {
+    if (callback !== undefined && callback !== null && typeof callback !== 'function') throw new TypeError('onUnavailable must be a function');
+    this.#callback = callback ?? undefined;
     this.#consequence = CONSEQUENCES[unavailable];
   }
 

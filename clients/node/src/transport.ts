@@ -69,7 +69,7 @@ export class Transport {
   readonly #places = new Places();
 
   constructor(options: ClientOptions & { [THROWS]?: true; [INSURED]?: boolean }) {
-    const { unavailable = DEFAULT_UNAVAILABLE, onUnavailable } = options;
+    const unavailable = options.unavailable ?? DEFAULT_UNAVAILABLE;
     if (!['allow', 'deny', 'error', 'local'].includes(unavailable)) {
       throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny, error or local`);
     }
@@ -82,7 +82,7 @@ export class Transport {
     this.local = choice === 'local' ? new Local() : undefined;
     this.unavailable = options[THROWS] && !this.local ? 'error' : choice;
     this.#acceptsProvisional = unavailable === 'local' || unavailable === 'allow';
-    this.outages = new Outages(choice, onUnavailable);
+    this.outages = new Outages(choice, options.onUnavailable);
     this.#own = { nodes: new Nodes(endpoints(options), ms, this.outages), prefix: prefixText(options.prefix ?? '') };
   }
 
@@ -208,11 +208,11 @@ export class Transport {
     // A node would reject an unknown field, but only one that JSON keeps.
     checked(JSON.parse(JSON.stringify(body(check))) as object, ...FIELDS);
 
-    const { limit, key, cost = 1 } = check;
+    const { limit, key } = check;
     const allowed = this.unavailable !== 'deny';
     const name = typeof limit === 'string' ? limit : limit.name;
     const times = { retry_after_ms: allowed ? 0 : 1000, reset_after_ms: 0, delay_ms: 0 };
-    return { allowed, limit: name, key: String(key), cost, capacity: 0, remaining: 0, ...times, reason: 'unavailable' };
+    return { allowed, limit: name, key: String(key), cost: check.cost ?? 1, capacity: 0, remaining: 0, ...times, reason: 'unavailable' };
   }
 
   close(): void {

@@ -145,7 +145,7 @@ export interface UsageQuery {
   ended_before?: string | Date;
   /** The largest numbers come first. The node reads all keys for each sorted page, so leave this out to get all rows. */
   sort?: 'key' | 'used' | 'percent';
-  /** Lists the rows that the node has, even if usage is missing. */
+  /** Lists the rows that the node has, even if usage is missing or not final. */
   allow_incomplete?: boolean;
   /** Lists the rows that are left, even if some of the selected ones have expired. */
   allow_expired?: boolean;

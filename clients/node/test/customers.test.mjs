@@ -102,3 +102,16 @@ test('a list fails if some of its rows have expired, unless that is allowed', as
   await until('the row has expired', () => client.listUsage('quota', query).next().then(() => false, ({ problem }) => problem === 'rows-expired'));
   assert.deepEqual(await Array.fromAsync(client.listUsage('quota', { ...query, allow_expired: true })), []);
 });
+
+test('a list waits for final rows and then fails, unless incomplete ones are allowed', async (t) => {
+  const client = await start(t, {}, '[[limit]]\nname = "quota"\nrate = "5/s"\nalgorithm = "fixed-window"\nhistory = 36');
+  const rows = (more) => Array.fromAsync(client.listUsage('quota', { period: 'all', ...more }), ({ used, final }) => [used, final]);
+  const lease = await client.lease('quota', 'acme', { cost: 3 });
+  await until('the period has ended', async () => (await client.usage('quota', 'acme')).used === 0);
+
+  await assert.rejects(rows(), { unavailable: false, message: /is not final.*allow_incomplete/ });
+  assert.deepEqual((await rows({ allow_incomplete: true })).at(-1), [3, false]);
+
+  const [listed] = await Promise.all([rows(), rows({ allow_incomplete: true }).then(() => lease.settle(2))]);
+  assert.deepEqual(listed.at(-1), [2, true]);
+});

@@ -1,6 +1,7 @@
 """Tests customers, scheduled changes, and the rows that an invoice needs, with both clients."""
 
 import socket
+import threading
 from datetime import UTC, datetime
 
 import pytest
@@ -126,3 +127,21 @@ def test_a_list_fails_if_some_of_its_rows_have_expired_unless_that_is_allowed(co
     asker.check("quota", "acme")
     until("the row has expired", has_expired)
     assert rows(allow_expired=True) == []
+
+
+def test_a_list_waits_for_final_rows_and_then_fails_unless_incomplete_ones_are_allowed(configured, client):
+    def rows(**more):
+        return [(row["used"], row["final"]) for row in asker.list_usage("quota", period="all", **more)]
+
+    node = configured('[[limit]]\nname = "quota"\nrate = "5/s"\nalgorithm = "fixed-window"\nhistory = 36')
+    asker = client(node.url, timeout=20)
+    with Client(node.url, timeout=20).lease("quota", "acme", cost=3) as lease:
+        until("the period has ended", lambda: node.get("/v1/usage/quota?period=all")["pending"])
+
+        with pytest.raises(SpillgateError, match=r"is not final.*allow_incomplete") as error:
+            rows()
+        assert not error.value.unavailable
+        assert rows(allow_incomplete=True)[-1] == (3, False)
+
+        threading.Timer(0.5, lease.settle, [2]).start()  # while the list waits
+        assert rows()[-1] == (2, True)

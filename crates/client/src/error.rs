@@ -22,17 +22,26 @@ pub enum Error {
         /// The response's body, which names the value at fault.
         detail: String,
     },
-    /// The node knows of usage that it can't list, so a bill from the list would be wrong.
+    /// Usage is missing or not final, so a bill from the list would be wrong.
     #[error(
-        "the list of usage lacks {unnamed_keys} or more keys without text, and {forgotten_tokens} forgotten tokens; \
-         set `allow_incomplete` for the rows that the node has"
+        "the list of usage {}; set `allow_incomplete` for the rows that the node has",
+        gap(*unnamed_keys, *forgotten_tokens)
     )]
     Incomplete {
         /// Keys that are missing from the page, because the node lacks their text.
         unnamed_keys: u64,
         /// The tokens that a full table has forgotten.
         forgotten_tokens: u64,
+        /// Whether the usage of ended periods can still change. Try again later.
+        pending: bool,
     },
+}
+
+fn gap(unnamed_keys: u64, forgotten_tokens: u64) -> String {
+    if (unnamed_keys, forgotten_tokens) == (0, 0) {
+        return "is not final: a node has not sent its counts, or a lease is still held".to_owned();
+    }
+    format!("lacks {unnamed_keys} or more keys without text, and {forgotten_tokens} forgotten tokens")
 }
 
 /// Why [`Client::request`](crate::Client::request) got no response.

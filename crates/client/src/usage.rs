@@ -1,13 +1,20 @@
 //! What keys have used under a metered limit.
 
+use std::time::Duration;
+
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::keys::{escape, parameter};
 use crate::masking::debug_with_masked_key;
 use crate::message::fitting;
 use crate::{Client, Error};
+
+/// For how long a pending page is requested again.
+const FINAL_WITHIN: Duration = Duration::from_secs(5);
+const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// What a key has used in one period, at all nodes.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
@@ -62,9 +69,12 @@ pub struct UsagePage {
     pub unnamed_keys: u64,
     /// The tokens of the selected periods that a full table has forgotten.
     pub forgotten_tokens: u64,
+    /// Whether the usage of ended periods can still change. Whole rows may then be missing.
+    #[serde(default)]
+    pub pending: bool,
 }
 
-debug_with_masked_key!(UsagePage { next; usage, unnamed_keys, forgotten_tokens });
+debug_with_masked_key!(UsagePage { next; usage, unnamed_keys, forgotten_tokens, pending });
 
 /// Which periods a list has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +111,7 @@ pub struct UsageQuery {
     pub ended_before: Option<String>,
     /// The order. The node reads all keys for each sorted page, so leave this out to get all rows.
     pub sort: Option<UsageSort>,
-    /// Lists the rows that the node has, even if usage is missing.
+    /// Lists the rows that the node has, even if usage is missing or not final.
     pub allow_incomplete: bool,
     /// Lists the rows that are left, even if some of the selected ones have expired.
     pub allow_expired: bool,
@@ -169,7 +179,7 @@ struct Rows {
 
 impl Client {
     /// Lists up to `n` rows of usage under a metered limit; at most 10,000. Go on until `next` is `None`.
-    /// Fails with [`Error::Incomplete`] if usage is missing.
+    /// Fails with [`Error::Incomplete`] if usage is missing, or if that of ended periods is not final within 5 s.
     pub async fn list_usage(
         &self,
         limit: &str,
@@ -178,13 +188,18 @@ impl Client {
         n: usize,
     ) -> Result<UsagePage, Error> {
         let path = format!("/v1/usage/{}?n={n}{}{}", escape(limit), query.parameters(), parameter("after", after));
-        let page: UsagePage = self.manage(Method::GET, &path, None).await?;
-
-        let UsagePage { unnamed_keys, forgotten_tokens, .. } = page;
-        if (unnamed_keys, forgotten_tokens) != (0, 0) && !query.allow_incomplete {
-            return Err(Error::Incomplete { unnamed_keys, forgotten_tokens });
+        let deadline = Instant::now() + FINAL_WITHIN;
+        loop {
+            let page: UsagePage = self.manage(Method::GET, &path, None).await?;
+            let UsagePage { unnamed_keys, forgotten_tokens, pending, .. } = page;
+            if query.allow_incomplete || (unnamed_keys, forgotten_tokens, pending) == (0, 0, false) {
+                return Ok(page);
+            }
+            if !pending || Instant::now() >= deadline {
+                return Err(Error::Incomplete { unnamed_keys, forgotten_tokens, pending });
+            }
+            sleep(ASK_EVERY).await;
         }
-        Ok(page)
     }
 
     /// Returns the periods of one key, the newest first.

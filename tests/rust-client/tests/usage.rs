@@ -1,7 +1,9 @@
 //! Tests the usage under a metered limit.
 
-use spillgate_client::{Check, Error, Mode, NewUsage, Periods, UsageQuery, UsageRaised, UsageSort};
-use spillgate_client_tests::Daemon;
+use std::time::Duration;
+
+use spillgate_client::{Check, Error, Leased, Mode, NewUsage, Periods, UsageQuery, UsageRaised, UsageSort};
+use spillgate_client_tests::{Daemon, until};
 
 #[tokio::test]
 async fn the_usage_of_any_key_is_raised_topped_up_and_read() {
@@ -56,4 +58,28 @@ async fn a_list_fails_if_usage_is_missing_unless_that_is_allowed() {
     assert!(matches!(listed, Err(Error::Incomplete { forgotten_tokens: 1.., .. })), "{listed:?}");
     let query = UsageQuery { allow_incomplete: true, ..UsageQuery::default() };
     assert_eq!(client.list_usage("quota", &query, None, 10).await.unwrap().usage.len(), 10);
+}
+
+#[tokio::test]
+async fn a_list_waits_for_final_rows_and_then_fails_unless_incomplete_ones_are_allowed() {
+    let daemon = Daemon::with_customers();
+    let client = daemon.client();
+    let whole = UsageQuery { period: Some(Periods::All), ..UsageQuery::default() };
+    let incomplete = UsageQuery { allow_incomplete: true, ..whole.clone() };
+    let list = async |query: &UsageQuery| client.list_usage("seconds", query, None, 10).await;
+
+    let leased = client.lease(Check::new("seconds", "acme").cost(3)).await.unwrap();
+    let Leased::Granted(lease) = leased else { panic!("the lease is denied") };
+    until("the period has ended", async || list(&incomplete).await.unwrap().pending).await;
+
+    let error = list(&whole).await.unwrap_err();
+    assert!(matches!(error, Error::Incomplete { pending: true, .. }), "{error:?}");
+    assert!(error.to_string().contains("is not final"), "{error}");
+
+    let settle_while_the_list_waits = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        lease.settle(2).await.unwrap();
+    };
+    let (page, ()) = tokio::join!(list(&whole), settle_while_the_list_waits);
+    assert_eq!(page.unwrap().usage.last().map(|row| (row.used, row.is_final)), Some((2, true)));
 }

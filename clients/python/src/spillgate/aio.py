@@ -72,7 +72,7 @@ class AsyncClient(Base):
         }
         content = body(check) if idempotency_key is None else calls.once(body(check), idempotency_key)
         try:
-            decision: Checked = await self._post("/v1/check", content, wait_ms)
+            decision: Checked = await self._post("/v1/check", content, calls.wait_ms_of(check))
         except SpillgateError as error:
             return self._decide(error, check, idempotency_key)
         return decision
@@ -81,7 +81,7 @@ class AsyncClient(Base):
         self, checks: list[Check], mode: Literal["each", "all"] = "each", *, idempotency_key: str | None = None
     ) -> Decisions:
         """Send several checks in one request. With mode `all`, either all are granted or none."""
-        wait_ms = max((check.get("wait_ms", 0) for check in checks), default=0)
+        wait_ms = max(map(calls.wait_ms_of, checks), default=0)
         try:
             decisions: Decisions = await self._post("/v1/checks", batch(checks, mode, idempotency_key), wait_ms)
         except SpillgateError as error:
@@ -129,7 +129,10 @@ class AsyncClient(Base):
     def list_usage(
         self, limit: str, *, allow_incomplete: bool = False, **query: Unpack[UsageQuery]
     ) -> AsyncIterator[UsageRow]:
-        """Iterate over the usage of all keys under a metered limit. Fail if some is missing, unless that is allowed."""
+        """Iterate over the usage of all keys under a metered limit.
+
+        Fail if some is missing, or if that of ended periods is not final within 5 s, unless that is allowed.
+        """
         return self._list("usage", partial(calls.list_usage, limit, query), allow_incomplete)
 
     async def usage_periods(self, limit: str, key: Key) -> list[UsageRow]:
@@ -235,9 +238,12 @@ class AsyncClient(Base):
     ) -> AsyncIterator[Any]:
         after = ""
         while after is not None:
+            first_asked = time.monotonic()
             page = await self._content(page_after(after))
-            if not allow_incomplete:
-                calls.reject_gaps(page)
+            while not (allow_incomplete or calls.is_whole(page, first_asked)):
+                await asyncio.sleep(calls.ASK_EVERY)
+                page = await self._content(page_after(after))
+
             for item in page[field]:
                 yield item
             after = page["next"]

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from . import cut_short, headers, route
 from .addresses import endpoints
-from .calls import Call, key_text
+from .calls import Call, cost_of, key_text
 from .connection import Timeout
 from .failover import Failover
 from .local import Local
@@ -230,7 +230,7 @@ def undecided(check: Check | LeaseRequest, allowed: bool) -> Decision:
         "allowed": allowed,
         "limit": limit if isinstance(limit, str) else limit["name"],
         "key": key_text(check["key"]),
-        "cost": check.get("cost", 1),
+        "cost": cost_of(check),
         "capacity": 0,
         "remaining": 0,
         "retry_after_ms": 0 if allowed else 1000,

@@ -27,6 +27,9 @@ from .types import (
 
 LONGEST_KEY = 1024
 USAGE_PAGE = 10_000
+FINAL_WITHIN = 5
+"""For how many seconds a pending page of usage is requested again."""
+ASK_EVERY = 0.2
 MANAGEMENT_WAIT = 10
 """How much longer than a check the management of keys and bans may take, in seconds.
 
@@ -80,9 +83,19 @@ class Call(NamedTuple):
         return call._replace(content=content, wait=max(check["wait_ms"] for check in checks) / 1000)
 
 
+def cost_of(check: Mapping[str, Any]) -> int:
+    """Return the cost as a node reads it: `None` is the default."""
+    cost: int | None = check.get("cost")
+    return 1 if cost is None else cost
+
+
+def wait_ms_of(check: Mapping[str, Any]) -> int:
+    return check.get("wait_ms") or 0
+
+
 def shortened(check: Mapping[str, Any], waited: float) -> dict[str, Any]:
     """Return a check with what is left of its wait after `waited` seconds."""
-    return {**check, "wait_ms": max(check.get("wait_ms", 0) - int(1000 * waited), 0)}
+    return {**check, "wait_ms": max(wait_ms_of(check) - int(1000 * waited), 0)}
 
 
 def key_text(key: object) -> str:
@@ -129,12 +142,19 @@ def list_usage(limit: str, query: UsageQuery, after: str) -> Call:
     return Call("GET", f"/v1/usage/{_name(limit)}?{urlencode({'n': USAGE_PAGE, **given})}", None, MANAGEMENT_WAIT)
 
 
-def reject_gaps(page: Mapping[str, Any]) -> None:
-    """Raise an error if a page tells of usage that it can't list, because a bill from it would be wrong."""
+def is_whole(page: Mapping[str, Any], first_asked: float) -> bool:
+    """Return whether a page is fit for a bill. If not, ask again: an error is raised once that no longer helps."""
     keys, tokens = page.get("unnamed_keys", 0), page.get("forgotten_tokens", 0)
+    if page.get("pending") and time.monotonic() < first_asked + FINAL_WITHIN:
+        return False
+
     if keys or tokens:
-        lack = f"the list of usage lacks {keys} or more keys without text, and {tokens} forgotten tokens"
-        raise SpillgateError(f"{lack}; pass allow_incomplete=True for the rows that the node has", 200)
+        gap = f"lacks {keys} or more keys without text, and {tokens} forgotten tokens"
+    elif page.get("pending"):
+        gap = "is not final: a node has not sent its counts, or a lease is still held"
+    else:
+        return True
+    raise SpillgateError(f"the list of usage {gap}; pass allow_incomplete=True for the rows that the node has", 200)
 
 
 def usage_periods(limit: str, key: Key) -> Call:

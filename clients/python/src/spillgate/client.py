@@ -71,7 +71,7 @@ class Client(Base):
         }
         content = body(check) if idempotency_key is None else calls.once(body(check), idempotency_key)
         try:
-            decision: Checked = self._post("/v1/check", content, wait_ms)
+            decision: Checked = self._post("/v1/check", content, calls.wait_ms_of(check))
         except SpillgateError as error:
             return self._decide(error, check, idempotency_key)
         return decision
@@ -80,7 +80,7 @@ class Client(Base):
         self, checks: list[Check], mode: Literal["each", "all"] = "each", *, idempotency_key: str | None = None
     ) -> Decisions:
         """Send several checks in one request. With mode `all`, either all are granted or none."""
-        wait_ms = max((check.get("wait_ms", 0) for check in checks), default=0)
+        wait_ms = max(map(calls.wait_ms_of, checks), default=0)
         try:
             decisions: Decisions = self._post("/v1/checks", batch(checks, mode, idempotency_key), wait_ms)
         except SpillgateError as error:
@@ -128,7 +128,10 @@ class Client(Base):
     def list_usage(
         self, limit: str, *, allow_incomplete: bool = False, **query: Unpack[UsageQuery]
     ) -> Iterator[UsageRow]:
-        """Iterate over the usage of all keys under a metered limit. Fail if some is missing, unless that is allowed."""
+        """Iterate over the usage of all keys under a metered limit.
+
+        Fail if some is missing, or if that of ended periods is not final within 5 s, unless that is allowed.
+        """
         return self._list("usage", partial(calls.list_usage, limit, query), allow_incomplete)
 
     def usage_periods(self, limit: str, key: Key) -> list[UsageRow]:
@@ -229,9 +232,12 @@ class Client(Base):
     def _list(self, field: str, page_after: Callable[[str], Call], allow_incomplete: bool = False) -> Iterator[Any]:
         after = ""
         while after is not None:
+            first_asked = time.monotonic()
             page = self._content(page_after(after))
-            if not allow_incomplete:
-                calls.reject_gaps(page)
+            while not (allow_incomplete or calls.is_whole(page, first_asked)):
+                time.sleep(calls.ASK_EVERY)
+                page = self._content(page_after(after))
+
             yield from page[field]
             after = page["next"]
 

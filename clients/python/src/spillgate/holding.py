@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from . import headers
 from .base import Base
-from .calls import Call, body
+from .calls import Call, body, wait_ms_of
 from .outage import log
 from .policy import is_on_concurrency
 from .response import Response
@@ -59,7 +59,7 @@ class Holding:
         if self._process is not None:
             raise RuntimeError("a lease can be entered only once; call lease() again")
         self._process, self._asked = os.getpid(), time.monotonic()
-        wait = self._request.get("wait_ms", 0) / 1000
+        wait = wait_ms_of(self._request) / 1000
         lane: Lane | None = None if wait else "taking"
         content = body(self._request)
         idempotency_key = content.pop("idempotency_key", None)

@@ -8,7 +8,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from .calls import Call, fitting
+from .calls import Call, cost_of, fitting
 from .counts import Count, Report
 from .policy import Policy, defined, is_on_concurrency, reported, widened, window_of
 from .windows import CAPACITY_MAX
@@ -114,7 +114,7 @@ class Local:
 
             if call.path == "/v1/reset" or not self._ban(call.content):
                 self.forget(call.content)
-            self._lower(call.content, call.content.get("cost", math.inf))
+            self._lower(call.content, math.inf if call.path == "/v1/reset" else cost_of(call.content))
 
     def ban(self, check: Asked, ms: int) -> None:
         """Remember a ban that this client has set, in place of the key's other denials."""
@@ -128,7 +128,7 @@ class Local:
 
     def decide(self, check: Asked, *, counts_denial: bool = False) -> Verdict:
         """Decide a check. With `counts_denial`, its cost is taken in any case."""
-        cost = check.get("cost", 1)
+        cost = cost_of(check)
         with self.lock:
             seen, is_dry_run = self._limits.get(_name(check), (None, False))
             denial = self._denial(check)
@@ -157,7 +157,7 @@ class Local:
             return self._decide_all(checks, mode)
 
         now = time.monotonic()
-        ids = [hash((str(idempotency_key), i, _id(check), check.get("cost", 1))) for i, check in enumerate(checks)]
+        ids = [hash((str(idempotency_key), i, _id(check), cost_of(check))) for i, check in enumerate(checks)]
         with self.lock:
             repeats = {i for i, grant in enumerate(ids) if now < self._grants.get(grant, 0)}
             asked = [{**check, "cost": 0} if i in repeats else check for i, check in enumerate(checks)]
@@ -178,7 +178,7 @@ class Local:
 
             for check, verdict in zip(checks, verdicts, strict=True):
                 if verdict.get("allowed"):
-                    self._lower(check, check.get("cost", 1))
+                    self._lower(check, cost_of(check))
             return [verdict | {"allowed": False} for verdict in verdicts]
 
     def has_slots(self, lease: Asked) -> bool:
@@ -187,7 +187,7 @@ class Local:
 
     def take_slot(self, lease: Asked) -> Verdict:
         """Decide a request for a slot, and hold the slot if it is allowed."""
-        cost = lease.get("cost", 1)
+        cost = cost_of(lease)
         with self.lock:
             _, is_dry_run = self._limits.get(_name(lease), (None, False))
             denial = self._denial(lease)
@@ -206,12 +206,12 @@ class Local:
 
     def hold_slot(self, lease: Asked) -> None:
         with self.lock:
-            self._slots[_id(lease)] += lease.get("cost", 1)
+            self._slots[_id(lease)] += cost_of(lease)
 
     def free_slot(self, lease: Asked) -> None:
         key = _id(lease)
         with self.lock:
-            self._slots[key] -= lease.get("cost", 1)
+            self._slots[key] -= cost_of(lease)
             if self._slots[key] <= 0:
                 del self._slots[key]
 
@@ -278,7 +278,7 @@ class Local:
         if not (self._denials.entries and (denials := self._denials.get(_id(check), []))):
             return None
 
-        now, cost, terms = time.monotonic(), max(check.get("cost", 1), 1), _terms(check)
+        now, cost, terms = time.monotonic(), max(cost_of(check), 1), _terms(check)
         lasting = [denial for denial in denials if now < denial.until]
         bans = [denial for denial in lasting if denial.reason == "banned"]
         return next(iter(bans or [each for each in lasting if each.cost <= cost and each.terms == terms]), None)
@@ -307,7 +307,7 @@ def _policy(check: Asked, report: Report | None) -> Policy | None:
 
 def _terms(check: Asked) -> Hashable:
     """Return what two checks of a key must have in common, so that the denial of one holds for the other."""
-    return defined(check["limit"]), check.get("plan"), check.get("priority", "normal")
+    return defined(check["limit"]), check.get("plan"), check.get("priority") or "normal"
 
 
 def _repeated(denial: Denial, cost: int, counts_denial: bool) -> Verdict:
