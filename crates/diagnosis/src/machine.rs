@@ -223,7 +223,7 @@ fn mixed_plans(MixedPlans { limits, keys, examples }: &MixedPlans) -> Finding {
             list(examples, ", ")
         ),
         "`spillgate customer show KEY` shows the plans, and `spillgate customer set KEY --plan NAME` sets one under all \
-         limits.",
+         limits. That ends a trial or a scheduled change, so set those again.",
     )
 }
 

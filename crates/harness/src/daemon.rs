@@ -193,6 +193,13 @@ impl Daemon {
         assert!(status.success(), "{status}: {}", self.log());
     }
 
+    /// Writes other `limits` into the daemon's file, and lets it reload them.
+    pub async fn reconfigure(&self, limits: &str) {
+        let setup = Setup { limits: limits.to_owned(), ..self.setup.clone() };
+        std::fs::write(self.directory.path().join(format!("{}.toml", self.name)), setup.config()).unwrap();
+        self.post("/v1/reload", json!({})).await.unwrap();
+    }
+
     /// Starts the daemon again with the same settings and UDP port. If it still runs, it is killed first.
     pub async fn restart(mut self) -> Self {
         if self.runs() {

@@ -2,13 +2,13 @@
 //! it.
 
 use anyhow::anyhow;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use serde_json::json;
-use spillgate_core::limit::{CAPACITY_MAX, format_instant};
+use spillgate_core::limit::{CAPACITY_MAX, format_instant, parse_instant};
 use spillgate_core::metering::USAGE_MAX;
 use spillgate_readers::sheet::{Layout, Row};
-use spillgate_responses::{Limit, Plan, UsageRaised};
+use spillgate_responses::{Limit, Plan, UsagePeriods, UsageRaised, UsageRow};
 use spillgate_text::{counted, note, printable};
 
 use super::args;
@@ -39,13 +39,15 @@ struct Item<'r> {
     ends_at: Option<String>,
 }
 
+/// Key, plan and tokens.
+type TopUp<'l> = (String, Option<&'l str>, u64);
+
 /// What a file says.
 #[derive(Default)]
 struct Contents<'l> {
     /// The usage, by the key, the plan that has a count of its own, and the end of a period that is over.
     batches: Batches<(Box<str>, Option<&'l str>, Option<u64>)>,
-    /// Key, plan and tokens.
-    top_ups: Vec<(String, Option<&'l str>, u64)>,
+    top_ups: Vec<TopUp<'l>>,
     /// The line of the first row of an ended period, and the number of such rows.
     ended: Option<(usize, usize)>,
 }
@@ -63,7 +65,11 @@ pub(super) async fn run(client: &Client, args: &args::ImportArgs, output: &mut O
     }
 
     let limit = client.limit(&args.limit).await?;
-    let Contents { mut batches, top_ups, ended } = read(args, &limit, adds)?;
+    let Contents { mut batches, mut top_ups, ended } = read(args, &limit, adds)?;
+    if adds {
+        top_ups = without_replaced(client, &args.limit, top_ups).await?;
+    }
+
     let total = batches.len();
     let ended_rows = ended.map_or(0, |(_, rows)| rows);
     if let Some((line, rows)) = ended {
@@ -114,8 +120,20 @@ pub(super) async fn run(client: &Client, args: &args::ImportArgs, output: &mut O
     Ok(Exit::Ok)
 }
 
-async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&str>, u64)]) -> anyhow::Result<()> {
-    let set = async |(key, plan, tokens): &(String, Option<&str>, u64)| {
+/// Leaves out the top-ups of keys that have one. The cluster's is newer than the file's, and has replaced it.
+async fn without_replaced<'l>(client: &Client, limit: &str, top_ups: Vec<TopUp<'l>>) -> anyhow::Result<Vec<TopUp<'l>>> {
+    let unless_replaced = async |top_up: TopUp<'l>| {
+        let UsagePeriods { usage } = serde_json::from_value(client.get(&key_path(limit, &top_up.0)).await?)?;
+        let is_running = |row: &UsageRow| parse_instant(&row.ends_at).is_ok_and(|ends| ends > now_millis());
+        anyhow::Ok(usage.iter().all(|row| row.extra == 0 || !is_running(row)).then_some(top_up))
+    };
+
+    let results = futures_util::stream::iter(top_ups).map(unless_replaced).buffered(TOP_UPS_AT_ONCE);
+    Ok(results.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+}
+
+async fn set_top_ups(client: &Client, limit: &str, top_ups: &[TopUp<'_>]) -> anyhow::Result<()> {
+    let set = async |(key, plan, tokens): &TopUp<'_>| {
         client.put(&with_user(&(key_path(limit, key) + "/extra")), &json!({ "tokens": tokens, "plan": plan })).await
     };
     let mut progress = Progress::new("top-ups set", Some(top_ups.len()).filter(|total| *total > 1000));
@@ -164,8 +182,9 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit, adds: bool) -> anyhow::Result<C
         let plan = if ended.is_some() { plan.unwrap_or_default() } else { plan? };
         let name = plan.map(|plan| plan.name.as_str());
         let has_own_count = plan.is_some_and(has_other_period);
-        // if the row named no plan, its usage would go to the count of the key's last check
-        let name = name.or_else(|| (has_several_counts && has_plans).then_some(""));
+        // Without a plan, the usage would go to the count of the key's last check. The items of an addition must not depend
+        // on the limit's other plans, which may change before it is repeated.
+        let name = name.or_else(|| (has_plans && (adds || has_several_counts)).then_some(""));
 
         let ends_at = if adds { ends.map(format_instant) } else { None };
         let item = Item { key: row.key, used: used_in(row)?, plan: name, ends_at };

@@ -27,6 +27,38 @@ async fn a_nightly_import_sets_all_limits_and_makes_no_trial_last() {
 }
 
 #[tokio::test]
+async fn a_nightly_import_gives_a_new_limit_only_the_plans_that_last() {
+    let daemon = with_disk(LIMITS).await;
+    for settings in ["trial --for 14d", "leaving", "staying"] {
+        daemon.command(&format!("customer set {settings} --plan pro")).await.good();
+    }
+    daemon.command(&format!("customer set leaving --plan free --from {FAR}")).await.good();
+
+    let later = r#"
+        [[limit]]
+        name = "later"
+        rate = "1/h"
+        plan = [{ name = "free" }, { name = "pro", rate = "9/h" }]"#;
+    daemon.reconfigure(&format!("{LIMITS}{later}")).await;
+    let file = write(&daemon, "a.csv", "key,plan\ntrial,pro\nleaving,pro\nstaying,pro\n");
+    daemon.command(&format!("customer import {file}")).await.good();
+
+    assert_eq!(daemon.get("/v1/limits/later/keys").await["keys"], json!([{"key": "staying", "plan": "pro"}]));
+}
+
+#[tokio::test]
+async fn an_import_replaces_a_negotiated_rate_only_with_a_change_of_plan() {
+    let daemon = with_disk(LIMITS).await;
+    daemon.command("key set speed acme --rate 900/h").await.good();
+
+    for (plan, expected) in [("pro", [10_000, 900]), ("pro", [10_000, 900]), ("free", [100, 5])] {
+        let file = write(&daemon, "a.csv", &format!("key,plan\nacme,{plan}\n"));
+        daemon.command(&format!("customer import {file}")).await.good();
+        assert_eq!(capacities(&daemon).await, json!(expected));
+    }
+}
+
+#[tokio::test]
 async fn an_import_with_an_error_names_its_line_and_changes_no_limit() {
     let daemon = with_disk(LIMITS).await;
     let file = write(&daemon, "a.csv", "key,plan\nacme,pro\nglobex,gold\n");

@@ -48,6 +48,33 @@ async fn a_file_is_not_added_again_after_one_of_its_periods_has_ended() {
 }
 
 #[tokio::test]
+async fn a_repeated_file_changes_nothing_after_a_new_top_up_and_a_new_plan() {
+    let daemon = with_disk(LIMITS).await;
+    let file = write(&daemon, "a.csv", "key,used,plan,extra\nacme,7,,10\n");
+    let line = format!("usage import quota {file} --add");
+    daemon.command(&line).await.good();
+    assert_eq!(rows(&daemon).await[0]["extra"], 10);
+
+    daemon.command("usage extra quota acme 500").await.good();
+    daemon.reconfigure(&LIMITS.replacen("plan = [", r#"plan = [{ name = "short", rate = "10/10 years" },"#, 1)).await;
+    daemon.command(&line).await.good();
+
+    let row = &rows(&daemon).await[0];
+    assert_eq!([&row["used"], &row["extra"]], [7, 500]);
+}
+
+#[tokio::test]
+async fn an_added_file_leaves_the_plan_that_checks_name() {
+    let daemon = with_disk(LIMITS).await;
+    daemon.post("/v1/check", json!({"limit": "quota", "key": "acme", "plan": "top", "cost": 500})).await.unwrap();
+    let file = write(&daemon, "a.csv", "key,used,plan\nacme,7,\n");
+    daemon.command(&format!("usage import quota {file} --add")).await.good();
+
+    let row = &rows(&daemon).await[0];
+    assert_eq!((&row["used"], &row["plan"]), (&json!(507), &json!("top")));
+}
+
+#[tokio::test]
 async fn a_key_with_two_rows_is_rejected() {
     let daemon = with_disk(LIMITS).await;
     let file = write(&daemon, "a.csv", "key,used\nacme,5\nacme,5\n");

@@ -40,6 +40,20 @@ async fn a_retry_is_allowed_again_and_counts_nothing() {
 }
 
 #[tokio::test]
+async fn another_batch_with_the_same_id_gets_no_free_tokens() {
+    let daemon = with_disk(LIMITS).await;
+    let all = |checks: Value| json!({"mode": "all", "checks": checks});
+    with_id(&daemon, "/v1/check", check("quota", 5), "a").await;
+    with_id(&daemon, "/v1/checks", all(json!([check("quota", 0), check("speed", 1)])), "b").await;
+
+    for (id, checks) in [("a", [check("quota", 5), check("speed", 2)]), ("b", [check("quota", 50), check("speed", 1)])]
+    {
+        with_id(&daemon, "/v1/checks", all(json!(checks)), id).await.assert_problem(422, "key-reused", &[]);
+    }
+    assert_eq!(used(&daemon).await, json!([5, 1]));
+}
+
+#[tokio::test]
 async fn a_denied_check_is_decided_anew_and_a_charge_may_share_its_id() {
     let daemon = with_disk(LIMITS).await;
     let headers = [("content-type", "application/json"), ("idempotency-key", "a")];

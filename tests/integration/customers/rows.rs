@@ -57,6 +57,20 @@ async fn a_row_has_the_usage_of_each_plan_at_all_nodes_and_a_downgrade_makes_no_
 }
 
 #[tokio::test]
+async fn the_end_of_a_rate_or_of_a_named_plan_makes_no_overage() {
+    let daemon = with_disk(LIMITS).await;
+    daemon.command("key set quota acme --rate 1M/100years").await.good();
+    charge(&daemon, 5000).await;
+    daemon.command("key set quota acme --rate 2000/100years").await.good();
+    assert_eq!(rows(&daemon).await[0]["overage"], 0);
+
+    let named = json!({"limit": "quota", "key": "globex", "plan": "top", "cost": 5000});
+    daemon.post("/v1/check", named).await.unwrap();
+    daemon.command("customer set globex --plan pro").await.good();
+    assert_eq!(daemon.get("/v1/usage/quota/globex").await["usage"][0]["overage"], 0);
+}
+
+#[tokio::test]
 async fn a_top_up_raises_the_included_tokens_to_which_percentages_refer() {
     let daemon = with_disk(LIMITS).await;
     set(&daemon, json!({"plan": "pro"})).await;

@@ -4,7 +4,7 @@ use serde_json::json;
 use spillgate_harness::daemon::{start_cluster, until};
 
 use super::{
-    CUSTOMER, LIMITS, all_bill, all_have, capacities, charge, column, parts, patch, rows, set, soon, with_disk,
+    CUSTOMER, LIMITS, all_bill, all_have, capacities, charge, column, parts, patch, rows, set, soon, with_disk, write,
 };
 
 const SETTINGS: &str = "/v1/limits/quota/keys/acme";
@@ -94,6 +94,41 @@ async fn a_trial_can_be_repeated_and_extended_but_not_laid_over_another_change()
     let trial = patch(&daemon, json!({"plan": "top", "expires_at": FAR})).await;
     trial.assert_problem(422, "invalid-value", &["has a scheduled change (then plan free from"]);
     assert_eq!(daemon.get(CUSTOMER).await["plan"], "pro");
+}
+
+#[tokio::test]
+async fn a_billing_day_outlasts_the_trial_during_which_it_was_set() {
+    let daemon = with_disk(LIMITS).await;
+    let file = write(&daemon, "a.csv", "key,plan,starts\nacme,top,2026-03-17\n");
+
+    for line in ["customer set acme --starts 2026-03-17", &format!("customer import {file}")] {
+        set(&daemon, json!({"plan": null, "starts": null})).await;
+        set(&daemon, json!({"plan": "top", "expires_at": soon(5)})).await;
+        daemon.command(line).await.good();
+
+        until("the trial is over", async || capacities(&daemon).await == json!([100, 5])).await;
+        assert_eq!(daemon.get(CUSTOMER).await["starts"], "2026-03-17T00:00", "after {line}");
+    }
+
+    set(&daemon, json!({"plan": null, "starts": null})).await;
+    set(&daemon, json!({"plan": "top", "expires_at": FAR})).await;
+    let later = json!({"plan": "pro", "from": "2041-01-01T00:00:00Z", "starts": "2026-03-17"});
+    patch(&daemon, later).await.assert_problem(422, "invalid-value", &["its calendar would end with them"]);
+}
+
+#[tokio::test]
+async fn starts_now_does_not_move_the_usage_of_a_blocked_key_into_the_new_period() {
+    let daemon = with_disk(LIMITS).await;
+    charge(&daemon, 70).await;
+    daemon.command("key set quota acme --rate 0/100years").await.good();
+
+    let back = json!({"plan": "free", "starts": "now"});
+    patch(&daemon, back.clone()).await.assert_problem(422, "invalid-value", &["its period can't end now"]);
+
+    set(&daemon, json!({"plan": "pro"})).await;
+    set(&daemon, back).await;
+    charge(&daemon, 1).await;
+    assert_eq!(column(&rows(&daemon).await, "used"), json!([1, 70]));
 }
 
 #[tokio::test]

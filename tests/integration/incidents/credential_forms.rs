@@ -9,7 +9,7 @@ use spillgate_harness::data_dir::{data_dir, keeping};
 use spillgate_harness::tune::Tune;
 use tempfile::TempDir;
 
-use super::{API, allowed_of_five, reconfigure, start};
+use super::{API, allowed_of_five, start};
 
 const KEY: &str = "user:42:sk_live_4fQ9zT1bXw7LmN0pRa2KcV8y";
 const SHOWN: &str = "user:42:…cV8y";
@@ -109,7 +109,7 @@ async fn the_rest_of_the_key_is_hidden_when_the_limit_becomes_secret() {
     daemon.command(&format!("reset api {key}")).await.good();
     assert!(daemon.text("/v1/changes").await.contains("…cV8y:ann@example.com"));
 
-    reconfigure(&daemon, &format!("{API}secret = true")).await;
+    daemon.reconfigure(&format!("{API}secret = true")).await;
     for list in ["/v1/denials", "/v1/changes"] {
         let text = daemon.text(list).await;
         assert!(text.contains("\"….com\"") && !text.contains("ann@"), "{text}");

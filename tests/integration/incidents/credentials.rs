@@ -6,7 +6,7 @@ use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
 
-use super::{API, WEB, reconfigure, start};
+use super::{API, WEB, start};
 
 const SECRET: &str = "zq81kd0pw2xr7mt4cdef";
 const BAN: &str = "ban = { after = 1, for = '1h' }\n";
@@ -81,7 +81,7 @@ async fn a_descriptor_is_secret_by_its_name() {
 #[tokio::test]
 async fn a_node_that_lacks_the_rule_hides_its_keys_too() {
     let daemons = start_cluster(2, &format!("{API}{BAN}")).await;
-    reconfigure(&daemons[0], &format!("{API}{BAN}{WEB}")).await;
+    daemons[0].reconfigure(&format!("{API}{BAN}{WEB}")).await;
     until("the key is banned", async || {
         daemons[0].allowed("web", &[("x-api-key", SECRET)]).await;
         ban_count(&daemons[1]).await == 1
@@ -106,9 +106,9 @@ async fn stored_keys_stay_hidden_without_their_rule_until_the_file_says_otherwis
     assert_eq!(banned().await, "…cdef");
     daemon.command("key export api").await.assert_fails(2, &["secret keys"]);
 
-    reconfigure(&daemon, &format!("{API}secret = false")).await;
+    daemon.reconfigure(&format!("{API}secret = false")).await;
     assert_eq!(banned().await, SECRET);
-    reconfigure(&daemon, API).await;
+    daemon.reconfigure(API).await;
     assert_eq!(banned().await, "…cdef");
 }
 
@@ -117,8 +117,8 @@ async fn a_reload_shows_no_override_of_a_secret_limit_whose_rule_is_gone() {
     let limit =
         |rate| format!("[[limit]]\nname = 'api'\nrate = '2/h'\noverride = [{{ key = '{SECRET}', rate = '{rate}' }}]\n");
     let daemon = start("", &format!("{}{WEB}", limit("9/h"))).await;
-    reconfigure(&daemon, &limit("9/h")).await;
-    reconfigure(&daemon, &limit("90/h")).await;
+    daemon.reconfigure(&limit("9/h")).await;
+    daemon.reconfigure(&limit("90/h")).await;
 
     let shown = shown(&daemon).await;
     assert!(shown.contains("…cdef 90/h") && !shown.contains(SECRET), "{shown}");

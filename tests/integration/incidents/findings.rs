@@ -6,7 +6,7 @@ use serde_json::json;
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
 
-use super::{API, WEB, allowed_of_five, reconfigure, start, visit};
+use super::{API, WEB, allowed_of_five, start, visit};
 
 async fn doctor_says(daemon: &Daemon, text: &str) {
     until(text, async || daemon.command("doctor").await.out.contains(text)).await;
@@ -36,11 +36,11 @@ async fn a_gateways_wrong_token_is_reported_and_an_operators_is_not() {
 #[tokio::test]
 async fn each_node_reports_a_rule_that_differs_or_is_missing() {
     let daemons = start_cluster(2, &format!("{API}{WEB}deny = ['192.0.2.1', '192.0.2.2']")).await;
-    reconfigure(&daemons[1], &format!("{API}{WEB}{}", WEB.replace("web", "login"))).await;
+    daemons[1].reconfigure(&format!("{API}{WEB}{}", WEB.replace("web", "login"))).await;
     doctor_says(&daemons[0], "rules: the rule web differs").await;
     doctor_says(&daemons[0], "at b: the rule login differs").await;
 
-    reconfigure(&daemons[1], &format!("{API}{WEB}deny = ['192.0.2.2/32', '192.0.2.1']")).await;
+    daemons[1].reconfigure(&format!("{API}{WEB}deny = ['192.0.2.2/32', '192.0.2.1']")).await;
     until("they are equal", async || daemons[0].text("/metrics").await.contains("spillgate_rules_differing 0")).await;
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
 
-use super::{API, WEB, reconfigure, start, visit};
+use super::{API, WEB, start, visit};
 
 const SHOP: &str = "[[limit]]\nname = 'shop'\nrate = '100/h'\n";
 const BOTH: &str = "[[rule]]\nname = 'web'\nlimits = [{ limit = 'shop', cost = 5 }, { limit = 'api' }]\n";
@@ -17,7 +17,7 @@ async fn has_finding(daemon: &Daemon, check: &str) -> bool {
 async fn a_limit_that_a_rule_cannot_use_is_rejected_or_leaves_the_other_entries_in_force() {
     let daemons = start_cluster(2, &format!("{API}{SHOP}")).await;
     let gateway = &daemons[0];
-    reconfigure(gateway, &format!("{API}{SHOP}{BOTH}")).await;
+    gateway.reconfigure(&format!("{API}{SHOP}{BOTH}")).await;
     gateway.command("limit set shop --concurrency 9").await.assert_fails(2, &["rule \"web\"", "concurrency"]);
     gateway.command("limit set shop 4/h").await.assert_fails(2, &["cost 5 is above the capacity 4"]);
 
@@ -38,7 +38,7 @@ async fn a_rules_counts_start_again_only_when_that_rule_changes() {
     visit(&daemon, "192.0.2.1").await;
 
     for (config, counted) in [(format!("{API}{SHOP}{WEB}"), 1), (format!("{API}{WEB}deny_status = 403"), 0)] {
-        reconfigure(&daemon, &config).await;
+        daemon.reconfigure(&config).await;
         let line = format!("spillgate_rule_counted_total{{rule=\"web\",entry=\"1\",limit=\"api\"}} {counted}");
         assert!(daemon.text("/metrics").await.contains(&line), "{line}");
     }
@@ -65,7 +65,7 @@ async fn an_edit_that_a_set_limit_hides_is_a_finding_also_after_a_restart() {
     }
     assert!(!has_finding(&daemon, "overrides").await);
 
-    reconfigure(&daemon, &format!("{SHOP}accuracy = 'strict'\n")).await;
+    daemon.reconfigure(&format!("{SHOP}accuracy = 'strict'\n")).await;
     assert!(has_finding(&daemon, "overrides").await);
     assert!(daemon.command("changes").await.good().contains("not in force"));
 
@@ -73,7 +73,7 @@ async fn an_edit_that_a_set_limit_hides_is_a_finding_also_after_a_restart() {
     let daemon = daemon.restart().await;
     assert!(has_finding(&daemon, "overrides").await);
 
-    reconfigure(&daemon, &SHOP.replace("100", "900")).await;
+    daemon.reconfigure(&SHOP.replace("100", "900")).await;
     assert!(!has_finding(&daemon, "overrides").await, "the file has what is in force");
 }
 

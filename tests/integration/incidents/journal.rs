@@ -5,7 +5,7 @@ use spillgate_harness::daemon::{Daemon, start_cluster, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{API, WEB, allowed_of_five, reconfigure, start, visit};
+use super::{API, WEB, allowed_of_five, start, visit};
 
 /// These fields of each row that a search finds.
 async fn rows(daemon: &Daemon, query: &str, fields: &[&str]) -> Value {
@@ -101,11 +101,9 @@ async fn a_rules_deny_is_in_the_journal_and_the_charts_but_not_in_the_log() {
 async fn changes_have_their_values_and_survive_the_resets_of_applications() {
     let web = WEB.replace("x-api-key", "x-customer");
     let daemons = start_cluster(2, &format!("{API}{web}")).await;
-    reconfigure(
-        &daemons[0],
-        &format!("{}{web}deny = ['192.0.2.0/24']", API.replace("3/100 years'", "4/h'\nhistory = 0")),
-    )
-    .await;
+    daemons[0]
+        .reconfigure(&format!("{}{web}deny = ['192.0.2.0/24']", API.replace("3/100 years'", "4/h'\nhistory = 0")))
+        .await;
     daemons[0].check("acme", 1).await;
     for command in ["reset api acme", "limit set api 17/h --by alice", "key set api acme --rate 9/h", "limit off api"] {
         daemons[0].command(command).await.assert_fails(0, &[]);
@@ -137,7 +135,7 @@ async fn a_reload_at_all_nodes_has_one_row_with_the_settings_that_differ() {
     let changed = WEB.replace("'header:x-api-key', 'address']", "'address', 'header:x-api-key'], cost = 2");
     for rule in [&changed, WEB, &changed] {
         for daemon in &daemons {
-            reconfigure(daemon, &format!("{API}{rule}")).await;
+            daemon.reconfigure(&format!("{API}{rule}")).await;
         }
     }
 
@@ -160,7 +158,7 @@ async fn a_reload_shows_the_override_that_it_has_changed() {
     let config =
         |rate: &str| format!("{API}secret = true\noverride = [{{ key = 'licence_0123456789', rate = '{rate}' }}]");
     let daemon = start("", &config("9/600months")).await;
-    reconfigure(&daemon, &config("90/600months")).await;
+    daemon.reconfigure(&config("90/600months")).await;
 
     let printed = daemon.command("changes").await.good();
     assert!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use spillgate_harness::daemon::{Daemon, Setup, until};
 use tempfile::TempDir;
 
-use super::{reconfigure, start};
+use super::start;
 
 const PLENTY: &str = "[[limit]]\nname = 'api'\nrate = '100000/s'\n";
 
@@ -36,7 +36,7 @@ async fn doctor_names_what_the_requests_nearly_match_until_a_reload_corrects_it(
         let finding = format!("has \"{written}\", which matches no sampled request, but \"{meant}\" would");
         until(&finding, async || doctor_after(&daemon, header).await.contains(&finding)).await;
 
-        reconfigure(&daemon, &config(meant)).await;
+        daemon.reconfigure(&config(meant)).await;
         assert!(!doctor_after(&daemon, header).await.contains("matches no sampled request"), "{meant}");
     }
 }

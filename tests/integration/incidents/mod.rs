@@ -38,9 +38,3 @@ async fn allowed_of_five(daemon: &Daemon, check: &Value) -> usize {
 async fn visit(daemon: &Daemon, address: &str) -> u16 {
     daemon.allowed("web", &[("x-forwarded-for", address)]).await
 }
-
-async fn reconfigure(daemon: &Daemon, limits: &str) {
-    let setup = Setup { limits: limits.to_owned(), ..daemon.setup.clone() };
-    std::fs::write(daemon.directory.path().join(format!("{}.toml", daemon.name)), setup.config()).unwrap();
-    daemon.post("/v1/reload", serde_json::json!({})).await.unwrap();
-}

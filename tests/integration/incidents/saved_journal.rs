@@ -8,7 +8,7 @@ use spillgate_harness::daemon::{Daemon, Setup, meet, until};
 use spillgate_harness::data_dir::{data_dir, keeping, start_again, start_keeping_cluster};
 use tempfile::TempDir;
 
-use super::{API, allowed_of_five, reconfigure};
+use super::{API, allowed_of_five};
 
 const SECRET: &str = "licence_0123456789";
 
@@ -82,7 +82,7 @@ async fn keys_that_become_secret_leave_the_file() {
     deny_twice(&daemon, "customer-one").await;
     until("it is saved", async || file_has(&daemon, "customer-one")).await;
 
-    reconfigure(&daemon, &format!("{API}secret = true")).await;
+    daemon.reconfigure(&format!("{API}secret = true")).await;
     until("it is masked", async || file_has(&daemon, "…one") && !file_has(&daemon, "customer-one")).await;
 }
 

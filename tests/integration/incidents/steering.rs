@@ -3,7 +3,7 @@
 use serde_json::json;
 use spillgate_harness::daemon::{start_cluster, until};
 
-use super::{API, WEB, allowed_of_five, reconfigure, start, visit};
+use super::{API, WEB, allowed_of_five, start, visit};
 
 #[tokio::test]
 async fn a_limit_that_is_off_denies_only_what_an_administrator_has_banned() {
@@ -44,7 +44,7 @@ async fn a_limit_is_on_again_after_its_time_and_has_billed_everything() {
     daemons[0].command("limit off api --for 1h").await.assert_fails(0, &["in memory only"]);
     until("it is off", is_off).await;
 
-    reconfigure(&daemons[1], &API.replace("3/", "4/")).await;
+    daemons[1].reconfigure(&API.replace("3/", "4/")).await;
     assert_eq!(allowed_of_five(&daemons[1], &json!({"limit": "api", "key": "k"})).await, 5);
     daemons[0].command("limit off api --for 1s").await.assert_fails(0, &["in memory only"]);
     until("it is on", async || !is_off().await).await;

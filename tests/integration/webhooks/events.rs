@@ -139,6 +139,18 @@ async fn an_import_causes_no_event_even_if_its_node_stops_at_once() {
 }
 
 #[tokio::test]
+async fn an_import_that_adds_causes_only_the_events_that_it_does_not_reach_alone() {
+    let receiver = Receiver::start().await;
+    let daemons = start_cluster(&config(&receiver)).await;
+    charge(&daemons[1], "both", 10).await;
+    let usage = json!([{"key": "imported", "used": 90}, {"key": "both", "used": 90}]);
+    daemons[1].post("/v1/usage/api", json!({"usage": usage, "add": "old counts"})).await.unwrap();
+
+    until("the sum has an effect", async || !receiver.accepted().is_empty()).await;
+    assert_eq!(settled(&daemons, &receiver).await, ["both 100"]);
+}
+
+#[tokio::test]
 async fn a_new_threshold_only_has_later_events_and_outlives_limit_set() {
     let receiver = Receiver::start().await;
     let daemons = [start(&format!("{QUOTA}{}", receiver.section())).await];

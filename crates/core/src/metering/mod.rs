@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 pub(crate) use self::ended::Ended;
 pub use self::parts::PlanUsage;
+pub(crate) use self::parts::used_by_earlier_parts;
 pub(crate) use self::periods::{Move, Numbered, Periods};
 use crate::crdt::lease_state::IdempotencyError;
 use crate::model::decision::CheckError;

@@ -35,13 +35,19 @@ impl Row {
         if changes.is_empty() && last != self.plan {
             return;
         }
-        changes.sort_by(|one, other| (&one.1, one.0).cmp(&(&other.1, other.0)));
+        sort(&mut changes);
 
         let mut from = self.period.starts;
         let mut before = 0;
-        for ((_, change), total) in changes.iter().zip(totals(&changes, self.used)) {
+        for ((period, change), total) in changes.iter().zip(totals(&changes, self.used)) {
             self.add_part(PlanUsage { plan: change.plan.as_deref().map(Arc::from), from, used: total - before });
-            self.covered_before = self.covered_before.max(change.included.map_or(total, |most| most.min(total)));
+
+            // a plan for a day covers its tokens beside those that rest in the month's row
+            let is_shorter = period.is_shorter_than(Nanos(self.period.ends - self.period.starts));
+            let resting = if is_shorter { self.covered_before.min(total.saturating_sub(change.used)) } else { 0 };
+            let covered = change.included.map_or(total, |included| included.saturating_add(resting).min(total));
+            self.covered_before = self.covered_before.max(covered);
+
             from = Nanos::from_millis(change.at).0;
             before = total;
         }
@@ -61,6 +67,16 @@ impl Row {
     }
 }
 
+fn sort(changes: &mut [(Period, PlanChange)]) {
+    changes.sort_by(|one, other| (&one.1, one.0).cmp(&(&other.1, other.0)));
+}
+
+/// What all parts but the last have used together. `None` without `changes`.
+pub(crate) fn used_by_earlier_parts(changes: &mut [(Period, PlanChange)]) -> Option<u64> {
+    sort(changes);
+    totals(changes, u64::MAX).pop()
+}
+
 /// What the row had used at each of the `changes`, if it has `used` so much by now. No total is less than the one before.
 fn totals(changes: &[(Period, PlanChange)], used: u64) -> Vec<u64> {
     let mut totals: Vec<u64> = Vec::with_capacity(changes.len());
@@ -68,7 +84,11 @@ fn totals(changes: &[(Period, PlanChange)], used: u64) -> Vec<u64> {
         // the usage of a day lacks the tokens that rested in the month's row meanwhile
         let is_longer = |other: &Period| period.is_shorter_than(Nanos(other.ends - other.starts));
         let resting = changes.iter().zip(&totals).rfind(|((other, _), _)| is_longer(other));
-        totals.push(resting.map_or(0, |(_, total)| *total).saturating_add(change.used));
+        let total = resting.map_or(0, |(_, total)| *total).saturating_add(change.used);
+
+        // the node that has noted a change may have been paused or cut off, and have missed some usage
+        let least = if change.is_drop { 0 } else { totals.last().copied().unwrap_or(0) };
+        totals.push(total.max(least));
     }
 
     // a refund or a reset may have taken tokens of earlier parts
@@ -90,7 +110,7 @@ mod tests {
     const MONTH: Period = Period { starts: 0, ends: 30 * DAY };
 
     fn change(at: u64, plan: &str, used: u64, included: u64) -> PlanChange {
-        PlanChange { at, delay: 0, used, plan: Some(plan.to_owned()), included: Some(included) }
+        PlanChange { at, delay: 0, used, plan: Some(plan.to_owned()), included: Some(included), is_drop: false }
     }
 
     /// The row of a key whose last plan includes 1000 tokens.
@@ -120,6 +140,23 @@ mod tests {
     fn a_refund_beyond_the_last_part_comes_out_of_the_earlier_ones() {
         let changes = vec![(MONTH, change(1, "a", 500, 0)), (MONTH, change(2, "b", 700, 0))];
         assert_eq!(parts(&row(450, changes)), [("a", 450), ("b", 0), ("pro", 0)]);
+    }
+
+    #[test]
+    fn only_a_drop_lowers_an_earlier_part() {
+        let first = (MONTH, change(1, "enterprise", 5000, 1_000_000));
+        let stale = change(2, "enterprise", 0, 1_000_000);
+        assert_eq!(parts(&row(8000, vec![first.clone(), (MONTH, stale)])), [("enterprise", 5000), ("pro", 3000)]);
+
+        let refund = PlanChange { is_drop: true, ..change(2, "pro", 1000, 0) };
+        assert_eq!(parts(&row(4000, vec![first, (MONTH, refund)])), [("enterprise", 1000), ("pro", 3000)]);
+    }
+
+    #[test]
+    fn tokens_that_a_plan_for_a_day_has_covered_are_no_overage() {
+        let day = Period { starts: 9 * DAY, ends: 10 * DAY };
+        let changes = vec![(MONTH, change(1, "enterprise", 5000, 1_000_000)), (day, change(2, "daily", 3000, 4000))];
+        assert_eq!(row(8200, changes).overage(), 200);
     }
 
     #[test]

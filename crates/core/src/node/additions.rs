@@ -62,7 +62,7 @@ impl Metering<'_> {
             if let Some(rule) = rule
                 && import.used > 0
             {
-                checked.push((index, lease_of(import), *import, rule));
+                checked.push((index, lease_of(import), *import, self.with_present_plan(limit, import.key, rule, now)));
             }
         }
 
@@ -74,6 +74,13 @@ impl Metering<'_> {
             begun = Some(self.0.records.note_addition(limit, id, AdditionStep::Begun, now));
         }
         Ok(Some(Addition { limit, id, keys: checked, begun }))
+    }
+
+    /// The rule of the plan that the key's checks name, if that has the same count as the `imported` one. A file is older than
+    /// those checks, so it must not change the plan of the row.
+    fn with_present_plan(&self, limit: &str, key: &str, imported: Arc<Rule>, now: Now) -> Arc<Rule> {
+        let present = self.rule(limit, key, None, now).ok();
+        present.filter(|rule| rule.asked_plan().is_some() && rule.has_same_parts(&imported)).unwrap_or(imported)
     }
 
     /// Adds the usage that no node is known to have added. Returns for how many keys, and the record which says that the

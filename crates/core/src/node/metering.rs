@@ -191,7 +191,7 @@ impl Metering<'_> {
     /// Returns the rule of the count that an administrator's request is about.
     ///
     /// An empty `plan` stands for requests without a plan. `None` stands for the plan of the key's last check.
-    fn rule(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Arc<Rule>, UsageError> {
+    pub(super) fn rule(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Arc<Rule>, UsageError> {
         validate(key, 0)?;
         let table = self.0.table();
         let named = LimitRef::Named(limit).or_plan(plan.filter(|plan| !plan.is_empty()));

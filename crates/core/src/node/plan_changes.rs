@@ -1,4 +1,4 @@
-//! Notes what a metered key has used when its stored plan changes. `metering/parts.rs` divides the rows by these notes.
+//! Notes what a metered key has used when its stored plan or rate changes. `metering/parts.rs` divides the rows by these notes.
 //!
 //! The node that gets a change notes it. All nodes note a change that comes with time. Tokens that a node hears of only
 //! afterwards count under the new plan.
@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use super::Node;
+use crate::metering::used_by_earlier_parts;
+use crate::model::decision::LimitRef;
 use crate::model::limit::{Catalog, KeySettings, Limit, Origin, Period, Rule};
 use crate::model::records::{Kind, PlanChange, Record, Replaced, Subject, Value};
 use crate::model::time::{Nanos, Now};
@@ -39,6 +41,11 @@ fn settings_at(value: Option<&Value>, millis: u64) -> KeySettings {
     content.and_then(|content| KeySettings::decode(content)).unwrap_or_default()
 }
 
+/// The plan or the rate that decides how many tokens a key's price includes. `None` if its settings have neither.
+fn price_of(settings: &KeySettings) -> Option<[Option<&str>; 2]> {
+    Some([settings.plan.as_deref(), settings.rate.as_deref()]).filter(|both| *both != [None, None])
+}
+
 impl Node {
     /// Notes the changes of plans among the `updates` of a merge. Returns the records of the notes.
     pub(super) fn note_plan_changes(
@@ -63,7 +70,9 @@ impl Node {
 
             let change =
                 Change { key, at, before: settings_at(before.as_ref(), at), after: settings_at(Some(&value), at) };
-            if change.before.plan != change.after.plan && *has_table.get_or_insert_with(|| self.origin().is_some()) {
+            if price_of(&change.before) != price_of(&change.after)
+                && *has_table.get_or_insert_with(|| self.origin().is_some())
+            {
                 notes.extend(self.note_change(limit, &change, witness, now));
             }
         }
@@ -77,7 +86,7 @@ impl Node {
         let stored = self.records.stored(subject).and_then(|record| record.value().ok());
         let before = settings_at(stored.filter(|value| value.ends == Some(at)).as_ref(), at - 1);
 
-        if before.plan.is_some() && self.origin().is_some() {
+        if price_of(&before).is_some() && self.origin().is_some() {
             self.renew_expired(subject, at, now);
             let change = Change { key: subject.key, at, before, after: KeySettings::default() };
             self.keep_notes(self.note_change(limit, &change, Witness::First, now));
@@ -91,20 +100,31 @@ impl Node {
         self.table().lock(hash.main_count()).renew_key(hash, limit, key, since, now, |_| {});
     }
 
-    /// Notes that a key under `rule` has no usage now, so that the earlier parts of its row lose theirs.
-    pub(super) fn note_reset_of_parts(&self, rule: &Arc<Rule>, key: &str, now: Now) {
+    /// Notes that a reset has taken all usage of a key under `rule`, or a refund these tokens. The earlier parts of its row
+    /// lose what the last one did not have, so that new usage does not fill them again.
+    pub(super) fn note_drop_of_usage(&self, rule: &Arc<Rule>, key: &str, refunded: Option<u64>, now: Now) {
         let limit = rule.limit();
         let rule = rule.for_counting().unwrap_or_else(|| Arc::clone(rule));
         let period = rule.period(rule.part_at(now.wall));
 
-        let sources = self.table().sources_of_row(limit, key, period);
-        let noted =
-            sources.iter().flat_map(|period| self.records.plan_changes(limit, key, [period.starts, period.ends]));
-        let Some(last) = noted.map(|change| change.at).max() else { return };
+        let noted_in = |period: Period| {
+            let changes = self.records.plan_changes(limit, key, [period.starts, period.ends]);
+            changes.into_iter().map(move |change| (period, change))
+        };
+        let mut noted = Vec::from_iter(self.table().sources_of_row(limit, key, period).into_iter().flat_map(noted_in));
+        let Some(earlier) = used_by_earlier_parts(&mut noted) else { return };
+
+        let [in_row] = self.table().used_in(limit, key, [period], now);
+        let used = refunded.and(in_row).unwrap_or(0);
+        // a node that knew less than the earlier parts before its refund has missed some usage
+        if refunded.is_some_and(|tokens| !(used + 1..=used + tokens).contains(&earlier)) {
+            return;
+        }
 
         let settings = self.records.get(Subject { kind: Kind::Settings, limit, key }, now);
         let plan = settings_at(settings.as_ref(), now.wall_millis()).plan;
-        let change = PlanChange { at: now.wall_millis().max(last + 1), delay: 0, used: 0, plan, included: Some(0) };
+        let at = noted.iter().map(|(_, change)| change.at + 1).fold(now.wall_millis(), u64::max);
+        let change = PlanChange { at, delay: 0, used, plan, included: Some(0), is_drop: true };
         self.keep_notes(Vec::from_iter(self.note(&rule, key, period, change, now)));
     }
 
@@ -127,7 +147,7 @@ impl Node {
         }
 
         let [in_left, in_entered] = self.table().used_in(name, key, [left, entered], now);
-        let has_had_plan = before.plan.is_some();
+        let has_had_plan = price_of(before).is_some();
         let resting = if left == entered { None } else { in_left.map(|used| (left, used)) };
         let running = in_entered.or(has_had_plan.then_some(0)).map(|used| (entered, used));
 
@@ -140,7 +160,9 @@ impl Node {
 
         let delay = now.wall_millis().saturating_sub(*at) / 1000;
         let plan = old.plan().map(|plan| plan.to_string());
-        let note = |used| PlanChange { at: *at, delay, used, plan: plan.clone(), included: old.included() };
+        let asked = if has_had_plan { None } else { self.table().last_plan(LimitRef::Named(name), key, false, now) };
+        let included = asked.and_then(|plan| limit.find_plan(&plan)).unwrap_or(&old).included();
+        let note = |used| PlanChange { at: *at, delay, used, plan: plan.clone(), included, is_drop: false };
         rows.filter_map(|(period, used)| self.note(&new, key, period, note(used), now)).collect()
     }
 

@@ -1,11 +1,14 @@
 //! The calls that decide requests, and that let them wait. [`crate::requests`] and `queues` do the work.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::cluster::Cluster;
 use super::{Attempt, Node, Outbox};
 use crate::gossip::replication::reset_stage;
 use crate::model::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
+use crate::model::key::KeyId;
+use crate::model::limit::Rule;
 use crate::model::time::{Instant, Nanos, Now};
 use crate::requests::queues::Queues;
 use crate::requests::{PendingRefund, Searcher};
@@ -99,6 +102,15 @@ impl Node {
         {
             cluster.refunds.add(rest(pending), &mut cluster.peers);
         }
+        drop(cluster);
+
+        // only the keys with settings, or with earlier ones, have parts
+        if refunded.refunded > 0
+            && self.records.counts().records > 0
+            && let Some((_, rule)) = self.metered_count(limit, key, now)
+        {
+            self.note_drop_of_usage(&rule, key, Some(refunded.refunded), now);
+        }
         Ok(refunded)
     }
 
@@ -122,16 +134,18 @@ impl Node {
     /// Notes in the leases and the parts of a metered key that it has just been reset. [`Self::reset`] does that itself, but
     /// this call must follow a reset that a central store has made.
     pub(super) fn note_reset(&self, limit: LimitRef<'_>, key: &str, now: Now) {
+        if let Some((count, rule)) = self.metered_count(limit, key, now) {
+            self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, rule.limit(), key, count, now));
+            self.note_drop_of_usage(&rule, key, None, now);
+        }
+    }
+
+    /// The count and the rule that a refund or a reset of `key` is about. `None` unless it is metered.
+    fn metered_count(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<(KeyId, Arc<Rule>)> {
         let last_plan = self.table().last_plan(limit, key, true, now);
         let limit = limit.or_plan(last_plan.as_deref());
-        let rule = self.table().catalog().rule(limit, key, now).map(|rule| rule.into_owned());
-        if let Ok(rule) = rule
-            && rule.is_metered()
-        {
-            let count = self.key_id(limit, key);
-            self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, rule.limit(), key, count, now));
-            self.note_reset_of_parts(&rule, key, now);
-        }
+        let rule = self.table().catalog().rule(limit, key, now).ok()?.into_owned();
+        rule.is_metered().then(|| (self.key_id(limit, key), rule))
     }
 
     /// The length of the stages in which the node forgets a reset. `None` for a node without peers, which need not

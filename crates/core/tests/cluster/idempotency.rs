@@ -15,7 +15,7 @@ use crate::metering::{billed, monthly, rows};
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 
 const fn charge(idempotency_key: &str, cost: u64) -> IdempotentRequest<'_> {
-    IdempotentRequest { idempotency_key, limit: LimitRef::Named("api"), key: "k", cost, is_refund: false }
+    IdempotentRequest { idempotency_key, limit: LimitRef::Named("api"), key: "k", cost, is_refund: false, batch: None }
 }
 
 const fn refund(idempotency_key: &str, cost: u64) -> IdempotentRequest<'_> {

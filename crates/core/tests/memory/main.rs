@@ -177,7 +177,7 @@ fn idempotency_keys() {
         let (node, now) = (&nodes[n as usize % nodes.len()], at(5000 + n));
         let (idempotency_key, key) = (&n.to_string(), &format!("customer:{}", n % 100));
         let limit = LimitRef::Named("month");
-        let request = IdempotentRequest { idempotency_key, limit, key, cost: 1, is_refund: false };
+        let request = IdempotentRequest { idempotency_key, limit, key, cost: 1, is_refund: false, batch: None };
         node.charge(limit, key, 1, now).unwrap();
         exchange(&nodes, node, now, |out| node.note_done(&request, 1, now, out).unwrap());
         if n % 100 == 0 {

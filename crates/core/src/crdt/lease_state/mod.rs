@@ -121,6 +121,8 @@ pub struct IdempotentRequest<'a> {
     pub cost: u64,
     /// Whether the request is a refund.
     pub is_refund: bool,
+    /// For a check of a batch, a hash of that whole batch.
+    pub batch: Option<&'a str>,
 }
 
 /// Why an [`IdempotentRequest`] must not be carried out.

@@ -26,6 +26,8 @@ pub(crate) struct PlanChange {
     pub plan: Option<String>,
     /// The tokens that its price has covered. `None` if they were unlimited.
     pub included: Option<u64>,
+    /// Whether a refund or a reset has lowered the usage to `used`. The plan then goes on.
+    pub is_drop: bool,
 }
 
 /// Names a key's period, which is given by its start and its end.

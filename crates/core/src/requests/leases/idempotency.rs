@@ -35,8 +35,10 @@ impl IdempotentRequest<'_> {
     /// The id of the lease that stands for this request. Different requests get different ids, even with the same
     /// idempotency key.
     fn lease_id(&self) -> LeaseId {
-        let Self { idempotency_key, limit, key, cost, is_refund } = *self;
-        let request = encode(&(name_of(limit), key, cost, is_refund));
+        let Self { idempotency_key, limit, key, cost, is_refund, batch } = *self;
+        let mut request = encode(&(name_of(limit), key, cost, is_refund));
+        request.extend(batch.unwrap_or_default().bytes());
+
         LeaseId(hash(idempotency_key.as_bytes()) & !REQUEST_BITS | hash(&request) & REQUEST_BITS)
     }
 }

@@ -219,7 +219,13 @@ impl Table {
     }
 
     /// What a key has used in each of these `periods`. `None` if it has no such row.
-    pub(crate) fn used_in(&self, limit: &str, key: &str, periods: [Period; 2], now: Now) -> [Option<u64>; 2] {
+    pub(crate) fn used_in<const N: usize>(
+        &self,
+        limit: &str,
+        key: &str,
+        periods: [Period; N],
+        now: Now,
+    ) -> [Option<u64>; N] {
         let hash = self.hash(limit, Origin::Configured, key);
         let mut shard = self.lock(hash.main_count());
 

@@ -1,4 +1,4 @@
-//! Drives a customer through changes of its plan, trials, expiries, resets and imports, with faults. Every node must list
+//! Drives a customer through changes of its plan, trials, expiries, refunds, resets and imports, with faults. Every node must list
 //! exactly the parts that follow from a central list of grants, each with the plan of its time.
 
 use spillgate_core::decision::LimitRef;
@@ -180,6 +180,22 @@ impl Trial {
         self.ledger.grants.retain(|(at, _)| *at < starts);
     }
 
+    /// Refunds the latest grants of the running period.
+    fn refund(&mut self) {
+        self.await_calm();
+        let i = self.pick(&self.cluster.up());
+        let starts = self.wall() / PERIOD * PERIOD;
+        let most = self.pick(&[10, 100]);
+
+        let mut left = most;
+        for (_, tokens) in self.ledger.grants.iter_mut().rev().take_while(|(at, _)| *at >= starts) {
+            let taken = left.min(*tokens);
+            *tokens -= taken;
+            left -= taken;
+        }
+        self.cluster.call(i, |node, now, _| node.refund(LimitRef::Named("bill"), KEY, most - left, now)).unwrap();
+    }
+
     fn fault(&mut self) {
         let up = self.cluster.up();
         let i = self.pick(&up);
@@ -247,10 +263,11 @@ fn random_changes_of_a_plan_give_the_parts_of_a_list_of_grants() {
 
         for _ in 0..25 {
             trial.traffic();
-            match trial.cluster.random.below(10) {
+            match trial.cluster.random.below(11) {
                 0..5 => trial.change(&trial.cluster.up()),
                 5 => trial.import(),
                 6 => trial.reset(),
+                7 => trial.refund(),
                 _ => trial.fault(),
             }
             trial.compare();

@@ -34,7 +34,14 @@ async fn take_turn<'a>(
     api.admit(Operation::Lease)?;
     let turn = api
         .driver
-        .take_turn(IdempotentRequest { idempotency_key, limit: limit.as_ref(), key, cost: *cost, is_refund })
+        .take_turn(IdempotentRequest {
+            idempotency_key,
+            limit: limit.as_ref(),
+            key,
+            cost: *cost,
+            is_refund,
+            batch: None,
+        })
         .await;
     turn.map(Some).map_err(|error| rejection(api, error))
 }

@@ -1,6 +1,7 @@
 //! `/v1/customers`: the settings of a key under all limits that have plans, changed together.
 
 use std::collections::BTreeSet;
+use std::iter::zip;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -133,7 +134,7 @@ pub async fn update(State(api): Shared, key: PathResult<String>, request: Reques
             let fields = fields_for(limit, &fields).into_iter().map(str::to_owned).collect();
             (limit, Patch { change, fields })
         };
-        let patches = divide(&changing, &limits, &change)?.into_iter().map(patch_of);
+        let patches = divide(&known_of(&changing, &limits, &change.key), &change)?.into_iter().map(patch_of);
         apply_patches(&changing, patches.filter(|(_, patch)| !patch.fields.is_empty()).collect(), from.as_deref())
     })
     .await??;
@@ -144,7 +145,8 @@ pub async fn update(State(api): Shared, key: PathResult<String>, request: Reques
 
 /// Changes many customers under all limits that have plans, all or none.
 ///
-/// An item that repeats a customer's plan leaves its scheduled change.
+/// An item that repeats a customer's plan leaves its scheduled change. Only a change from one plan to another replaces a rate
+/// of the key's own.
 #[utoipa::path(post, path = "/v1/customers", operation_id = "update_many_customers", request_body = ManyBody,
     responses((status = 200, body = KeysSet), (status = 503)))]
 pub async fn update_many(State(api): Shared, request: Request<Body>) -> HandlerResult {
@@ -213,13 +215,42 @@ fn lists_of<'l>(
     let mut lists = Vec::from_iter(limits.with_plans().map(list_of));
 
     for (index, Object(item)) in customers.into_iter().enumerate() {
-        let divided = item.change().and_then(|change| divide(api, limits, &change));
-        let divided = divided.map_err(|problem| problem.of_item("customers", index))?;
-        for (list, (_, change)) in lists.iter_mut().zip(divided) {
-            list.changes.push(change);
+        let of_item = |problem: Problem| problem.of_item("customers", index);
+        let change = item.change().map_err(of_item)?;
+        let all = known_of(api, limits, &change.key);
+        let shares = divide(&all, &change).map_err(of_item)?;
+
+        for (list, ((_, mut share), (_, known))) in zip(&mut lists, zip(shares, &all)) {
+            if keeps_its_rate(known, &all, &change) {
+                share.settings.plan.clone_from(&known.settings.plan);
+                share.expires_at = known.ends;
+            }
+            list.changes.push(share);
         }
     }
     Ok(lists)
+}
+
+/// Whether an item of a list gives no plan to the limit with the settings `own`, although it names one.
+///
+/// A nightly list repeats what customers have. That must not replace a negotiated rate. Nor must it spread a plan that is to
+/// end to a new limit, where it would last.
+fn keeps_its_rate(own: &Known, all: &[(&Limit, Known)], item: &KeyChange) -> bool {
+    let Some(plan) = &item.settings.plan else { return false };
+    let has_plan =
+        |known: &Known| known.settings.plan.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(plan.trim()));
+    let anywhere = |test: &dyn Fn(&Known) -> bool| all.iter().any(|(_, known)| test(known));
+
+    let is_to_end = |known: &Known| known.scheduled.is_some() || known.ends.is_some() && item.expires_at.is_none();
+    let is_temporary = anywhere(&|known| has_plan(known) && is_to_end(known));
+    let is_other_plan = !anywhere(&has_plan) && anywhere(&|known| known.settings.plan.is_some());
+
+    !has_plan(own) && (is_temporary || own.settings.rate.is_some() && !is_other_plan)
+}
+
+/// What `key` has under each limit with plans.
+fn known_of<'l>(api: &Api, limits: &'l Limits, key: &str) -> Vec<(&'l Limit, Known)> {
+    limits.with_plans().map(|limit| (limit, Known::of(api, limit.rule().limit(), key))).collect()
 }
 
 /// Those of a customer's `fields` that have a meaning under `limit`.
@@ -229,21 +260,20 @@ fn fields_for(limit: &Limit, fields: &[&'static str]) -> Vec<&'static str> {
 }
 
 /// Divides the `change` of a customer among the limits with plans.
-fn divide<'l>(api: &Api, limits: &'l Limits, change: &KeyChange) -> Result<Vec<(&'l Limit, KeyChange)>, Problem> {
+fn divide<'l>(known: &[(&'l Limit, Known)], change: &KeyChange) -> Result<Vec<(&'l Limit, KeyChange)>, Problem> {
     let KeyChange { key, settings, .. } = change;
-    let known = Vec::from_iter(limits.with_plans().map(|limit| (limit, Known::of(api, limit.rule().limit(), key))));
     if known.is_empty() {
         return Err(invalid("no limit has plans, so there are no customers; add [[limit.plan]] to a limit"));
     }
     if let Some(plan) = &settings.plan {
-        check_plan(plan.trim(), &known)?;
+        check_plan(plan.trim(), known)?;
     }
     let sets_calendar = settings.timezone.is_some() || settings.starts.is_some();
     if sets_calendar && known.iter().all(|(limit, _)| limit.rule().anchor().is_none()) {
         return Err(invalid("timezone and starts have no meaning, because no limit with plans is a calendar-window"));
     }
 
-    let share_of = |(limit, known): (&'l Limit, Known)| {
+    let share_of = |&(limit, ref known): &(&'l Limit, Known)| {
         let mut own = if limit.rule().anchor().is_some() { settings.clone() } else { settings.without_calendar() };
         own.plan.take_if(|plan| limit.find_plan(plan.trim()).is_none());
 
@@ -253,7 +283,7 @@ fn divide<'l>(api: &Api, limits: &'l Limits, change: &KeyChange) -> Result<Vec<(
         let expires_at = if has_settings && !is_for_other_plan { change.expires_at } else { None };
         (limit, KeyChange { key: key.clone(), settings: own, expires_at, ..KeyChange::default() })
     };
-    Ok(known.into_iter().map(share_of).collect())
+    Ok(known.iter().map(share_of).collect())
 }
 
 /// Rejects a `plan` that no limit has, or that a limit lacks which has the customer's present one.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use axum::http::Response;
 use bytes::Bytes;
-use spillgate_core::decision::Decision;
+use serde_json::{Value, json};
+use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::lease::{IdempotencyError, IdempotentRequest};
 use spillgate_core::time::Nanos;
 
@@ -19,6 +20,7 @@ use crate::api::hold::Hold;
 use crate::api::problem::Problem;
 use crate::api::request::{Batch, CheckRequest, Mode};
 use crate::api::unavailable::{Fallback, unavailable};
+use crate::events::Id;
 
 /// Whether a body may have the field.
 pub(super) fn may_have_key(body: &[u8]) -> bool {
@@ -50,8 +52,8 @@ pub(super) async fn one(
     hold: Hold,
     fallback: Fallback,
 ) -> Result<Response<Bytes>, Problem> {
-    let name = name_of(id)?;
-    let _guard = api.driver.lock_idempotency_key(&name).await;
+    let name = Name::of(id, None)?;
+    let _guard = api.driver.lock_idempotency_key(&name.id).await;
     let turns = Turns::take(api, &name, std::slice::from_mut(&mut wanted), Mode::Each, fallback)?;
 
     let (wanted, mut decision) = checks::decide_one(api, wanted, hold, fallback, None).await?;
@@ -66,8 +68,8 @@ pub(super) async fn many(
     hold: Hold,
     fallback: Fallback,
 ) -> Result<Response<Bytes>, Problem> {
-    let name = name_of(id)?;
-    let _guard = api.driver.lock_idempotency_key(&name).await;
+    let name = Name::of(id, Some(&batch))?;
+    let _guard = api.driver.lock_idempotency_key(&name.id).await;
     let turns = Turns::take(api, &name, &mut batch.checks, batch.mode, fallback)?;
 
     let mut decisions = checks::decide_batch(api, &batch, hold, fallback, None).await?;
@@ -75,10 +77,47 @@ pub(super) async fn many(
     Ok(replayed_if(turns.is_replay(), checks::respond_to_batch(api, &batch, &decisions)))
 }
 
-/// The name under which the nodes remember a check. It differs from any header's, so that an application can give the
-/// check and the charge of one request the same id.
-fn name_of(id: &str) -> Result<String, Problem> {
-    Ok(format!("{}\ncheck", checked_id("idempotency_key", id)?))
+/// The name under which the nodes remember the checks of a request.
+struct Name {
+    /// It differs from any header's, so that an application can give the check and the charge of one request the same id.
+    id: String,
+    /// Tells a batch from another one with the same id and some of the same checks.
+    batch: Option<String>,
+}
+
+impl Name {
+    fn of(id: &str, batch: Option<&Batch<'_>>) -> Result<Self, Problem> {
+        let id = format!("{}\ncheck", checked_id("idempotency_key", id)?);
+        Ok(Self { id, batch: batch.map(hash_of) })
+    }
+
+    /// Calls `call` with the request that stands for the check at `index`.
+    fn with_request<T>(
+        &self,
+        index: usize,
+        check: &CheckRequest<'_>,
+        call: impl FnOnce(&IdempotentRequest<'_>) -> T,
+    ) -> T {
+        call(&IdempotentRequest {
+            idempotency_key: &format!("{} {index}", self.id),
+            limit: check.limit.as_ref(),
+            key: &check.key,
+            cost: check.cost,
+            is_refund: false,
+            batch: self.batch.as_deref(),
+        })
+    }
+}
+
+/// A hash of all that a batch counts. A retry may wait for another time.
+fn hash_of(batch: &Batch<'_>) -> String {
+    let counted = |check: &CheckRequest<'_>| {
+        let limit = check.limit.as_ref();
+        let plan = if let LimitRef::Plan(_, plan) = limit { plan } else { "" };
+        json!([limit.name(), plan.to_ascii_lowercase(), check.key, check.cost])
+    };
+    let checks = Value::from_iter(batch.checks.iter().map(counted));
+    Id::of(&checks.to_string(), &[(batch.mode == Mode::All).into()]).text()
 }
 
 /// What is to become of one check.
@@ -94,7 +133,7 @@ enum Turn {
 
 /// A turn for each check of a request.
 struct Turns<'n> {
-    name: &'n str,
+    name: &'n Name,
     all: Vec<Turn>,
 }
 
@@ -102,7 +141,7 @@ impl<'n> Turns<'n> {
     /// Finds the `checks` that have been allowed before, and turns them into peeks.
     fn take(
         api: &Api,
-        name: &'n str,
+        name: &'n Name,
         checks: &mut [CheckRequest<'_>],
         mode: Mode,
         fallback: Fallback,
@@ -115,9 +154,9 @@ impl<'n> Turns<'n> {
         }
 
         let room = api.driver.node().room_for_checks();
-        let turn_of = |(index, check): (usize, &CheckRequest<'_>)| match with_request(name, index, check, |request| {
-            api.driver.node().find_done(request)
-        }) {
+        let turn_of = |(index, check): (usize, &CheckRequest<'_>)| match name
+            .with_request(index, check, |request| api.driver.node().find_done(request))
+        {
             Ok(Some(_)) => Ok(Turn::Replay(check.cost)),
             Ok(None) if index < room && check.cost > 0 => Ok(Turn::First),
             Ok(None) | Err(IdempotencyError::TooMany(_)) => Ok(Turn::Forgotten),
@@ -146,7 +185,7 @@ impl<'n> Turns<'n> {
         for (index, (check, decision)) in checks.iter().zip(decisions).enumerate() {
             match self.all[index] {
                 Turn::First if has_taken(api, check, decision) => {
-                    with_request(self.name, index, check, |request| api.driver.note_check_done(request));
+                    self.name.with_request(index, check, |request| api.driver.note_check_done(request));
                 }
                 Turn::Replay(cost) => {
                     *decision = Decision { allowed: true, reason: None, cost, retry_after: Nanos::ZERO, ..*decision };
@@ -161,21 +200,4 @@ impl<'n> Turns<'n> {
 fn has_taken(api: &Api, check: &CheckRequest<'_>, decision: &Decision) -> bool {
     let is_metered = || api.configured(check.limit.as_ref(), |limit| limit.rule().is_metered());
     decision.allowed && (decision.reason.is_none() || is_metered())
-}
-
-/// Calls `call` with the request that stands for the check at `index`.
-fn with_request<T>(
-    name: &str,
-    index: usize,
-    check: &CheckRequest<'_>,
-    call: impl FnOnce(&IdempotentRequest<'_>) -> T,
-) -> T {
-    let idempotency_key = &format!("{name} {index}");
-    call(&IdempotentRequest {
-        idempotency_key,
-        limit: check.limit.as_ref(),
-        key: &check.key,
-        cost: check.cost,
-        is_refund: false,
-    })
 }

@@ -12,6 +12,7 @@ use serde_json::json;
 use spillgate_core::internals::records::Source;
 use spillgate_core::limit::CAPACITY_MAX;
 use spillgate_core::metering::{Import, USAGE_MAX, UsageError};
+use spillgate_core::time::Now;
 use spillgate_responses::{UsagePeriods, UsageRaised, UsageRow, schemas};
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
@@ -143,19 +144,15 @@ impl Api {
         let node = self.driver.node();
         let begun = Instant::now();
         let mut raised = 0;
-        let mut thresholds = Vec::new();
         let result = loop {
             let import = |now| node.metering().import(limit, keys, now, &mut raised);
-            match self.events.without_events(&self.driver, limit, keys, &mut thresholds, import) {
+            match self.without_events(limit, keys, import) {
                 Err((_, UsageError::Unavailable)) if begun.elapsed() < IMPORT_TIMEOUT => std::thread::sleep(LOOK_EVERY),
                 result => break result,
             }
         };
         if raised > 0 {
             self.note_import(limit);
-        }
-        for query in EventQuery::imported(&thresholds) {
-            runtime.block_on(self.queries.ask_about_events(query));
         }
         self.driver.send_changes();
 
@@ -166,6 +163,17 @@ impl Api {
         };
         runtime.block_on(self.driver.after_import(limit, imported));
         result.map(|()| raised)
+    }
+
+    /// Runs an `import` of these `keys`, and tells the peers of the thresholds that are to cause no event.
+    fn without_events<T>(&self, limit: &str, keys: &[Import<'_>], import: impl FnOnce(Now) -> T) -> T {
+        let mut thresholds = Vec::new();
+        let result = self.events.without_events(&self.driver, limit, keys, &mut thresholds, import);
+
+        for query in EventQuery::imported(&thresholds) {
+            tokio::runtime::Handle::current().block_on(self.queries.ask_about_events(query));
+        }
+        result
     }
 
     /// Adds the usage of keys, unless an import with that `name` has done so. Returns for how many keys.
@@ -184,7 +192,7 @@ impl Api {
         let Some(mut addition) = prepared.map_err(problem)? else { return Ok(0) };
 
         apply(self, Vec::from_iter(addition.begun.take()))?;
-        let (added, done) = self.driver.add_usage(&addition).map_err(problem)?;
+        let (added, done) = self.without_events(limit, keys, |_| self.driver.add_usage(&addition)).map_err(problem)?;
         self.note_import(limit);
         self.control.save_usage();
         apply(self, vec![done])?;

@@ -85,6 +85,7 @@ impl Stage {
                 key: "other",
                 cost: 1,
                 is_refund: false,
+                batch: None,
             };
             peer.take_turn(charge).await.unwrap();
         }

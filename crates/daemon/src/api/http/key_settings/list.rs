@@ -89,6 +89,7 @@ impl ListChange<'_> {
                 change.scheduled = known.scheduled_after(change);
                 is_temporary |= change.scheduled.is_some();
             }
+            let saved = if names_expiry || has_old_peer { Ok(()) } else { known.save_calendar_from_expiry(change) };
             all.temporary.extend(is_temporary.then(|| change.key.clone()));
 
             let warnings = review::warnings(api, limit, &known, change);
@@ -96,7 +97,7 @@ impl ListChange<'_> {
                 Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut all.warnings);
             }
             if all.loss.is_none() {
-                let checked = review::reject_loss(limit, &known, change, false);
+                let checked = saved.and_then(|()| review::reject_loss(limit, &known, change, false));
                 let checked = checked.and_then(|()| review::reject_for_old_peer(&known, change, || has_old_peer));
                 all.loss = checked.err().map(|loss| (loss, index));
             }

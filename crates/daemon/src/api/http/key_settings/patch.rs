@@ -2,10 +2,12 @@
 
 use spillgate_core::internals::key_changes::{KeyChange, Scheduled};
 use spillgate_core::internals::records::{Kind, Setting, Subject};
-use spillgate_core::limit::KeySettings;
+use spillgate_core::limit::{KeySettings, format_instant};
 use spillgate_core::rate::Rate;
 
 use crate::api::Api;
+use crate::api::problem::Problem;
+use crate::api::request::invalid;
 
 /// The settings that a key has before a change.
 #[derive(Default)]
@@ -35,6 +37,28 @@ impl Known {
     pub fn scheduled_after(&self, change: &KeyChange) -> Option<Scheduled> {
         let new_expiry = change.expires_at.filter(|at| Some(*at) != self.ends);
         self.scheduled.clone().filter(|scheduled| new_expiry.is_none_or(|at| scheduled.at < at))
+    }
+
+    /// The trial of a key without settings is an expiry, which would also end a calendar that `change` gives the key. This turns
+    /// that expiry into a scheduled return. It fails if the key has another scheduled change.
+    pub fn save_calendar_from_expiry(&self, change: &mut KeyChange) -> Result<(), Problem> {
+        let has_calendar = |settings: &KeySettings| settings.starts.is_some() || settings.timezone.is_some();
+        let is_first_calendar = has_calendar(&change.settings) && !has_calendar(&self.settings);
+        let Some(at) = change.expires_at.filter(|_| is_first_calendar && has_rate(&change.settings)) else {
+            return Ok(());
+        };
+
+        if change.scheduled.is_some() {
+            return Err(invalid(format!(
+                "the key's settings expire at {}, and its calendar would end with them; set the calendar after that, or \
+                 let the scheduled change take effect at that time",
+                format_instant(at)
+            )));
+        }
+        change.expires_at = None;
+        change.scheduled = Some(Scheduled { at, settings: KeySettings::default() });
+        change.named.iter_mut().for_each(|named| named.push(Setting::Expiry));
+        Ok(())
     }
 
     /// Whether `new` has the same plan or rate, however it is spelled.

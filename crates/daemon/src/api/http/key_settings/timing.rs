@@ -86,13 +86,10 @@ pub(in crate::api::http) fn apply_patches(
 /// moment ahead, waits for it, and returns that wall-clock time.
 fn end_period(api: &Api, patches: &mut [(&Limit, Patch)], from: Option<&str>) -> Result<Option<u64>, Problem> {
     let now = api.driver.now();
-    let has_row = |(limit, patch): &(&Limit, Patch)| {
-        let row = api.driver.node().metering().running(limit.rule().limit(), &patch.change.key, None, now);
-        let has_plan = Known::of(api, limit.rule().limit(), &patch.change.key).settings.plan.is_some();
-        // a peer may have usage that it has yet to report
-        patch.starts_now() && (has_plan || row.is_ok_and(|row| row.used > 0 || row.extra > 0))
-    };
-    let waits = patches.iter().any(has_row);
+    let mut waits = false;
+    for (limit, patch) in patches.iter().filter(|(_, patch)| patch.starts_now()) {
+        waits |= may_have_row(api, limit, &patch.change.key, now)?;
+    }
     let second = if waits { (now.wall_millis() + NOTICE_MILLIS).div_ceil(1000) } else { now.wall_millis() / 1000 };
 
     for (limit, patch) in patches.iter_mut().filter(|(_, patch)| patch.starts_now()) {
@@ -112,6 +109,25 @@ fn end_period(api: &Api, patches: &mut [(&Limit, Patch)], from: Option<&str>) ->
     let starts = Nanos::from_secs(second);
     std::thread::sleep(Duration::from(starts.plus(CLOCKS_DIFFER_BY).since(Nanos(api.driver.now().wall))));
     Ok(Some(starts.0))
+}
+
+/// Whether `key` may have a running row at any node. Fails if that row can't end now.
+fn may_have_row(api: &Api, limit: &Limit, key: &str, now: Now) -> Result<bool, Problem> {
+    let name = limit.rule().limit();
+    let rows = api.driver.node().metering().rows(name, key, now);
+    let has_row = rows.iter().any(|row| row.period.ends > now.wall && (row.used > 0 || row.extra > 0));
+    let settings = Known::of(api, name, key).settings;
+
+    // the usage of such a key follows a new calendar only once it has a rate again, and would then be in the new period
+    if has_row && !settings.rule_for(limit, key).has_counts() {
+        return Err(invalid(format!(
+            "the key's rate under limit {name:?} is 0, so its period can't end now; first give it the plan under which \
+             its usage is to be billed"
+        )));
+    }
+
+    // a peer may have usage that it has yet to report
+    Ok(has_row || settings.plan.is_some())
 }
 
 /// What the clocks in the key's time zone show at that millisecond, once it has the `patch`.
@@ -142,10 +158,13 @@ fn prepare_all(
     for (limit, patch) in patches {
         let name = limit.rule().limit();
         let known = Known::of(api, name, &patch.change.key);
-        let change = match at {
+        let mut change = match at {
             Some(at) if at > now.wall_millis() => waiting(&known, patch, at),
             _ => immediate(&known, patch, has_old_peer, now)?,
         };
+        if !patch.names("expires_at") && !has_old_peer {
+            known.save_calendar_from_expiry(&mut change)?;
+        }
 
         let names_rate = has_rate(&patch.change.settings);
         let prepared = prepare(api, name, std::slice::from_ref(&change), true, now).map_err(|(problem, _)| problem)?;

@@ -76,7 +76,14 @@ impl Order {
     fn with_request<T>(&self, call: impl FnOnce(&IdempotentRequest<'_>) -> T) -> T {
         let idempotency_key = &format!("{}-{}", self.customer, self.grant);
         let limit = LimitRef::Named(BILLED_LIMIT).or_plan(self.plan);
-        call(&IdempotentRequest { idempotency_key, limit, key: &self.key, cost: cost_of(self.grant), is_refund: false })
+        call(&IdempotentRequest {
+            idempotency_key,
+            limit,
+            key: &self.key,
+            cost: cost_of(self.grant),
+            is_refund: false,
+            batch: None,
+        })
     }
 
     /// Whether the customer sends it to this node. Nothing is sent to a node at which the limit is not metered.
