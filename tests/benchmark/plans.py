@@ -38,7 +38,8 @@ def set_up(fleet: Fleet, customers: int, end: int) -> None:
 
 def checks_until(node: Daemon, end: float, customers: int) -> list[str]:
     """Checks customers under both limits until a Unix time. Returns the cells for the denials and the slowest check."""
-    denied, seconds = 0, []
+    denied = 0
+    seconds: list[float] = []
     while time.time() < end:
         # a prime step, so that the order differs from that of the changes
         key = f"customer-{len(seconds) * 7919 % customers}"

@@ -47,7 +47,7 @@ async fn beside_an_old_node_no_change_waits_and_a_trial_expires() {
 async fn a_change_at_an_old_node_divides_the_row() {
     let nodes = old_and_new(LIMITS).await;
     let [old, new] = &nodes[..] else { unreachable!() };
-    let row = async || new.get("/v1/usage/api/k").await["usage"][0].take();
+    let row = async || new.get("/v1/usage/api/k").await["usage"][0].clone();
 
     change(old, "key set api k --plan top").await;
     charge(old, 500).await;

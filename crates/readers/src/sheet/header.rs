@@ -4,7 +4,7 @@ use spillgate_text::{note, printable};
 
 use super::args::SheetArgs;
 use super::decode::LineError;
-use super::hints::hint_for;
+use super::hints::{hint_for, plain};
 use super::rows::Rows;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -127,12 +127,6 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
         return Err(header.error(format!("the header needs {needed}: rename one")));
     }
     Ok(columns)
-}
-
-/// A name without its case and spacing.
-pub fn plain(name: &str) -> String {
-    let letters: String = name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect();
-    if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
 fn unknown_columns(names: &[&str], layout: &Layout, hints: impl Iterator<Item = (String, &'static str)>) -> String {

@@ -1,8 +1,6 @@
-//! Guesses which column of an import an unknown one was meant to be.
+//! Compares the names of columns, and guesses which one an unknown name was meant to be.
 
 use spillgate_toml::near_miss;
-
-use super::header::plain;
 
 /// Words and endings that leave the meaning of a name as it is, as in `Plan Name` or `started_at`.
 const ENDINGS: &str = "name id code limit tokens date time utc from at ation on ed s";
@@ -22,6 +20,12 @@ pub(super) fn hint_for(name: &str, columns: &[&'static str]) -> Option<&'static 
         Some(columns[forms.iter().position(|form| form == near)?])
     };
     near(stem).or_else(|| near(plain))
+}
+
+/// A name without its case and spacing.
+pub fn plain(name: &str) -> String {
+    let letters: String = name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect();
+    if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
 /// A name without its case, its spacing and its [`ENDINGS`].

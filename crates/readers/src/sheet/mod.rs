@@ -25,7 +25,7 @@ pub(crate) use self::dates::{DateOrders, NEEDS_DATE_ORDER, NO_DATE, SERIALS, is_
 pub(crate) use self::decode::other_format;
 use self::decode::{LineError, decode};
 pub use self::header::Layout;
-pub(crate) use self::header::plain;
+pub(crate) use self::hints::plain;
 pub(crate) use self::rows::Rows;
 pub use self::table::{Row, Table};
 

@@ -1,5 +1,7 @@
 //! Handles checks, from the body to the response.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Request, Response};
@@ -11,17 +13,19 @@ use spillgate_core::time::Nanos;
 use spillgate_responses as responses;
 use utoipa::{IntoParams, ToSchema};
 
-use super::{HandlerResult, Shared, idempotent_checks};
+use super::idempotency::replayed_if;
+use super::idempotent_checks::{Name, Turns};
+use super::{HandlerResult, Shared};
 use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::gate::Operation;
 use crate::api::hold::Hold;
 use crate::api::problem::Problem;
 use crate::api::render::{self, Decided};
-use crate::api::request::{self, Batch, CheckRequest, Target};
+use crate::api::request::{self, Batch, CheckRequest, Mode, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
-use crate::api::unavailable::Fallback;
+use crate::api::unavailable::{Fallback, unavailable};
 use crate::queries::Freshness;
 
 /// The decisions of a batch, in the order of its checks.
@@ -79,7 +83,7 @@ pub async fn one(
 ) -> Result<Response<Bytes>, Problem> {
     let (wanted, id) = request::check_with_id(body)?;
     match id {
-        Some(id) => Box::pin(idempotent_checks::one(api, wanted, &id, hold, fallback)).await,
+        Some(id) => Box::pin(one_with_id(api, wanted, &id, hold, fallback)).await,
         None => decide_one(api, wanted, hold, fallback, eof)
             .await
             .map(|(wanted, decision)| respond(api, &wanted, &decision)),
@@ -98,12 +102,12 @@ pub async fn look_up(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> R
 }
 
 /// The response with a final decision.
-pub(super) fn respond(api: &Api, wanted: &CheckRequest<'_>, decision: &Decision) -> Response<Bytes> {
+fn respond(api: &Api, wanted: &CheckRequest<'_>, decision: &Decision) -> Response<Bytes> {
     render::one(Decided { limit: wanted.limit.as_ref(), key: &wanted.key, decision }, |limit| api.kind_of(limit))
 }
 
 /// Like [`decide`], with a `fallback`.
-pub(super) async fn decide_one<'b>(
+async fn decide_one<'b>(
     api: &Api,
     wanted: CheckRequest<'b>,
     hold: Hold,
@@ -179,7 +183,7 @@ pub async fn many(
 ) -> Result<Response<Bytes>, Problem> {
     let mut batch = request::batch(body)?;
     if let Some(id) = batch.idempotency_key.take() {
-        return Box::pin(idempotent_checks::many(api, batch, &id, hold, fallback)).await;
+        return Box::pin(many_with_id(api, batch, &id, hold, fallback)).await;
     }
 
     let decisions = decide_batch(api, &batch, hold, fallback, eof).await?;
@@ -187,7 +191,7 @@ pub async fn many(
 }
 
 /// Decides the checks of a batch.
-pub(super) async fn decide_batch(
+async fn decide_batch(
     api: &Api,
     batch: &Batch<'_>,
     hold: Hold,
@@ -211,10 +215,62 @@ pub(super) async fn decide_batch(
 }
 
 /// The response with the final `decisions` of a batch.
-pub(super) fn respond_to_batch(api: &Api, batch: &Batch<'_>, decisions: &[Decision]) -> Response<Bytes> {
+fn respond_to_batch(api: &Api, batch: &Batch<'_>, decisions: &[Decision]) -> Response<Bytes> {
     let results = batch.checks.iter().zip(decisions);
     let results = results.map(|(asked, decision)| Decided { limit: asked.limit.as_ref(), key: &asked.key, decision });
     render::many(&Vec::from_iter(results), batch.mode, |limit| api.kind_of(limit))
+}
+
+/// Handles a check or a batch with an idempotency key to its end, even if the caller leaves. The tokens of a dropped check
+/// could be counted, and its key not.
+pub(super) async fn outlasting_caller(
+    api: Arc<Api>,
+    body: Vec<u8>,
+    is_batch: bool,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let handling = async move {
+        match is_batch {
+            true => many(&api, &body, hold, fallback, None).await,
+            false => one(&api, &body, hold, fallback, None).await,
+        }
+    };
+    tokio::spawn(handling).await.unwrap_or_else(|_| Err(unavailable()))
+}
+
+/// Handles a check with an idempotency key.
+pub(super) async fn one_with_id(
+    api: &Api,
+    mut wanted: CheckRequest<'_>,
+    id: &str,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let name = Name::of(id, None)?;
+    let _guard = api.driver.lock_idempotency_key(&name.id).await;
+    let turns = Turns::take(api, &name, std::slice::from_mut(&mut wanted), Mode::Each, fallback)?;
+
+    let (wanted, mut decision) = decide_one(api, wanted, hold, fallback, None).await?;
+    turns.end(api, std::slice::from_ref(&wanted), std::slice::from_mut(&mut decision));
+    Ok(replayed_if(turns.is_replay(), respond(api, &wanted, &decision)))
+}
+
+/// Handles a batch with an idempotency key.
+async fn many_with_id(
+    api: &Api,
+    mut batch: Batch<'_>,
+    id: &str,
+    hold: Hold,
+    fallback: Fallback,
+) -> Result<Response<Bytes>, Problem> {
+    let name = Name::of(id, Some(&batch))?;
+    let _guard = api.driver.lock_idempotency_key(&name.id).await;
+    let turns = Turns::take(api, &name, &mut batch.checks, batch.mode, fallback)?;
+
+    let mut decisions = decide_batch(api, &batch, hold, fallback, None).await?;
+    turns.end(api, &batch.checks, &mut decisions);
+    Ok(replayed_if(turns.is_replay(), respond_to_batch(api, &batch, &decisions)))
 }
 
 /// Decides one check.

@@ -3,23 +3,17 @@
 //! The nodes remember each allowed check like a charge with such a key. A denied check has counted nothing, so its retry is
 //! decided anew. The retry of an allowed check becomes a peek, and is allowed whatever that finds.
 
-use std::sync::Arc;
-
-use axum::http::Response;
-use bytes::Bytes;
 use serde_json::{Value, json};
 use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::lease::{IdempotencyError, IdempotentRequest};
 use spillgate_core::time::Nanos;
 
-use super::checks;
-use super::idempotency::{checked_id, rejection, replayed_if};
+use super::idempotency::{checked_id, rejection};
 use crate::api::Api;
 use crate::api::gate::Operation;
-use crate::api::hold::Hold;
 use crate::api::problem::Problem;
 use crate::api::request::{Batch, CheckRequest, Mode};
-use crate::api::unavailable::{Fallback, unavailable};
+use crate::api::unavailable::Fallback;
 use crate::events::Id;
 
 /// Whether a body may have the field.
@@ -27,66 +21,16 @@ pub(super) fn may_have_key(body: &[u8]) -> bool {
     str::from_utf8(body).is_ok_and(|text| text.contains("idempotency_key"))
 }
 
-/// Handles a check or a batch to its end, even if the caller leaves. The tokens of a dropped check could be counted, and its
-/// idempotency key not.
-pub(super) async fn outlasting_caller(
-    api: Arc<Api>,
-    body: Vec<u8>,
-    is_batch: bool,
-    hold: Hold,
-    fallback: Fallback,
-) -> Result<Response<Bytes>, Problem> {
-    let handling = async move {
-        match is_batch {
-            true => checks::many(&api, &body, hold, fallback, None).await,
-            false => checks::one(&api, &body, hold, fallback, None).await,
-        }
-    };
-    tokio::spawn(handling).await.unwrap_or_else(|_| Err(unavailable()))
-}
-
-pub(super) async fn one(
-    api: &Api,
-    mut wanted: CheckRequest<'_>,
-    id: &str,
-    hold: Hold,
-    fallback: Fallback,
-) -> Result<Response<Bytes>, Problem> {
-    let name = Name::of(id, None)?;
-    let _guard = api.driver.lock_idempotency_key(&name.id).await;
-    let turns = Turns::take(api, &name, std::slice::from_mut(&mut wanted), Mode::Each, fallback)?;
-
-    let (wanted, mut decision) = checks::decide_one(api, wanted, hold, fallback, None).await?;
-    turns.end(api, std::slice::from_ref(&wanted), std::slice::from_mut(&mut decision));
-    Ok(replayed_if(turns.is_replay(), checks::respond(api, &wanted, &decision)))
-}
-
-pub(super) async fn many(
-    api: &Api,
-    mut batch: Batch<'_>,
-    id: &str,
-    hold: Hold,
-    fallback: Fallback,
-) -> Result<Response<Bytes>, Problem> {
-    let name = Name::of(id, Some(&batch))?;
-    let _guard = api.driver.lock_idempotency_key(&name.id).await;
-    let turns = Turns::take(api, &name, &mut batch.checks, batch.mode, fallback)?;
-
-    let mut decisions = checks::decide_batch(api, &batch, hold, fallback, None).await?;
-    turns.end(api, &batch.checks, &mut decisions);
-    Ok(replayed_if(turns.is_replay(), checks::respond_to_batch(api, &batch, &decisions)))
-}
-
 /// The name under which the nodes remember the checks of a request.
-struct Name {
+pub(super) struct Name {
     /// It differs from any header's, so that an application can give the check and the charge of one request the same id.
-    id: String,
+    pub id: String,
     /// Tells a batch from another one with the same id and some of the same checks.
     batch: Option<String>,
 }
 
 impl Name {
-    fn of(id: &str, batch: Option<&Batch<'_>>) -> Result<Self, Problem> {
+    pub fn of(id: &str, batch: Option<&Batch<'_>>) -> Result<Self, Problem> {
         let id = format!("{}\ncheck", checked_id("idempotency_key", id)?);
         Ok(Self { id, batch: batch.map(hash_of) })
     }
@@ -132,14 +76,14 @@ enum Turn {
 }
 
 /// A turn for each check of a request.
-struct Turns<'n> {
+pub(super) struct Turns<'n> {
     name: &'n Name,
     all: Vec<Turn>,
 }
 
 impl<'n> Turns<'n> {
     /// Finds the `checks` that have been allowed before, and turns them into peeks.
-    fn take(
+    pub fn take(
         api: &Api,
         name: &'n Name,
         checks: &mut [CheckRequest<'_>],
@@ -176,12 +120,12 @@ impl<'n> Turns<'n> {
         Ok(turns)
     }
 
-    fn is_replay(&self) -> bool {
+    pub fn is_replay(&self) -> bool {
         self.all.iter().any(|turn| matches!(turn, Turn::Replay(_)))
     }
 
     /// Remembers the checks that have taken tokens, and allows those that had taken them before.
-    fn end(&self, api: &Api, checks: &[CheckRequest<'_>], decisions: &mut [Decision]) {
+    pub fn end(&self, api: &Api, checks: &[CheckRequest<'_>], decisions: &mut [Decision]) {
         for (index, (check, decision)) in checks.iter().zip(decisions).enumerate() {
             match self.all[index] {
                 Turn::First if has_taken(api, check, decision) => {

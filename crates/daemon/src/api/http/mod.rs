@@ -139,7 +139,7 @@ impl Http {
         let response = match body::read(request).await {
             Ok(body) if is_lookup => checks::look_up(&self.api, &body, hold, eof.as_ref()).await,
             Ok(body) if idempotent_checks::may_have_key(&body) => {
-                idempotent_checks::outlasting_caller(Arc::clone(&self.api), body.to_vec(), many, hold, fallback).await
+                checks::outlasting_caller(Arc::clone(&self.api), body.to_vec(), many, hold, fallback).await
             }
             Ok(body) if many => checks::many(&self.api, &body, hold, fallback, eof.as_ref()).await,
             Ok(body) => checks::one(&self.api, &body, hold, fallback, eof.as_ref()).await,

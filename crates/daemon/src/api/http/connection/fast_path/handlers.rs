@@ -19,7 +19,7 @@ use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::http::connection::wire::Writer;
 use crate::api::http::idempotency::IDEMPOTENCY_KEY;
-use crate::api::http::{checks, idempotent_checks, leases};
+use crate::api::http::{checks, leases};
 use crate::api::pipeline::KeyUse;
 use crate::api::problem::Problem;
 use crate::api::render::Decided;
@@ -142,7 +142,7 @@ impl Handlers<'_> {
                     Err(problem) => Err(problem),
                 },
                 Ok((wanted, Some(id))) => {
-                    Box::pin(idempotent_checks::one(api, wanted, &id, request.hold, Fallback::Error)).await
+                    Box::pin(checks::one_with_id(api, wanted, &id, request.hold, Fallback::Error)).await
                 }
                 Err(problem) => Err(problem),
             },
