@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use super::plan_changes::Witness;
 use super::{Knowledge, Node};
+use crate::model::limit::Origin;
 use crate::model::records::{Kind, Subject};
 use crate::model::time::{Nanos, Now, WallNanos};
 
@@ -45,10 +46,17 @@ impl Node {
             let all = self.records.due(DUE_PER_TICK, now);
             for due in &all {
                 let is_watched = Nanos::from_millis(due.at).0 >= state.watches_since.load(Relaxed);
-                match due.subject() {
-                    Some(Subject { kind: Kind::Scheduled, limit, key }) => self.make_due_change(limit, key, now),
-                    Some(subject) if is_watched => self.note_expiry(subject, due.at, now),
-                    _ => {}
+                let Some(subject @ Subject { kind, limit, key }) = due.subject() else { continue };
+                if kind == Kind::Scheduled {
+                    self.make_due_change(limit, key, now);
+                } else if is_watched {
+                    self.note_expiry(subject, due.at, now);
+                }
+
+                if is_watched {
+                    let hash = self.table().hash(limit, Origin::Configured, key);
+                    let changed = Nanos::from_millis(due.at).0;
+                    self.table().lock(hash.main_count()).metered().correct_ended_rows_of(hash, limit, changed, now);
                 }
             }
             self.records.finish(&all);

@@ -13,7 +13,7 @@ use super::MeteredKeys;
 use crate::crdt::{Cell, Counted, Pending};
 use crate::metering::{Ended, Move, Numbered};
 use crate::model::amount::Amount;
-use crate::model::key::KeyId;
+use crate::model::key::{KeyHash, KeyId};
 use crate::model::limit::{Period, Rule, RuledKey};
 use crate::model::time::{Now, WallNanos};
 use crate::table::{Entry, EntryIndex, Flag, Shard};
@@ -95,6 +95,23 @@ impl MeteredKeys<'_> {
 
         // A joining node gets all old records, in any order. The rows in its copy of the table have them already.
         entry.metered().apply_late_rule(rule, since.max(self.shard.metering.copied_at), now);
+    }
+
+    /// Like [`Self::correct_ended_rows`], for a key that already has its new rule. A node that was down at the time `changed`
+    /// has given it that rule as of its start.
+    pub(crate) fn correct_ended_rows_of(&mut self, hash: KeyHash, limit: &str, changed: WallNanos, now: Now) {
+        for count in self.shard.counts_of(hash, limit) {
+            let Some(index) = self.shard.index_of(count) else { continue };
+            let rule = Arc::clone(self.shard.at(index, now).rule().plain());
+            if rule.is_metered() {
+                self.correct_ended_rows(index, &rule, changed, now);
+            }
+
+            if self.shard.entries[index].has(Flag::NameDue) {
+                self.shard.note_changed(index);
+                self.shard.announce_name(index);
+            }
+        }
     }
 
     /// Finds out which of the key's counts has the stay `of`, as its running stay or as an ended one, and returns that

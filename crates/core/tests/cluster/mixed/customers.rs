@@ -255,7 +255,7 @@ impl Trial {
 
 #[test]
 fn random_changes_of_a_plan_give_the_parts_of_a_list_of_grants() {
-    spillgate_seeds::run(0..60, |seed| {
+    spillgate_seeds::run(0..150, |seed| {
         let mut cluster = Cluster::new(3, limits());
         cluster.random.0 = seed;
         cluster.start_all(&vec![Default::default(); 3]);
