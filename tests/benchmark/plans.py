@@ -16,7 +16,7 @@ LIMITS = {
 # more than `free` allows, so a check is denied if the plan changes before the period does
 USED = 5000
 # how long the set-up may take for each customer
-SETUP_SECONDS = 0.0006
+SETUP_SECONDS = 0.0008
 
 
 def import_rows(fleet: Fleet, command: list[str], header: str, values: str, customers: int) -> None:

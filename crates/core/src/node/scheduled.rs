@@ -11,8 +11,8 @@ use crate::model::limit::Origin;
 use crate::model::records::{Kind, Subject};
 use crate::model::time::{Nanos, Now, WallNanos};
 
-/// The most changes and expiries that one tick deals with.
-const DUE_PER_TICK: usize = 1024;
+/// The most changes and expiries that one tick deals with. They take about 5 ms, so gossip goes on meanwhile.
+const DUE_PER_TICK: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct State {

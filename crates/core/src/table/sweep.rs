@@ -23,6 +23,9 @@ const SWEEP_EVERY: Nanos = Nanos::SECOND;
 const SWEPT_PER_TICK: usize = 8192;
 /// How many entries a sweep visits each time it locks a shard.
 const SWEPT_PER_LOCK: usize = 256;
+/// For how many entries a visit counts while scheduled changes are due. It then looks up the key's rule and applies it, and
+/// checks may wait for the lock of the cluster meanwhile.
+const OUTDATED_WEIGHT: usize = 32;
 
 /// What a sweep needs to know of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -70,10 +73,11 @@ impl Sweeper {
         {
             let Some(mut shard) = table.lock_shard(ShardIndex(index)) else { return };
             let mut left = Some(left.unwrap_or_else(|| shard.begin_sweep(sweep)));
-            for _ in 0..SWEPT_PER_LOCK {
+            let weight = if shard.are_rules_outdated { OUTDATED_WEIGHT } else { 1 };
+            for _ in 0..SWEPT_PER_LOCK / weight {
                 let Some(end) = left else { break };
                 left = shard.sweep_next(end, sweep, &mut visit);
-                visited += usize::from(left.is_some());
+                visited += weight * usize::from(left.is_some());
             }
             self.position = Some(if left.is_some() { (index, left) } else { (index + 1, None) });
         }
