@@ -101,7 +101,10 @@ impl Spillgate {
         }
         for (node, process) in self.processes.iter().enumerate() {
             let Some(process) = process else { continue };
-            let all = process.node.records().chunks().flatten().collect::<Vec<_>>();
+            let mut all = process.node.records().chunks().flatten().collect::<Vec<_>>();
+            // rows go on expiring after the last change, so a node may just have noted that
+            all.retain(|record| record.subject().is_none_or(|subject| subject.kind != Kind::ExpiredRows));
+
             let mut hash = WordHash::default();
             encode(&all).into_iter().for_each(|byte| hash.word(byte.into()));
             world.observe(&Observation::Records { at, node, count: all.len(), hash: hash.value() });
