@@ -242,8 +242,9 @@ async fn a_damaged_file_of_grants_is_kept_and_fails_the_export_at_each_node() {
     assert_eq!(passed(&outage.held, "paid", "acme", 3).await, 3);
     outage.held.stop().await;
     let mut bytes = fs::read(outage.file()).unwrap();
-    let last = bytes.len() - 3;
-    bytes[last] ^= 1;
+    // the damage must not be in an appended entry at the end, which looks like one that a crash has cut short
+    let first_grant = bytes.windows(6).position(|text| text == b"tokens").unwrap();
+    bytes[first_grant] ^= 1;
     fs::write(outage.file(), bytes).unwrap();
     outage.held = outage.held.restart().await;
 
