@@ -29,7 +29,8 @@ pub fn admit(ledger: &mut Ledger, found: &[Occurrence], replies: &[EventReply], 
         let is_catching_up = ledger.is_catching_up();
         let is_guess = is_catching_up && matches!(occurrence.cause, Cause::Denial(_));
         let is_old = is_catching_up && (status == EventStatus::Old || is_first_to_watch && !is_guess);
-        let is_confirmed = !is_catching_up || !topic.is_threshold() || is_guess && status == EventStatus::Queued;
+        let is_denial_at_peer = replies.iter().any(|reply| reply.denials.contains(&occurrence.id));
+        let is_confirmed = !is_catching_up || !topic.is_threshold() || is_guess && is_denial_at_peer;
 
         if status == EventStatus::Imported {
             ledger.mark(occurrence, MarkKind::Imported);

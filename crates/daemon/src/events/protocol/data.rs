@@ -31,7 +31,8 @@ pub fn event_of(occurrence: &Occurrence, host: &impl Host, now: Now) -> Event {
 
     let event = Event::new(*id, occurrence.event_type(), &Value::Object(data), now.wall_millis(), *found_until);
     match cause {
-        Cause::Threshold(..) | Cause::Denial(_) => event,
+        Cause::Threshold(..) => event,
+        Cause::Denial(_) => Event { is_denial: true, ..event },
         Cause::Ban(_, ban) => Event { banned_key: Some(ban.key), ends: Some(ban.last_end), ..event },
         Cause::Unban(ban) => Event { banned_key: Some(ban.key), ..event },
     }

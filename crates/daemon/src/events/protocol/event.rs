@@ -150,6 +150,9 @@ pub struct Event {
     /// When the ban that it sets ends, and all bans that it replaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ends: Option<u64>,
+    /// Whether only a denial has reached its threshold, so that no node finds it in the counts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_denial: bool,
     /// The body of its requests.
     pub body: Box<str>,
 }
@@ -158,7 +161,7 @@ impl Event {
     /// An event with a body as Standard Webhooks recommends it.
     pub fn new(id: Id, r#type: &str, data: &serde_json::Value, at: u64, found_until: u64) -> Self {
         let body = json!({"type": r#type, "timestamp": format_instant(at), "data": data}).to_string().into();
-        Self { id, r#type: r#type.into(), at, found_until, banned_key: None, ends: None, body }
+        Self { id, r#type: r#type.into(), at, found_until, banned_key: None, ends: None, is_denial: false, body }
     }
 
     pub(super) fn is_threshold(&self) -> bool {

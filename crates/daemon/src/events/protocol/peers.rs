@@ -54,6 +54,9 @@ pub struct EventReply {
     pub topics: BTreeSet<Topic>,
     /// For the same query, see [`Ledger::is_catching_up`].
     pub is_catching_up: bool,
+    /// For the same query, the events that wait at the peer, and that only a denial has caused.
+    #[serde(default)]
+    pub denials: BTreeSet<Id>,
 }
 
 impl Ledger {
@@ -61,7 +64,9 @@ impl Ledger {
         match query {
             EventQuery::Found(events) => {
                 let statuses = events.iter().map(|id| self.status(*id)).collect();
-                EventReply { statuses, topics: self.topics.clone(), is_catching_up: self.is_catching_up() }
+                let is_denial = |id: &Id| self.queues.iter().any(|queue| queue.has_denial(*id));
+                let denials = events.into_iter().filter(is_denial).collect();
+                EventReply { statuses, topics: self.topics.clone(), is_catching_up: self.is_catching_up(), denials }
             }
             EventQuery::Imported(events) => {
                 events.into_iter().for_each(|(id, found_until)| self.note_imported(id, found_until));

@@ -120,6 +120,11 @@ impl Queue {
         self.waiting.contains_key(&id)
     }
 
+    /// Whether the event waits here, and [only a denial](Event::is_denial) has caused it.
+    pub fn has_denial(&self, id: Id) -> bool {
+        self.waiting.get(&id).is_some_and(|delivery| delivery.event.is_denial)
+    }
+
     pub const fn has_failed_events(&self) -> bool {
         self.failed > 0
     }
