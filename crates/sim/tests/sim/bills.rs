@@ -117,7 +117,7 @@ fn a_cell_counts_once_although_its_node_has_merged_two_counts() {
 
 #[test]
 fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
-    let results = run_with_redis(&sample(0..40));
+    let results = run_with_redis(&sample(0..44));
     assert_eq!(violations(&results), [""; 0]);
 
     let (checked, table) = (coverage(&results), coverage_table(&results));
@@ -129,10 +129,10 @@ fn the_first_seeds_with_redis_lose_no_token_and_have_enough_checker_coverage() {
     }
 }
 
-/// The first 40 seeds run in the test of the floors.
+/// The first 44 seeds run in the test of the floors.
 #[test]
 fn random_faults_of_redis_leave_each_token_in_one_row_and_in_redis() {
-    spillgate_seeds::run(40..50, |seed| assert_eq!(violations(&run_with_redis(&[seed])), [""; 0]));
+    spillgate_seeds::run(44..54, |seed| assert_eq!(violations(&run_with_redis(&[seed])), [""; 0]));
 }
 
 #[test]
