@@ -29,10 +29,13 @@ impl Period {
 }
 
 impl Row {
-    /// Sets the parts. `changes` are those of the key's plan, each with the period in which it was noted. `last` is the
-    /// stored plan at the end of the row.
-    pub(crate) fn divide(&mut self, mut changes: Vec<(Period, PlanChange)>, last: Option<Arc<str>>) {
-        if changes.is_empty() && last != self.plan {
+    /// Sets the parts. `changes` are those of the key's plan, each with the period in which it was noted. A row without
+    /// changes has no parts if only requests have named its plan.
+    ///
+    /// The last part has the row's plan in any case. If a key's requests name the plan that it had in its settings, the nodes
+    /// may disagree on which of the two has chosen it.
+    pub(crate) fn divide(&mut self, mut changes: Vec<(Period, PlanChange)>, is_plan_named: bool) {
+        if changes.is_empty() && is_plan_named {
             return;
         }
         sort(&mut changes);
@@ -51,7 +54,7 @@ impl Row {
             from = Nanos::from_millis(change.at).0;
             before = total;
         }
-        self.add_part(PlanUsage { plan: last, from, used: self.used - before });
+        self.add_part(PlanUsage { plan: self.plan.clone(), from, used: self.used - before });
 
         // a row can have tokens from before its period, which have moved into it
         if let [first, second, ..] = &mut self.parts[..] {
@@ -118,7 +121,7 @@ mod tests {
         let spec = RuleSpec::new(Algorithm::CalendarWindow, "10k/month".parse().expect("a rate"));
         let rule = Rule::new("api", Origin::Configured, RuleSpec { included: Some(1000), ..spec }).expect("a rule");
         let mut row = Row { plan: Some("pro".into()), ..Row::new(&rule, MONTH, used, Age::Current) };
-        row.divide(changes, Some("pro".into()));
+        row.divide(changes, false);
         row
     }
 

@@ -1,7 +1,5 @@
 //! Completes the rows of an entry with what only the limits and the records know: their parts, and their age.
 
-use std::sync::Arc;
-
 use crate::metering::{Age, Row};
 use crate::model::limit::{Catalog, KeySettings, Origin, Period, Rule, RuleSpec};
 use crate::model::records::RowLength;
@@ -36,7 +34,7 @@ impl Catalog {
     pub(crate) fn running_row(&self, entry: Option<&Entry>, rule: &Rule, now: Now) -> Row {
         let Some(entry) = entry else {
             let mut row = Row::new(rule, rule.period(rule.part_at(now.wall)), 0, Age::Current);
-            row.divide(Vec::new(), stored_plan(rule));
+            row.divide(Vec::new(), is_plan_named(rule));
             return row;
         };
 
@@ -57,7 +55,7 @@ impl Catalog {
                 changes.extend(noted.into_iter().filter(|change| is_in_row(change.at)).map(|change| (period, change)));
             }
         }
-        row.divide(changes, stored_plan(rule));
+        row.divide(changes, is_plan_named(rule));
     }
 
     /// How a `period` compares with those of `limit`.
@@ -90,9 +88,8 @@ impl Catalog {
     }
 }
 
-/// The plan of a `rule`, unless only a request has named it.
-fn stored_plan(rule: &Rule) -> Option<Arc<str>> {
+/// Whether a `rule` has a plan that only a request has named.
+fn is_plan_named(rule: &Rule) -> bool {
     let is_in_settings = || rule.source().settings.as_deref().and_then(KeySettings::decode)?.plan;
-    let is_stored = rule.asked_plan().is_none() || is_in_settings().is_some();
-    if is_stored { rule.plan().cloned() } else { None }
+    rule.plan().is_some() && rule.asked_plan().is_some() && is_in_settings().is_none()
 }
