@@ -15,6 +15,7 @@ use spillgate_responses::ChangeRow;
 use super::LoadConfig;
 use super::file_changes;
 use super::file_reader::FileReader;
+use super::file_watcher::QUIET;
 use super::limits::LiveLimits;
 
 /// The configuration in force.
@@ -41,6 +42,15 @@ pub(super) struct Unused {
     pub(super) error: Option<String>,
     /// Whether a change needs a restart.
     pub(super) restart_needed: bool,
+}
+
+/// Why the configuration is read again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// An operator asks for it, so the file is complete.
+    Request,
+    /// Any of the watched files has changed.
+    ChangedFile,
 }
 
 impl LiveConfig {
@@ -124,8 +134,13 @@ impl LiveConfig {
 
     /// Reads the configuration, and puts its limits and its rules for gateways in force. Returns what has changed,
     /// and passes each change to `record`.
-    pub(super) fn reload(&self, files: &FileReader, record: impl Fn(ChangeRow)) -> Result<String, String> {
-        let reloaded = self.try_reload(files, record);
+    pub(super) fn reload(
+        &self,
+        files: &FileReader,
+        cause: Cause,
+        record: impl Fn(ChangeRow),
+    ) -> Result<String, String> {
+        let reloaded = self.try_reload(files, cause, record);
         self.unused.lock().error = reloaded.as_ref().err().cloned();
         reloaded
     }
@@ -140,10 +155,17 @@ impl LiveConfig {
         new
     }
 
-    fn try_reload(&self, files: &FileReader, record: impl Fn(ChangeRow)) -> Result<String, String> {
+    fn try_reload(&self, files: &FileReader, cause: Cause, record: impl Fn(ChangeRow)) -> Result<String, String> {
         // one reload at a time, or an older configuration could replace a newer one
         let mut running = self.running.lock();
-        let new = self.read(files, &running)?;
+        let mut new = self.read(files, &running);
+        // a program may have begun to write the file since the watcher has found it quiet
+        while cause == Cause::ChangedFile && self.was_written_within(QUIET) {
+            std::thread::sleep(QUIET);
+            new = self.read(files, &running);
+        }
+        let new = new?;
+
         // a program that writes a file in place empties it first, and a pipe is empty when it is read again
         let emptied =
             self.file.as_ref().is_some_and(|file| std::fs::metadata(file).is_ok_and(|found| found.len() == 0));

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::certificate::ExpiryWarnings;
 use super::control::DaemonControl;
 use super::file_watcher::{FileWatcher, QUIET};
-use crate::control::Configuration as _;
+use super::live_config::Cause;
 use crate::shutdown::wait_for_shutdown;
 
 /// The longest wait for [`QUIET`]. Otherwise a list that grows all the time would keep every file from being read.
@@ -42,13 +42,13 @@ async fn reload_on(
         let mut warnings = ExpiryWarnings::default();
         loop {
             tokio::select! {
-                _ = hangup.recv() => reload(&control, "SIGHUP").await,
+                _ = hangup.recv() => reload(&control, Cause::Request).await,
                 Some(()) = changes.recv() => {
                     wait_for_quiet(&mut changes, &control).await;
                     // the links may lead to other files now
                     drop(watcher);
                     watcher = FileWatcher::new(&control.files(), changed.clone());
-                    reload(&control, "its file changed").await;
+                    reload(&control, Cause::ChangedFile).await;
                 }
                 _ = certificate.tick() => look_at_certificate(&control, &mut warnings).await,
             }
@@ -88,10 +88,12 @@ async fn look_at_certificate(control: &Arc<DaemonControl>, warnings: &mut Expiry
     }
 }
 
-async fn reload(control: &Arc<DaemonControl>, why: &str) {
+async fn reload(control: &Arc<DaemonControl>, cause: Cause) {
     let control = control.clone();
+    let why = if cause == Cause::Request { "SIGHUP" } else { "its file changed" };
+
     // a panic in a reload is a bug, but no reason to stop the daemon
-    match tokio::task::spawn_blocking(move || control.reload()).await {
+    match tokio::task::spawn_blocking(move || control.reload_for(cause)).await {
         Ok(Ok(report)) => tracing::info!(why, report, "configuration reloaded"),
         Ok(Err(error)) => tracing::error!(why, error, "the new configuration is bad, the old one stays"),
         Err(error) => tracing::error!(why, %error, "reloading failed"),

@@ -10,16 +10,18 @@ use spillgate_gateways::Gateways;
 
 use super::DaemonControl;
 use crate::control::{ChangeView, Configuration};
+use crate::daemon::live_config::Cause;
 use crate::daemon::store::Store;
 
-impl Configuration for DaemonControl {
-    fn reload(&self) -> Result<String, String> {
+impl DaemonControl {
+    /// Reads all files again. Returns what has changed.
+    pub(in crate::daemon) fn reload_for(&self, cause: Cause) -> Result<String, String> {
         // even if the configuration has an error, because a certificate, a token or a list of networks can't wait
         let renewed = self.renew_certificate().into_iter().chain(self.renew_access()).chain(self.renew_lists());
         let renewed: String = renewed.map(|text| format!("; {text}")).collect();
 
         let rules = self.gateways();
-        let reloaded = self.config.reload(&self.files, |row| {
+        let reloaded = self.config.reload(&self.files, cause, |row| {
             self.journal.changes.add(row, self.driver.now());
             self.journal.clients.forget_outcomes();
         });
@@ -30,6 +32,12 @@ impl Configuration for DaemonControl {
             Ok(changes) => Ok(changes + &renewed),
             Err(error) => Err(error + &renewed),
         }
+    }
+}
+
+impl Configuration for DaemonControl {
+    fn reload(&self) -> Result<String, String> {
+        self.reload_for(Cause::Request)
     }
 
     fn gateways(&self) -> Arc<Gateways> {
