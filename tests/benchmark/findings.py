@@ -36,7 +36,8 @@ SCENARIOS = {
     "moving-node": "the load moves between nodes",
     "cold-flash-crowd": "a sudden crowd on a new key",
     "lossy-wan": "a slow network with losses",
-    "partition-even": "a partition",
+    "partition-default": "a partition, with the default settings",
+    "partition-even": "a partition, with `share`",
     "crash-restart": "a node crashes",
     "gc-pause": "a node pauses",
     "monthly-quota": "machines are replaced",
@@ -73,7 +74,9 @@ def findings(results: Results) -> dict[str, bool]:
     over, used = results.over, results.used
     split, moving = "partition-even", "moving-node"
     return {
-        "The limit holds during a partition": over[split, "strict"] == 0
+        "The limit can hold during a partition": over[split, "strict"] == 0
+        and over[split, "bounded"] <= 5
+        and over["partition-default", "bounded"] > 300
         and min(used[split, ours] for ours in OURS) > max(95, used[split, "central"])
         and over[split, "window-counter"] > 100,
         "The limit follows the load": min(used[moving, ours] for ours in OURS) > 95

@@ -12,7 +12,7 @@ use spillgate_sim::strategy;
 use crate::matrix_cells::complaints;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 19] = [
+const QUICK: [&str; 20] = [
     "calendar-month",
     "crash-restart",
     "expiring-counter",
@@ -22,6 +22,7 @@ const QUICK: [&str; 19] = [
     "monthly-quota",
     "one-node",
     "one-way-link",
+    "partition-default",
     "partition-even",
     "partition-minority",
     "rateguard-one-of-five",
