@@ -29,8 +29,8 @@ const SMALL: &str = "duration = '1s'\nstrategies = ['central', 'gossip', 'strict
 const OWN: &str = "Results of spillgate";
 const OTHERS: &str = "Other designs, for comparison";
 
-/// Widths of windows in pixels: a phone, half a screen and a whole screen.
-const WIDTHS: [u32; 3] = [480, 1100, 1600];
+/// Widths of windows in pixels: two phones, half a screen and a whole screen.
+const WIDTHS: [u32; 4] = [360, 480, 1100, 1600];
 /// Usual default fonts: a tall one, a wide one, and one with the measures of Arial and Helvetica.
 const FONTS: [&str; 3] = ["Noto Sans", "DejaVu Sans", "Liberation Sans"];
 /// The smallest legible letters, in pixels.
@@ -90,9 +90,10 @@ impl Plot {
     }
 
     /// Checks that the plot is legible and shows something.
-    fn assert_legible(&self, window: &str) {
+    fn assert_legible(&self, window: &str, window_width: u32) {
         let Self { title, wide, tall, letters, clashes, unseen, .. } = self;
-        assert!(*wide >= 400.0 && *tall >= 50.0, "{window}: {title} is {wide} x {tall}");
+        let least = f64::from(400.min(window_width - 50));
+        assert!(*wide >= least && *tall >= 50.0 * least / 400.0, "{window}: {title} is {wide} x {tall}");
         assert!(*letters >= LETTERS_MIN, "{window}: letters of {letters} px in {title}");
         assert!(clashes.is_empty(), "{window}: in {title}: {clashes:?}");
         assert!(unseen.is_empty(), "{window}: {title} does not show {unseen:?}");
@@ -142,7 +143,7 @@ impl Page {
         assert!(if dark { self.light < 0.1 } else { self.light > 0.9 }, "{window}: {}", self.light);
         assert!(self.contrast >= CONTRAST_MIN, "{window}: contrast {}", self.contrast);
         for plot in &self.plots {
-            plot.assert_legible(&window);
+            plot.assert_legible(&window, width);
             plot.assert_complete(&window);
         }
         let count = |begin: &str| self.plots.iter().filter(|p| p.title.starts_with(begin)).count();
@@ -283,7 +284,7 @@ async fn a_browser_shows_the_plots_of_a_replay() {
         assert!(page.wide <= f64::from(width) && page.contrast >= CONTRAST_MIN, "{page:?}");
         let [over_time, against_burst] = page.plots.as_slice() else { panic!("{page:?}") };
         assert!(over_time.has("over") && against_burst.texts.contains(&"your burst 10".to_owned()), "{page:?}");
-        page.plots.iter().for_each(|plot| plot.assert_legible(&format!("{width} px")));
+        page.plots.iter().for_each(|plot| plot.assert_legible(&format!("{width} px"), width));
     }
     browser.close().await;
 }

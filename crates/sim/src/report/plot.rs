@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use super::words::short;
 
-/// Half the width of a wide window. The 13 px letters are still legible in a window of 480 px.
-const WIDTH: f64 = 560.0;
-const LEFT: f64 = 74.0;
+/// The 13 px letters are still legible on a phone of 360 px.
+const WIDTH: f64 = 420.0;
+const LEFT: f64 = 66.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 14.0;
 /// Lines of text are at least this far apart. Tall fonts like Noto Sans need 1.4 times the size of their letters.
@@ -73,6 +73,15 @@ fn ticks(most: f64) -> Vec<f64> {
     (0..=20).map(|n| f64::from(n) * step).take_while(|at| *at <= most * 1.0001).collect()
 }
 
+/// The label of a tick, like `0.05`, `2500`, `20k` or `1.5M`.
+fn tick_text(tick: f64) -> String {
+    let units = [(1e12, 1e12, "T"), (1e9, 1e9, "G"), (1e6, 1e6, "M"), (1e4, 1e3, "k")];
+    let (_, unit, letter) = units.into_iter().find(|(least, ..)| tick >= *least).unwrap_or((0.0, 1.0, ""));
+
+    // a multiple of the step has rounding errors, like 0.30000000000000004
+    format!("{}{letter}", (tick / unit * 1e6).round() / 1e6)
+}
+
 fn open(out: &mut String, height: f64, title: &str) {
     let title = escape(title);
     let _ = write!(
@@ -105,7 +114,7 @@ impl Axis {
     /// An axis with round numbers as labels.
     pub fn numbered(name: &str, end: f64) -> Self {
         let end = if end > 0.0 { end } else { 1.0 };
-        Self { name: name.to_owned(), end, ticks: ticks(end).into_iter().map(|tick| (tick, short(tick))).collect() }
+        Self { name: name.to_owned(), end, ticks: ticks(end).into_iter().map(|tick| (tick, tick_text(tick))).collect() }
     }
 }
 
@@ -163,7 +172,7 @@ fn axes(out: &mut String, height: f64, along: &str, (most, unit): (f64, &str), y
     let right = WIDTH - RIGHT;
     for tick in ticks(most) {
         let at = y(tick);
-        let text = short(tick);
+        let text = tick_text(tick);
         let _ = write!(out, "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{right}\" y1=\"{at:.1}\" y2=\"{at:.1}\"/>");
         let _ = write!(out, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{text}</text>", LEFT - 6.0, at + 4.0);
     }
@@ -177,7 +186,7 @@ fn axes(out: &mut String, height: f64, along: &str, (most, unit): (f64, &str), y
 
 /// Horizontal bars, each with its name in front and its value behind.
 pub fn bars(title: &str, unit: &str, class: &str, values: &[(String, f64)]) -> String {
-    const NAME_MAX: usize = 32;
+    const NAME_MAX: usize = 26;
     let letters = |texts: &mut dyn Iterator<Item = usize>| LETTER * texts.max().unwrap_or(0) as f64 + 8.0;
     let row = 26.0;
     let left = letters(&mut values.iter().map(|(name, _)| name.chars().count().min(NAME_MAX)));
