@@ -3,6 +3,7 @@
 pub(super) mod limits;
 mod notes;
 mod outcome;
+mod overview;
 mod progress;
 mod summary;
 mod traced;
@@ -27,7 +28,7 @@ use spillgate_sim::run::{Job, RunResult, run_jobs};
 use spillgate_sim::scenario::{NO_LEASES, Scenario};
 use spillgate_sim::strategy::{self, Registered};
 
-use super::{Exit, latency};
+use super::{Exit, duration, latency};
 use limits::Trial;
 use notes::Notes;
 use progress::Progress;
@@ -37,6 +38,7 @@ const EXAMPLES: &str = "\
 Examples:
   spillgate simulate --limit api=100/s --nodes 10           one busy key; needs no file
   spillgate simulate --config spillgate.toml --crash        what users lose when a node dies
+  spillgate simulate --config spillgate.toml --regions 4,4 --rtt 70ms --partition 20s
   spillgate simulate simulations/flash-crowd.toml
   spillgate simulate simulations --out report               all of a directory; writes report/report.html
                                                             and more
@@ -65,20 +67,28 @@ pub struct SimulateArgs {
     /// Without a file: a limit like 100/s, or as for `spillgate serve`.
     #[arg(long, value_name = "[NAME=]RATE[:BURST][,KEY=VALUE]", value_parser = parse_unnamed_limits, conflicts_with = "files")]
     pub limit: Vec<LimitFlag>,
-    /// Without a file: simulate each limit of this configuration at its own rate, without plans and bans. The variables
+    /// Without a file: simulate each limit and each plan of this configuration, without overrides and bans. The variables
     /// of `spillgate serve` apply.
     #[arg(long, short, value_name = "FILE", conflicts_with = "files")]
     pub config: Option<PathBuf>,
     /// Without a file: kill a node, and say what users lose.
     #[arg(long, conflicts_with = "files")]
     pub crash: bool,
-    /// Without a file: split the network in two, and say what users lose.
-    #[arg(long, conflicts_with = "files")]
-    pub partition: bool,
+    /// Without a file: split the network in two, and say what users lose. The partition lasts for up to 10m, or without a
+    /// time until the end. It cuts off the first of the --regions.
+    #[arg(long, value_name = "DURATION", value_parser = partition_time, conflicts_with = "files")]
+    pub partition: Option<Option<Nanos>>,
     /// Without a file: the number of nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000), conflicts_with = "files")]
     pub nodes: Option<u16>,
-    /// Without a file: the delay between two nodes, in one direction [default: 500us].
+    /// Without a file: the number of nodes in each region, like 4,4. A central store stands in the first region.
+    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1000),
+        requires = "rtt", conflicts_with_all = ["files", "nodes"])]
+    pub regions: Vec<u16>,
+    /// The round trip between two regions, as ping shows it.
+    #[arg(long, value_name = "DURATION", value_parser = round_trip, requires = "regions")]
+    pub rtt: Option<Nanos>,
+    /// Without a file: the delay between two nodes of a region, in one direction [default: 500us].
     #[arg(long, value_name = "DURATION", value_parser = latency, conflicts_with = "files")]
     pub latency: Option<Nanos>,
     /// Print a wide table with all columns and strategies, instead of the summary.
@@ -124,6 +134,17 @@ impl SimulateArgs {
     fn uses_all_results(&self) -> bool {
         self.out.is_some() || self.trace.is_some() || self.baseline.is_some() || !self.table.is_empty()
     }
+}
+
+fn partition_time(text: &str) -> Result<Nanos, String> {
+    let time = duration(text).map_err(|error| error.to_string())?;
+    let is_allowed = Nanos::ZERO < time && time <= Nanos::from_secs(600);
+    if is_allowed { Ok(time) } else { Err("it must be above 0, and at most 10m".to_owned()) }
+}
+
+fn round_trip(text: &str) -> Result<Nanos, String> {
+    let time = duration(text).map_err(|error| error.to_string())?;
+    if time <= Nanos::from_secs(2) { Ok(time) } else { Err("it must be at most 2s".to_owned()) }
 }
 
 fn names() -> PossibleValuesParser {
@@ -181,8 +202,12 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
     let violations = report::violations(&all);
     let mut text = match args.all {
         true => wide_text(&trials, &outcomes, &all)?,
+        false if trials.iter().any(|trial| trial.is_brief) => violations.concat(),
         false => summary_text(args, &summaries) + &violations.concat(),
     };
+    if args.config.is_some() || trials.len() > 1 {
+        text += &overview::text(&trials, &outcomes);
+    }
     let swarms = outcomes.iter().filter(|outcome| outcome.scenario.swarm.is_some());
     text.extend(swarms.map(|swarm| report::coverage_table(swarm.results)));
     if let Some(baseline) = baseline {
@@ -219,7 +244,7 @@ fn summaries<'r>(
     for (number, outcome) in outcomes.iter().enumerate() {
         let summary = match trials.get(number) {
             Some(trial) => Some(trial.summary(outcome.results)?),
-            None => Summary::of_file(outcome.results),
+            None => Summary::of_file(outcome.scenario, outcome.results),
         };
         summaries.extend(summary.map(|summary| (*outcome, summary)));
     }

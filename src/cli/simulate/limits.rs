@@ -1,5 +1,6 @@
 //! Simulates the limits of `--limit` and `--config` without a scenario, and says what a fault costs under their settings.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
@@ -15,16 +16,21 @@ use super::notes::Notes;
 use super::summary::{self, Row, Summary};
 use crate::cli::serve::ServeArgs;
 
-/// One limit on a cluster, with or without a fault.
+/// Of more trials, the command compares none with other settings. That would take long, and fill many screens.
+const COMPARED_MAX: usize = 3;
+
+/// One limit or plan on a cluster, with or without a fault.
 pub(super) struct Trial {
-    setup: Setup,
-    rule: Arc<Rule>,
+    pub setup: Setup,
+    pub rule: Arc<Rule>,
     /// The cluster's `on_partition`, if it names one.
     default: Option<OnPartition>,
-    fault: Option<Fault>,
+    pub fault: Option<Fault>,
+    /// Whether it runs only with its own settings and with a central store, and has only a row in the last table.
+    pub is_brief: bool,
 }
 
-/// A trial for each limit and each fault.
+/// A trial for each limit, each plan and each fault.
 pub(super) fn trials(args: &SimulateArgs, notes: &mut Notes) -> anyhow::Result<Vec<Trial>> {
     if !args.files.is_empty() {
         return Ok(Vec::new());
@@ -34,27 +40,38 @@ pub(super) fn trials(args: &SimulateArgs, notes: &mut Notes) -> anyhow::Result<V
     let config = Config::load(args.config.as_deref(), &overrides)?;
     let default = overrides.on_partition.or(config.on_partition());
 
-    let mut setup = Setup::uniform(args.nodes.map(usize::from), args.latency)?;
+    let mut setup = setup(args)?;
     adopt_times(&mut setup, &config);
 
-    let faults = match (args.crash, args.partition) {
-        (false, false) => vec![None],
-        (true, false) => vec![Some(Fault::Crash)],
-        (false, true) => vec![Some(Fault::Partition)],
-        (true, true) => vec![Some(Fault::Crash), Some(Fault::Partition)],
-    };
+    let mut faults = vec![args.crash.then_some(Fault::Crash), args.partition.map(Fault::Partition)];
+    faults.retain(Option::is_some);
+    if faults.is_empty() {
+        faults.push(None);
+    }
     ensure!(faults == [None] || setup.nodes.initial() > 1, "--crash and --partition need --nodes 2 or more");
 
+    let rules = rules(args, &config, notes)?;
+    let is_brief = args.shows_few() && rules.len() * faults.len() > COMPARED_MAX;
     let mut trials = Vec::new();
-    for rule in rules(args, &config, notes)? {
+    for rule in rules {
         trials.extend(faults.iter().map(|&fault| Trial {
             setup: setup.clone(),
             rule: Arc::clone(&rule),
             default,
             fault,
+            is_brief,
         }));
     }
     Ok(trials)
+}
+
+fn setup(args: &SimulateArgs) -> anyhow::Result<Setup> {
+    let Some(round_trip) = args.rtt else { return Ok(Setup::uniform(args.nodes.map(usize::from), args.latency)?) };
+    let sizes = Vec::from_iter(args.regions.iter().copied().map(usize::from));
+    ensure!(sizes.len() > 1, "--regions needs the nodes of two or more regions, like 4,4; for one region, use --nodes");
+    ensure!(sizes.iter().sum::<usize>() <= 1000, "--regions may have 1000 nodes in all");
+
+    Ok(Setup::in_regions(&sizes, args.latency, round_trip)?)
 }
 
 /// The limits of `--limit`. With a file, the variables of `spillgate serve` apply too, unless a flag overrides them.
@@ -92,30 +109,31 @@ pub(in crate::cli) fn adopt_times(setup: &mut Setup, config: &Config) {
     }
 }
 
-/// The rules of `--limit`, and those of the file's other limits.
+/// The rules of `--limit`, and those of the file's other limits. The plans of each limit follow it.
 fn rules(args: &SimulateArgs, config: &Config, notes: &mut Notes) -> anyhow::Result<Vec<Arc<Rule>>> {
-    let has_rate = |rule: &Rule| !rule.rate().is_blocked_or_unlimited() && !rule.is_concurrency();
     config.limit_warnings.iter().for_each(|warning| notes.note(warning));
     if config.redis.is_some() || config.memcached.is_some() {
         notes.note("the nodes are simulated as a cluster, without their central store");
     }
 
-    let mut rules: Vec<Arc<Rule>> = Vec::new();
-    for limit in flagged(args).filter_map(|name| config.limits.find(name)) {
-        let rule = limit.rule();
-        ensure!(has_rate(rule), "limit {}: a simulation without a file needs a rate like 100/s", rule.limit());
-        note_unsimulated(limit, notes);
-        rules.push(Arc::clone(rule));
-    }
+    let names = Vec::from_iter(flagged(args));
+    let of_flags = names.iter().filter_map(|name| config.limits.find(name));
+    let others = config.limits.iter().filter(|(name, _)| !names.contains(name)).map(|(_, limit)| limit);
 
-    for (name, limit) in config.limits.iter() {
-        if rules.iter().any(|rule| rule.limit() == name) {
-            continue;
-        }
-        if has_rate(limit.rule()) {
-            note_unsimulated(limit, notes);
-            rules.push(Arc::clone(limit.rule()));
-        } else {
+    let mut rules = Vec::new();
+    for limit in of_flags.chain(others) {
+        note_unsimulated(limit, notes);
+        for rule in once(limit.rule()).chain(limit.plans().map(|(_, rule)| rule)) {
+            if !rule.rate().is_blocked_or_unlimited() {
+                rules.push(Arc::clone(rule));
+                continue;
+            }
+
+            let name = name_of(rule);
+            ensure!(
+                !names.contains(&name.as_str()),
+                "limit {name}: a simulation without a file needs a rate like 100/s"
+            );
             notes.note(&format!("limit {name} is left out, because it has no rate like 100/s"));
         }
     }
@@ -124,10 +142,14 @@ fn rules(args: &SimulateArgs, config: &Config, notes: &mut Notes) -> anyhow::Res
     Ok(rules)
 }
 
+/// Like `api`, or `api with plan gold`.
+fn name_of(rule: &Rule) -> String {
+    rule.plan().map_or_else(|| rule.limit().to_owned(), |plan| format!("{} with plan {plan}", rule.limit()))
+}
+
 fn note_unsimulated(limit: &Limit, notes: &mut Notes) {
     let rule = limit.rule();
     let settings = [
-        ("plans", limit.plans().next().is_some()),
         ("overrides", !limit.overrides().is_empty()),
         ("ban", rule.spec().ban.is_some()),
         ("dry run", !rule.spec().enforce),
@@ -145,7 +167,20 @@ fn note_unsimulated(limit: &Limit, notes: &mut Notes) {
 impl Trial {
     pub fn scenario(&self) -> anyhow::Result<Scenario> {
         let limit = ScenarioLimit::like(&self.rule, Vec::new())?.with_default_on_partition(self.default)?;
-        Ok(self.scenario_of(limit))
+        let mut scenario = self.scenario_of(limit);
+
+        if let Some(plan) = self.rule.plan() {
+            scenario.name.insert_str(self.rule.limit().len(), &format!("-{plan}"));
+        }
+        if self.is_brief {
+            scenario.strategies.retain(|strategy| [self.strategy(), "central"].contains(&strategy.name));
+        }
+        Ok(scenario)
+    }
+
+    /// The strategy with the limit's accuracy.
+    pub fn strategy(&self) -> &'static str {
+        self.rule.spec().accuracy.as_str()
     }
 
     fn scenario_of(&self, limit: ScenarioLimit) -> Scenario {
@@ -162,12 +197,12 @@ impl Trial {
         let first = rows[0].run;
         let is_own = first.strategy == accuracy.as_str();
 
-        let name = self.rule.limit();
+        let name = name_of(&self.rule);
         let answer = Self::answer(&rows);
         let situation = match self.fault {
             None => "if a key is flooded",
             Some(Fault::Crash) => "if a node dies",
-            Some(Fault::Partition) => "if the network splits",
+            Some(Fault::Partition(_)) => "if the network splits",
         };
         let settings = match (is_own, self.fault) {
             (false, _) => format!("the strategy {}", first.strategy),
@@ -180,7 +215,7 @@ impl Trial {
             remarks: Vec::new(),
             variant: None,
         };
-        let Some(fault) = self.fault.filter(|_| is_own) else { return Ok(said) };
+        let Some(fault) = self.fault.filter(|_| is_own && !self.is_brief) else { return Ok(said) };
 
         let other = self.opposite();
         let run = self.run(other, first.seed)?;
@@ -198,15 +233,13 @@ impl Trial {
 
     /// Ends a sentence with the answer. A crash adds the worst key, because the average hides the dead node's own users.
     fn answer(rows: &[Row<'_>]) -> String {
-        format!("{}. {}", summary::answer(rows), summary::worst_key(rows))
+        format!("{}. {}{}", summary::answer(rows), summary::peak(rows), summary::worst_key(rows))
     }
 
     /// What follows the table of `--all`: the fault's cost under both choices. Empty without a fault.
     pub fn advice(&self, seed: u64) -> anyhow::Result<String> {
         let Some(fault) = self.fault else { return Ok(String::new()) };
-        let name = if fault == Fault::Crash { "crash" } else { "partition" };
-
-        let mut text = format!("What a {name} costs under {}, with seed {seed}\n", self.rule.limit());
+        let mut text = format!("What a {} costs under {}, with seed {seed}\n", fault.name(), name_of(&self.rule));
         for (start, settings) in [("With your", self.settings()), ("With", self.opposite())] {
             let measures = self.run(settings, seed)?.measures;
             let wrong = measures.wrong_refusals;
@@ -230,7 +263,7 @@ impl Trial {
         let forget_after = self.setup.nodes.forget_after;
         let who = match fault {
             Fault::Crash => "the other nodes have",
-            Fault::Partition => "each side has",
+            Fault::Partition(_) => "each side has",
         };
 
         let price = "Under \"continue\", each side of a partition grants the whole limit.";

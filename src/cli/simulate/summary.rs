@@ -2,8 +2,10 @@
 //!
 //! The answer is about one strategy, and has only percentages. The table has the counts of all runs.
 
-use spillgate_sim::report::words::{grouped, most_denied, percent, wrapped};
+use spillgate_sim::measure::Measures;
+use spillgate_sim::report::words::{grouped, most_denied, percent, when, wrapped};
 use spillgate_sim::run::RunResult;
+use spillgate_sim::scenario::Scenario;
 
 use crate::cli::terminal_text::{table, whole_tokens};
 
@@ -50,13 +52,19 @@ pub(super) struct Summary {
 
 impl Summary {
     /// The summary of a scenario from a file. `None` if it has no runs.
-    pub fn of_file(runs: &[RunResult]) -> Option<Self> {
-        let rows = rows(runs, None);
+    pub fn of_file(scenario: &Scenario, runs: &[RunResult]) -> Option<Self> {
+        let accuracies = Vec::from_iter(scenario.limits.iter().map(|limit| limit.strategy));
+        let rows = rows(runs, accuracies.first().copied().flatten());
         let first = rows.first()?.run;
 
+        let answer = if accuracies.iter().all(|accuracy| *accuracy == accuracies[0]) {
+            vec![paragraph(&first.scenario, &rows)]
+        } else {
+            (0..accuracies.len()).map(|index| paragraph_of_limit(scenario, index, runs)).collect()
+        };
         Some(Self {
             strategy: first.strategy.clone(),
-            answer: vec![format!("{}: with {}, {}.", first.scenario, first.strategy, answer(&rows))],
+            answer,
             remarks: Vec::from_iter(most_denied(first).filter(|_| !has_seeds(&rows))),
             variant: None,
         })
@@ -77,6 +85,27 @@ impl Summary {
         let answer = String::from_iter(self.answer.iter().map(|paragraph| wrapped("", paragraph)));
         answer + &comparison(&self.rows(runs)) + &indented(&self.remarks)
     }
+}
+
+/// What the runs of the first row's strategy say about a `subject`.
+fn paragraph(subject: &str, rows: &[Row<'_>]) -> String {
+    format!("{subject}: with {}, {}. {}", rows[0].run.strategy, answer(rows), peak(rows)).trim_end().to_owned()
+}
+
+/// What the runs with a limit's own accuracy say about that limit alone.
+fn paragraph_of_limit(scenario: &Scenario, index: usize, runs: &[RunResult]) -> String {
+    let narrowed = |run: &RunResult| {
+        let limit = run.measures.limits[index].clone();
+        let mut measures = Measures { wrong_refusals: limit.wrong_refusals, ..run.measures.clone() };
+        measures.admitted.sum = limit.admitted;
+        measures.central.sum = limit.central;
+        measures.limits = vec![limit];
+        RunResult { measures, ..run.clone() }
+    };
+
+    let limit = &scenario.limits[index];
+    let runs = Vec::from_iter(runs.iter().map(narrowed));
+    paragraph(&format!("{}, limit {}", scenario.name, limit.name()), &rows(&runs, limit.strategy))
 }
 
 /// Indented paragraphs, and an empty line if there are any.
@@ -107,6 +136,22 @@ pub(super) fn answer(rows: &[Row<'_>]) -> String {
     }
 }
 
+/// A sentence and a space to follow the [`answer`]: which limit is exceeded most, and when. Empty if none is.
+pub(super) fn peak(rows: &[Row<'_>]) -> String {
+    let measures = &most_exceeding(rows).measures;
+    let Some((limit, peak)) = measures.most_exceeded() else { return String::new() };
+
+    format!("The excess under {} arises {}. ", limit.name, when(measures, peak))
+}
+
+/// The run of the first row's strategy with the highest overshoot in percent. Of equal ones, that is the first.
+pub(super) fn most_exceeding<'r>(rows: &[Row<'r>]) -> &'r RunResult {
+    let percent = |run: &RunResult| value(run, "overshoot_percent");
+    runs_of_first(rows)
+        .into_iter()
+        .fold(rows[0].run, |worst, run| if percent(run) > percent(worst) { run } else { worst })
+}
+
 /// A sentence to follow the [`answer`], about the key within the limit that loses most after a crash. Empty if none is denied.
 pub(super) fn worst_key(rows: &[Row<'_>]) -> String {
     match worst_of(&runs_of_first(rows), |run| run.measures.wrong_refusals.worst_key_percent(), f64::gt) {
@@ -116,7 +161,7 @@ pub(super) fn worst_key(rows: &[Row<'_>]) -> String {
 }
 
 /// The runs of the first row's strategy, one for each seed.
-fn runs_of_first<'r>(rows: &[Row<'r>]) -> Vec<&'r RunResult> {
+pub(super) fn runs_of_first<'r>(rows: &[Row<'r>]) -> Vec<&'r RunResult> {
     rows.iter().filter(|row| row.label == rows[0].label).map(|row| row.run).collect()
 }
 
@@ -181,7 +226,7 @@ fn value(run: &RunResult, measure: &str) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use spillgate_sim::measure::{LimitMeasures, Measures, WrongDenials};
+    use spillgate_sim::measure::{LimitMeasures, WrongDenials};
 
     use super::*;
 

@@ -1,5 +1,8 @@
 //! What the command prints, writes and exits with.
 
+mod topologies;
+mod verdicts;
+
 use clap::Parser;
 
 use super::*;
@@ -261,13 +264,13 @@ fn the_table_has_the_figures_of_the_results_with_whole_tokens() {
 fn a_partition_shows_the_overshoot_under_the_default_of_the_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("spillgate.toml");
-    let limits = "[[limit]]\nname = 'web'\nrate = '20/s'\n[[limit]]\nname = 'jobs'\nconcurrency = 2";
+    let limits = "[[limit]]\nname = 'web'\nrate = '20/s'";
     fs::write(directory.path().join("secret"), "a secret").unwrap();
     fs::write(&file, format!("[cluster]\nsecret_file = 'secret'\n{limits}")).unwrap();
 
     let out = without_file(&format!("--config {} --partition", file.display()));
     let overshoot = ["bounded", r#"bounded with "share""#].map(|label| cells(&out, label, 3)[2]);
-    assert!(out.starts_with("web: if the network splits, ") && !out.contains("jobs"), "{out}");
+    assert!(out.starts_with("web: if the network splits, "), "{out}");
     assert!(out.contains(r#"with your accuracy = "bounded" and on_partition = "continue""#), "{out}");
     assert!(!out.contains("crash"), "{out}");
     assert!(overshoot[0] > 100.0 && overshoot[1] <= 3.0, "{out}");

@@ -3,6 +3,7 @@
 mod durations;
 mod excess;
 mod holders;
+mod peak;
 mod queue;
 mod results;
 mod shortfall;
@@ -18,6 +19,7 @@ use spillgate_core::time::{Instant, Nanos, Now};
 pub use durations::{Durations, Spread};
 pub use excess::Excess;
 pub use holders::Holders;
+pub use peak::Peak;
 pub use queue::Queueing;
 pub use results::{DeniedKey, KeyClass, LimitMeasures, Measures, Volume};
 pub use shortfall::Shortfall;
@@ -267,7 +269,11 @@ impl<'s> Measure<'s> {
             limit.overshoot = over;
             limit.worst_key = Some(self.scenario.shown_key(request.limit, request.key).into_owned());
         }
-        limit.overshoot_percent = limit.overshoot_percent.max(100.0 * over / rule.capacity() as f64);
+        let percent = 100.0 * over / rule.capacity() as f64;
+        if percent > limit.overshoot_percent {
+            limit.overshoot_percent = percent;
+            limit.peak = Some(Peak { tokens: over, ..Peak::default() });
+        }
     }
 
     fn bound(&mut self, at: Nanos, limit: LimitIndex, tokens: f64) {
@@ -318,7 +324,9 @@ impl<'s> Measure<'s> {
             // all plots of a scenario have the same length, whatever was observed last
             let last = Nanos(end.0.saturating_sub(1));
             self.slice(limit, last);
-            self.measures.limits[limit].refused = Shortfall::of(&self.measures.limits[limit].slices, self.slice);
+            let LimitMeasures { slices, refused, peak, .. } = &mut self.measures.limits[limit];
+            *refused = Shortfall::of(slices, self.slice);
+            peak.iter_mut().for_each(|peak| peak.locate(slices, self.slice));
         }
 
         let counts = Reason::ALL.iter().zip(self.reasons);

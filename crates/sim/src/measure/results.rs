@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::durations::Spread;
+use super::peak::Peak;
 use super::queue::Queueing;
 use super::shortfall::Shortfall;
 use super::timeline::{FaultSpan, TimeSlice};
@@ -85,6 +86,9 @@ pub struct LimitMeasures {
     pub overshoot: f64,
     /// The most by which one key exceeded the limit, in percent of its capacity.
     pub overshoot_percent: f64,
+    /// The overshoot with that percentage. `None` if no key has exceeded the limit.
+    #[serde(default)]
+    pub peak: Option<Peak>,
     /// The denials of keys that one central limiter would never have denied.
     #[serde(default)]
     pub wrong_refusals: WrongDenials,

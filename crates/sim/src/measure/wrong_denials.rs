@@ -61,7 +61,9 @@ impl WrongDenials {
         percent(self.worst_key_refused, self.worst_key_requests)
     }
 
-    pub(super) fn requests_percent(self) -> f64 {
+    /// The denied part of these keys' requests.
+    #[must_use]
+    pub fn requests_percent(self) -> f64 {
         percent(self.requests, self.requests_within_limit)
     }
 

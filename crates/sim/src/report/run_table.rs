@@ -45,9 +45,14 @@ pub(super) fn table<'r>(out: &mut String, scenarios: impl Iterator<Item = (&'r S
 
 fn row(out: &mut String, scenario: &Scenario, result: &RunResult) {
     let spread = |name: &str| name.starts_with("convergence") && result.measures.convergence.count == 0;
+    // the tokens must be those of the limit whose percentage stands beside them
+    let figure = |name: &str| match result.measures.most_exceeded() {
+        Some((_, peak)) if name == "overshoot" => peak.tokens,
+        _ => value(&result.measures, name),
+    };
     let cells = COLUMNS.map(|(head, name, said)| {
         // a strategy that never confirms a grant has no convergence time
-        let text = if spread(name) { "–".to_owned() } else { short(value(&result.measures, name)) };
+        let text = if spread(name) { "–".to_owned() } else { short(figure(name)) };
         let class = if said { " class=\"said\"" } else { "" };
         format!("<td{class} data-head=\"{head}\">{text}</td>")
     });

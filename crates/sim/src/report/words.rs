@@ -1,6 +1,7 @@
 //! Describes runs and numbers in words.
 
 use super::value;
+use crate::measure::{Measures, Peak};
 use crate::run::RunResult;
 
 /// The longest line on a terminal, in characters.
@@ -10,14 +11,15 @@ const LINE_CHARS_MAX: usize = 100;
 fn outcome(result: &RunResult) -> String {
     let measures = &result.measures;
     let of = |name| value(measures, name);
-    let over = if of("overshoot") > 0.0 {
-        format!(
-            "went over by {} tokens at worst ({} % of the capacity)",
-            short(of("overshoot")),
-            short(of("overshoot_percent"))
-        )
-    } else {
-        "never went over the limit".to_owned()
+    let over = match measures.most_exceeded() {
+        Some((limit, peak)) => format!(
+            "went over by {} tokens at worst ({} % of the capacity of {}), {},",
+            short(peak.tokens),
+            short(limit.overshoot_percent),
+            limit.name,
+            when(measures, peak)
+        ),
+        None => "never went over the limit".to_owned(),
     };
     let used = format!("admitted {} % of what one central bucket would have", short(of("utilisation_percent")));
     let mut more = String::new();
@@ -29,6 +31,22 @@ fn outcome(result: &RunResult) -> String {
         ));
     }
     format!("{over} and {used}{more}")
+}
+
+/// When a `peak` has built up, and in which fault. For example, `mostly from 4 to 5.9 s, during "partition" (3 to 6 s)`.
+#[must_use]
+pub fn when(measures: &Measures, peak: Peak) -> String {
+    let time = format!("mostly from {} to {} s", seconds(peak.from_ms), seconds(peak.until_ms));
+    let Some(fault) = measures.fault_at(peak) else { return time };
+
+    let relation = if peak.middle_ms() <= fault.until_ms { "during" } else { "after" };
+    format!("{time}, {relation} {:?} ({} to {} s)", fault.label, seconds(fault.from_ms), seconds(fault.until_ms))
+}
+
+/// Milliseconds as seconds, with one decimal at most.
+#[must_use]
+pub fn seconds(millis: f64) -> f64 {
+    (millis / 100.0).round() / 10.0
 }
 
 /// What happened in the run.

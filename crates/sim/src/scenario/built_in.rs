@@ -14,8 +14,12 @@ const OVERLOAD_DURATION: Nanos = Nanos::from_secs(10);
 const PARTITION_AT: Nanos = Nanos::from_secs(2);
 /// By then, the node has borrowed the shares for the users who stay at it.
 const CRASH_AT: Nanos = Nanos::from_secs(5);
-/// The length of a run with a fault, which lasts until the end.
+/// The length of a run with a fault, unless that needs a longer one.
 const FAULT_DURATION: Nanos = Nanos::from_secs(30);
+/// How long a run goes on at least after its partition has ended.
+const HEALED_FOR: Nanos = Nanos::from_secs(8);
+/// How long a request holds its tokens under a concurrency.
+const HELD_FOR: Nanos = Nanos::SECOND;
 /// Under a large limit, requests cost more than one token, so that a workload has about this many at most.
 const REQUESTS_MAX: f64 = 100_000.0;
 /// The number of ordinary users during a fault, and the part of their limit that they ask for.
@@ -29,8 +33,33 @@ const STAYING_USERS: u32 = 2;
 pub enum Fault {
     /// The last node dies.
     Crash,
-    /// Half of the nodes, rounded down, lose the others and any central store.
-    Partition,
+    /// The first region loses the others, for this long or until the end. Without regions, half of the nodes, rounded down,
+    /// lose the others and any central store.
+    Partition(Option<Nanos>),
+}
+
+impl Fault {
+    /// A word for it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Crash => "crash",
+            Self::Partition(_) => "partition",
+        }
+    }
+
+    /// The length of its run.
+    fn duration(self) -> Nanos {
+        match self {
+            Self::Partition(Some(lasts)) => FAULT_DURATION.max(PARTITION_AT.plus(lasts).plus(HEALED_FOR)),
+            Self::Partition(None) | Self::Crash => FAULT_DURATION,
+        }
+    }
+}
+
+/// The tokens that a key can keep asking for in a second.
+fn per_second(rule: &Rule) -> f64 {
+    if rule.is_concurrency() { rule.capacity() as f64 / HELD_FOR.as_secs_f64() } else { rule.rate().per_second() }
 }
 
 impl Setup {
@@ -56,12 +85,13 @@ impl Setup {
     pub fn failing(&self, limit: ScenarioLimit, fault: Fault) -> Scenario {
         let rule = limit.own_rule();
         let mut keys = Keys::default();
-        let flood = self.flood(rule, &mut keys, FAULT_DURATION);
+        let duration = fault.duration();
+        let flood = self.flood(rule, &mut keys, duration);
 
-        let allowed = (rule.rate().per_second() * FAULT_DURATION.as_secs_f64()).max(rule.capacity() as f64);
+        let allowed = (per_second(rule) * duration.as_secs_f64()).max(rule.capacity() as f64);
         let tokens = USERS_LOAD * allowed;
         let mut workloads = vec![flood];
-        workloads.extend(self.users(rule, &mut keys, tokens));
+        workloads.extend(self.users(rule, &mut keys, tokens, duration));
 
         let last = self.nodes.all.len() - 1;
         let mut staying = String::new();
@@ -71,32 +101,30 @@ impl Setup {
                 format!(" {STAYING_USERS} more ask for as many, only at the node that dies, and then at another one.");
         }
 
-        let (name, words, at, what) = match fault {
-            Fault::Crash => ("crash", "a node dies", CRASH_AT, EventKind::Crash(last, None)),
-            Fault::Partition => {
-                ("partition", "the network splits in two", PARTITION_AT, EventKind::Links(self.split(), None))
-            }
+        let (words, at, what) = match fault {
+            Fault::Crash => ("a node dies".to_owned(), CRASH_AT, EventKind::Crash(last, None)),
+            Fault::Partition(lasts) => (self.split_words(lasts), PARTITION_AT, EventKind::Links(self.split(), lasts)),
         };
         let question = format!(
-            "What happens on {} in {FAULT_DURATION}, if {words} after {at}? {USERS} users each ask for {tokens:.0} \
+            "What happens on {} in {duration}, if {words} after {at}? {USERS} users each ask for {tokens:.0} \
              tokens, mostly at one node, and so keep the limit of {}.{staying} One key asks for twice the limit.",
             self.description,
             rule.rate()
         );
 
         Scenario {
-            name: format!("{}-{name}", limit.name()),
+            name: format!("{}-{}", limit.name(), fault.name()),
             question,
             events: vec![TimedEvent { at, what }],
-            ..self.clone().scenario(FAULT_DURATION, vec![limit], keys, workloads)
+            ..self.clone().scenario(duration, vec![limit], keys, workloads)
         }
     }
 
     /// Users who each ask for so many `tokens` during a fault, and prefer different nodes. Their requests are evenly spaced,
     /// so that they keep even a limit with a small burst.
-    fn users(&self, rule: &Rule, keys: &mut Keys, tokens: f64) -> Vec<Workload> {
+    fn users(&self, rule: &Rule, keys: &mut Keys, tokens: f64, duration: Nanos) -> Vec<Workload> {
         let first = keys.range("user", USERS);
-        let all = self.steady(rule, KeyChoice { first, count: USERS, skew: 0.0 }, tokens, FAULT_DURATION);
+        let all = self.steady(rule, KeyChoice { first, count: USERS, skew: 0.0 }, tokens, duration);
         let nodes = self.nodes.all.len();
 
         let user = |number: u32| {
@@ -128,15 +156,24 @@ impl Setup {
     }
 
     fn split(&self) -> LinkChange {
-        let all = Vec::from_iter(0..=self.nodes.store());
-        let (few, rest) = all.split_at(self.nodes.all.len() / 2);
-        let links = [pairs(few, rest), pairs(rest, few)].concat();
+        let store = self.nodes.store();
+        let border = self.first_region.unwrap_or(self.nodes.all.len() / 2);
+        let is_in_first = |end: &usize| *end < border || *end == store && self.first_region.is_some();
+        let (first, rest): (Vec<_>, Vec<_>) = (0..=store).partition(is_in_first);
+
+        let links = [pairs(&first, &rest), pairs(&rest, &first)].concat();
         LinkChange { label: "partition".to_owned(), links, how: LinkState::Cut }
+    }
+
+    fn split_words(&self, lasts: Option<Nanos>) -> String {
+        let what =
+            if self.first_region.is_some() { "the first region is cut off" } else { "the network splits in two" };
+        lasts.map_or_else(|| what.to_owned(), |lasts| format!("{what} for {lasts}"))
     }
 
     /// One key that asks for twice what `rule` allows in `duration`.
     fn flood(&self, rule: &Rule, keys: &mut Keys, duration: Nanos) -> Workload {
-        let allowed = rule.capacity() as f64 + rule.rate().per_second() * duration.as_secs_f64();
+        let allowed = rule.capacity() as f64 + per_second(rule) * duration.as_secs_f64();
         self.steady(rule, KeyChoice { first: keys.one("k"), count: 1, skew: 0.0 }, 2.0 * allowed, duration)
     }
 
@@ -149,6 +186,7 @@ impl Setup {
             shape: Shape::Steady,
             keys,
             cost: Cost::OneOf(vec![cost]),
+            lasts: rule.is_concurrency().then_some(HELD_FOR),
             ..Workload::recorded(Vec::new(), &self.nodes, duration)
         }
     }

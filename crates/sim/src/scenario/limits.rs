@@ -18,6 +18,8 @@ const UNSIMULATED: [&str; 3] = ["ban", "plan", "enforce"];
 /// The keys of a node's limit that change nothing for the requests of a workload.
 const IRRELEVANT: [&str; 3] = ["reserve", "history", "protect_usage"];
 
+const ACCURACIES: [&str; 3] = ["strict", "bounded", "gossip"];
+
 /// A limit of a scenario. It is like one of the core, but each strategy sets the accuracy.
 #[derive(Clone, Debug)]
 pub struct ScenarioLimit {
@@ -32,6 +34,8 @@ pub struct ScenarioLimit {
     pub is_imported: bool,
     /// Whether reports show only the ends of its keys.
     pub is_secret: bool,
+    /// The strategy with the accuracy that the file names.
+    pub strategy: Option<&'static str>,
     /// Those of [`UNSIMULATED`] that the file has.
     unsimulated: Vec<&'static str>,
 }
@@ -141,6 +145,7 @@ impl ScenarioLimit {
             default_on_partition: None,
             is_imported: false,
             is_secret: false,
+            strategy: None,
             unsimulated: Vec::new(),
         })
     }
@@ -191,7 +196,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     let is_secret = table.flag("secret").unwrap_or(false);
 
     // each accuracy is a strategy
-    table.choice("accuracy", &["strict", "bounded", "gossip"]);
+    let strategy = table.choice("accuracy", &ACCURACIES).map(|index| ACCURACIES[index]);
     UNSIMULATED.into_iter().chain(IRRELEVANT).for_each(|key| table.accept(key));
     let unsimulated = UNSIMULATED.into_iter().filter(|key| table.has(key)).collect();
     table.close();
@@ -214,7 +219,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
 
     let overrides = overrides.into_iter().collect::<Option<Vec<_>>>()?;
     match ScenarioLimit::new(name, spec, overrides, max_overshoot) {
-        Ok(limit) => Some(ScenarioLimit { is_imported, is_secret, unsimulated, ..limit }),
+        Ok(limit) => Some(ScenarioLimit { is_imported, is_secret, strategy, unsimulated, ..limit }),
         Err(error) => {
             table.report(key_at_fault(&error), &error.to_string());
             None

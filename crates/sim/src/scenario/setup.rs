@@ -8,12 +8,14 @@ use spillgate_toml::{Problems, Table};
 use super::events::{TimedEvent, read_events};
 use super::keys::Keys;
 use super::limits::ScenarioLimit;
-use super::links::{Membership, Network, Spread, read_membership, read_network};
+use super::links::{LinkRule, Membership, Network, Profile, Spread, read_membership, read_network};
 use super::nodes::{Nodes, read_nodes};
 use super::recorded::{RecordedRequest, rows};
 use super::redis::{Redis, read_redis};
 use super::requests::Workload;
-use super::{SAMPLE_EVERY_DEFAULT, SETTLE_DEFAULT, Scenario, ScenarioError, lasting, parse_with, read_text};
+use super::{
+    SAMPLE_EVERY_DEFAULT, SETTLE_DEFAULT, Scenario, ScenarioError, have_leases, lasting, parse_with, read_text,
+};
 
 /// The keys of a scenario that say nothing about its cluster.
 const OTHER_KEYS: [&str; 12] = [
@@ -44,6 +46,8 @@ pub struct Setup {
     network: Network,
     membership: Membership,
     events: Vec<TimedEvent>,
+    /// The nodes of the first region, if there are regions.
+    pub(super) first_region: Option<usize>,
 }
 
 impl Setup {
@@ -59,6 +63,7 @@ impl Setup {
             events: read_events(root, &nodes, &network),
             nodes,
             network,
+            first_region: None,
         }
     }
 
@@ -89,12 +94,38 @@ impl Setup {
         let mut setup = Self::parse(&nodes.map(|count| format!("nodes.count = {count}")).unwrap_or_default())?;
         if let Some(latency) = latency {
             setup.network.default.latency = Spread::Fixed(latency);
-            // nodes that are far apart take longer to find each other
-            setup.warmup = setup.warmup.plus(latency.min(Nanos::SECOND).times(20));
+            setup.warmup = setup.warmup.plus(time_to_meet(latency));
         }
         if let Spread::Fixed(latency) = setup.network.default.latency {
             setup.description += &format!(", {latency} apart");
         }
+        Ok(setup)
+    }
+
+    /// A cluster without faults, with so many nodes in each region. The central store stands in the first one. `latency`
+    /// is the delay within a region, and `round_trip` that of a request and its response between two regions.
+    ///
+    /// # Errors
+    /// There are too many nodes.
+    pub fn in_regions(sizes: &[usize], latency: Option<Nanos>, round_trip: Nanos) -> Result<Self, Problems> {
+        let mut setup = Self::uniform(Some(sizes.iter().sum()), latency)?;
+        let one_way = Nanos(round_trip.0 / 2);
+        let profile = Profile { latency: Spread::Fixed(one_way), ..setup.network.default };
+
+        let mut earlier = vec![setup.nodes.store()];
+        for (index, size) in sizes.iter().enumerate() {
+            let first = earlier.len() - 1;
+            let own = Vec::from_iter(first..first + size);
+            if index > 0 {
+                setup.network.links.push(LinkRule { from: earlier.clone(), to: own.clone(), both: true, profile });
+            }
+            earlier.extend(own);
+        }
+
+        let listed = Vec::from_iter(sizes.iter().map(usize::to_string)).join(" + ");
+        setup.description = format!("{listed} nodes, with a round trip of {round_trip} between their regions");
+        setup.warmup = setup.warmup.plus(time_to_meet(one_way));
+        setup.first_region = sizes.first().copied();
         Ok(setup)
     }
 
@@ -116,6 +147,7 @@ impl Setup {
         keys: Keys,
         workloads: Vec<Workload>,
     ) -> Scenario {
+        let has_leases = have_leases(&limits);
         Scenario {
             name: limits.first().map_or("", ScenarioLimit::name).to_owned(),
             question: String::new(),
@@ -135,10 +167,15 @@ impl Setup {
             network: self.network,
             membership: self.membership,
             events: self.events,
-            strategies: crate::names::ALL.iter().collect(),
+            strategies: crate::names::ALL.iter().filter(|strategy| strategy.has_leases() || !has_leases).collect(),
             expects: Vec::new(),
             published: None,
             swarm: None,
         }
     }
+}
+
+/// How much longer nodes take to find each other, if a message between them has this `latency`.
+fn time_to_meet(latency: Nanos) -> Nanos {
+    latency.min(Nanos::SECOND).times(20)
 }
