@@ -86,7 +86,7 @@ pub struct SimulateArgs {
         requires = "rtt", conflicts_with_all = ["files", "nodes"])]
     pub regions: Vec<u16>,
     /// The round trip between two regions, as ping shows it.
-    #[arg(long, value_name = "DURATION", value_parser = round_trip, requires = "regions")]
+    #[arg(long, value_name = "DURATION", value_parser = round_trip, requires = "regions", conflicts_with_all = ["files", "nodes"])]
     pub rtt: Option<Nanos>,
     /// Without a file: the delay between two nodes of a region, in one direction [default: 500us].
     #[arg(long, value_name = "DURATION", value_parser = latency, conflicts_with = "files")]
@@ -129,6 +129,12 @@ impl SimulateArgs {
     /// Whether the summary has only spillgate and the two usual designs.
     fn shows_few(&self) -> bool {
         self.files.is_empty() && self.strategy.is_empty() && !self.all
+    }
+
+    /// Whether `--strategy` is absent, or names a strategy that keeps a concurrency.
+    fn keeps_leases(&self) -> bool {
+        self.strategy.is_empty()
+            || self.strategy.iter().filter_map(|name| strategy::find(name)).any(Registered::has_leases)
     }
 
     fn uses_all_results(&self) -> bool {
@@ -287,7 +293,7 @@ fn plan(args: &SimulateArgs, trials: &[Trial], notes: &mut Notes) -> anyhow::Res
     let mut problems = Vec::new();
     for file in files(&args.files)? {
         match Scenario::load_with(&file, &|trace| traces::read(trace, &args.reading)) {
-            Ok(scenario) if scenario.has_leases() && !keeps_leases(args) => {
+            Ok(scenario) if scenario.has_leases() && !args.keeps_leases() => {
                 problems.push(format!("{}: {NO_LEASES}", file.display()));
             }
             Ok(scenario) => plans.push(plan_one(args, Some(file), scenario)),
@@ -299,11 +305,6 @@ fn plan(args: &SimulateArgs, trials: &[Trial], notes: &mut Notes) -> anyhow::Res
         scenario.notes().iter().for_each(|text| notes.note(&format!("{}: {text}", scenario.name)));
     }
     Ok(plans)
-}
-
-/// Whether `--strategy` is absent, or names a strategy that keeps a concurrency.
-fn keeps_leases(args: &SimulateArgs) -> bool {
-    args.strategy.is_empty() || args.strategy.iter().filter_map(|name| strategy::find(name)).any(Registered::has_leases)
 }
 
 /// The scenario files to run. A directory stands for all scenarios in it, sorted by name.

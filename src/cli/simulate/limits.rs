@@ -8,7 +8,7 @@ use spillgate_config::{Config, Overrides};
 use spillgate_core::limit::{Accuracy, Limit, OnPartition, Rule};
 use spillgate_sim::report::words::{part_of, short, wrapped};
 use spillgate_sim::run::{Options, RunResult, run_watched};
-use spillgate_sim::scenario::{Fault, Scenario, ScenarioLimit, Setup};
+use spillgate_sim::scenario::{Fault, NO_LEASES, Scenario, ScenarioLimit, Setup};
 use spillgate_sim::strategy;
 
 use super::SimulateArgs;
@@ -122,6 +122,11 @@ fn rules(args: &SimulateArgs, config: &Config, notes: &mut Notes) -> anyhow::Res
 
     let mut rules = Vec::new();
     for limit in of_flags.chain(others) {
+        if limit.rule().is_concurrency() && !args.keeps_leases() {
+            notes.note(&format!("limit {} is left out: {NO_LEASES}", limit.rule().limit()));
+            continue;
+        }
+
         note_unsimulated(limit, notes);
         for rule in once(limit.rule()).chain(limit.plans().map(|(_, rule)| rule)) {
             if !rule.rate().is_blocked_or_unlimited() {
@@ -169,8 +174,9 @@ impl Trial {
         let limit = ScenarioLimit::like(&self.rule, Vec::new())?.with_default_on_partition(self.default)?;
         let mut scenario = self.scenario_of(limit);
 
+        // no limit has a plus in its name
         if let Some(plan) = self.rule.plan() {
-            scenario.name.insert_str(self.rule.limit().len(), &format!("-{plan}"));
+            scenario.name.insert_str(self.rule.limit().len(), &format!("+{plan}"));
         }
         if self.is_brief {
             scenario.strategies.retain(|strategy| [self.strategy(), "central"].contains(&strategy.name));
@@ -266,7 +272,10 @@ impl Trial {
             Fault::Partition(_) => "each side has",
         };
 
-        let price = "Under \"continue\", each side of a partition grants the whole limit.";
+        let price = match self.rule.is_concurrency() {
+            true => "Not even \"continue\" takes over the slots of a silent node.",
+            false => "Under \"continue\", each side of a partition grants the whole limit.",
+        };
         let later = format!("After forget_after = \"{forget_after}\", {who} the whole limit in any case.");
         vec![price.to_owned(), later]
     }

@@ -14,7 +14,7 @@ const HEADER: [&str; 10] =
     ["limit", "plan", "rate", "accuracy", "fault", "over the limit", "when", "wrongly denied", "p99 wait", "central"];
 const LEGEND: &str = "\"over the limit\" is the most tokens that a key gets too many, also in percent of its capacity. \"wrongly \
     denied\" are the users who keep their limit and are denied, and the part of all such users' requests. \"central\" is the p99 \
-    wait for a central store.";
+    wait for a central store, which is not simulated for a concurrency.";
 
 /// The table, with the cluster above it. Each of the `trials` has one of the `outcomes`.
 pub(super) fn text(trials: &[Trial], outcomes: &[Outcome<'_>]) -> String {
@@ -63,7 +63,7 @@ fn line(trial: &Trial, runs: &[RunResult]) -> Vec<String> {
         time,
         wrongly_denied(&own),
         wait(&own),
-        wait(&central),
+        if central.iter().copied().any(misses_store) { "times out".to_owned() } else { wait(&central) },
     ]
 }
 
@@ -85,6 +85,10 @@ fn wrongly_denied(runs: &[&RunResult]) -> String {
         }
         None => "-".to_owned(),
     }
+}
+
+fn misses_store(run: &RunResult) -> bool {
+    run.measures.denials().any(|(reason, _)| reason == "unreachable")
 }
 
 fn wait(runs: &[&RunResult]) -> String {

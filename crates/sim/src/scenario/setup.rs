@@ -123,7 +123,7 @@ impl Setup {
         }
 
         let listed = Vec::from_iter(sizes.iter().map(usize::to_string)).join(" + ");
-        setup.description = format!("{listed} nodes, with a round trip of {round_trip} between their regions");
+        setup.description = format!("{listed} nodes (a round trip of {round_trip} between regions)");
         setup.warmup = setup.warmup.plus(time_to_meet(one_way));
         setup.first_region = sizes.first().copied();
         Ok(setup)
