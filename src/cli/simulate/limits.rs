@@ -16,7 +16,7 @@ use super::notes::Notes;
 use super::summary::{self, Row, Summary};
 use crate::cli::serve::ServeArgs;
 
-/// Of more trials, the command compares none with other settings. That would take long, and fill many screens.
+/// The most trials that the command compares with other settings. More would take long, and fill many screens.
 const COMPARED_MAX: usize = 3;
 
 /// One limit or plan on a cluster, with or without a fault.
@@ -221,7 +221,10 @@ impl Trial {
             remarks: Vec::new(),
             variant: None,
         };
-        let Some(fault) = self.fault.filter(|_| is_own && !self.is_brief) else { return Ok(said) };
+        let Some(fault) = self.fault else { return Ok(said) };
+        if !is_own || self.is_brief {
+            return Ok(said);
+        }
 
         let other = self.opposite();
         let run = self.run(other, first.seed)?;

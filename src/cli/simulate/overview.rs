@@ -21,12 +21,12 @@ pub(super) fn text(trials: &[Trial], outcomes: &[Outcome<'_>]) -> String {
     let Some(first) = trials.first() else { return String::new() };
     let lines = trials.iter().zip(outcomes).map(|(trial, outcome)| line(trial, outcome.results)).collect();
 
-    let mut paragraphs = vec![format!("Each limit and plan on {}.", first.setup.description)];
+    let mut sentences = vec![format!("Each limit and plan on {}.", first.setup.description)];
     for trial in trials.iter().filter(|trial| trial.rule == first.rule) {
-        paragraphs.push(situation(trial.fault));
+        sentences.push(situation(trial.fault));
     }
 
-    let above = wrapped("", &paragraphs.join(" "));
+    let above = wrapped("", &sentences.join(" "));
     format!("{above}\n{}\n\n{}\n", table(&HEADER, lines), wrapped("  ", LEGEND))
 }
 

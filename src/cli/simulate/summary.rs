@@ -1,6 +1,6 @@
 //! The summary of a scenario's runs: the answer in a sentence, and a narrow table.
 //!
-//! The answer is about one strategy, and has only percentages. The table has the counts of all runs.
+//! The answer is about one strategy, and has percentages and times. The table has the counts of all runs.
 
 use spillgate_sim::measure::Measures;
 use spillgate_sim::report::words::{grouped, most_denied, percent, when, wrapped};

@@ -11,7 +11,7 @@ use crate::model::limit::Origin;
 use crate::model::records::{Kind, Subject};
 use crate::model::time::{Nanos, Now, WallNanos};
 
-/// The most changes and expiries that one tick deals with. They take about 5 ms, so gossip goes on meanwhile.
+/// The most changes and expiries that one tick deals with. A tick must stay short, so that gossip goes on meanwhile.
 const DUE_PER_TICK: usize = 256;
 
 #[derive(Debug, Default)]

@@ -23,8 +23,8 @@ const SWEEP_EVERY: Nanos = Nanos::SECOND;
 const SWEPT_PER_TICK: usize = 8192;
 /// How many entries a sweep visits each time it locks a shard.
 const SWEPT_PER_LOCK: usize = 256;
-/// For how many entries a visit counts while scheduled changes are due. It then looks up the key's rule and applies it, and
-/// checks may wait for the lock of the cluster meanwhile.
+/// While scheduled changes are due, one visit counts as this many. Such a visit also looks up the key's rule and applies it.
+/// The sweep holds the lock of the cluster, which checks may need.
 const OUTDATED_WEIGHT: usize = 32;
 
 /// What a sweep needs to know of the cluster.

@@ -326,7 +326,9 @@ impl<'s> Measure<'s> {
             self.slice(limit, last);
             let LimitMeasures { slices, refused, peak, .. } = &mut self.measures.limits[limit];
             *refused = Shortfall::of(slices, self.slice);
-            peak.iter_mut().for_each(|peak| peak.locate(slices, self.slice));
+            if let Some(peak) = peak {
+                peak.locate(slices, self.slice);
+            }
         }
 
         let counts = Reason::ALL.iter().zip(self.reasons);

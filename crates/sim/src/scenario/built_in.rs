@@ -159,7 +159,8 @@ impl Setup {
         let store = self.nodes.store();
         let border = self.first_region.unwrap_or(self.nodes.all.len() / 2);
         let is_in_first = |end: &usize| *end < border || *end == store && self.first_region.is_some();
-        let (first, rest): (Vec<_>, Vec<_>) = (0..=store).partition(is_in_first);
+        let first = Vec::from_iter((0..=store).filter(is_in_first));
+        let rest = Vec::from_iter((0..=store).filter(|end| !is_in_first(end)));
 
         let links = [pairs(&first, &rest), pairs(&rest, &first)].concat();
         LinkChange { label: "partition".to_owned(), links, how: LinkState::Cut }

@@ -46,7 +46,7 @@ pub struct Setup {
     network: Network,
     membership: Membership,
     events: Vec<TimedEvent>,
-    /// The nodes of the first region, if there are regions.
+    /// The number of nodes in the first region, if there are regions.
     pub(super) first_region: Option<usize>,
 }
 
